@@ -33,6 +33,43 @@ pub struct JournalEntry {
     pub bytes: Bytes,
 }
 
+/// The id of the journal that a file belongs to: the upper half of the file's number. 0 in the first format, which has no notes.
+pub(crate) const fn journal_id(number: u64) -> u64 {
+    number >> 32
+}
+
+/// What a journal file says about itself and its neighbours, so that a start notices what is missing. A note is an entry
+/// without bytes, which releases without notes take for the end of an unknown run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileNote {
+    /// This file has at least so many bytes.
+    Size(u64),
+    /// This file continues the file `number`, whose blocks reach `end`.
+    Follows { number: u64, end: u64 },
+    /// All logs with records in the file of this number are synced.
+    Released(u64),
+    /// A newer file exists.
+    Continued,
+}
+
+impl FileNote {
+    const SIZE: JournalKey = JournalKey(*b"RSLJ size       ");
+    const FOLLOWS: JournalKey = JournalKey(*b"RSLJ follows    ");
+    const RELEASED: JournalKey = JournalKey(*b"RSLJ released   ");
+    const CONTINUED: JournalKey = JournalKey(*b"RSLJ continued  ");
+
+    /// `None` for the entry of a replica.
+    pub(crate) const fn of(entry: &JournalEntry) -> Option<FileNote> {
+        match entry.key {
+            FileNote::SIZE => Some(FileNote::Size(entry.offset)),
+            FileNote::FOLLOWS => Some(FileNote::Follows { number: entry.log.0, end: entry.offset }),
+            FileNote::RELEASED => Some(FileNote::Released(entry.log.0)),
+            FileNote::CONTINUED => Some(FileNote::Continued),
+            _ => None,
+        }
+    }
+}
+
 /// A block under construction. It keeps its memory for the next one.
 #[derive(Debug)]
 pub struct JournalBlock(Vec<u8>);
@@ -57,6 +94,17 @@ impl JournalBlock {
         self.0.put_u64_le(offset);
         self.0.put_u64_le(bytes.len() as u64);
         self.0.put_slice(bytes);
+    }
+
+    /// Adds a note.
+    pub(crate) fn note(&mut self, note: FileNote) {
+        let (key, number, offset) = match note {
+            FileNote::Size(size) => (FileNote::SIZE, 0, size),
+            FileNote::Follows { number, end } => (FileNote::FOLLOWS, number, end),
+            FileNote::Released(number) => (FileNote::RELEASED, number, 0),
+            FileNote::Continued => (FileNote::CONTINUED, 0, 0),
+        };
+        self.add(key, Decree(number), offset, &[]);
     }
 
     /// The bytes of the block in the journal file `number`.

@@ -26,6 +26,7 @@ pub use body::{BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout};
 pub use checkpoint::{CheckpointHeader, HeaderEncodeError, HeaderError};
 pub use identity::{Identity, IdentityError};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
+pub(crate) use journal::{FileNote, journal_id};
 pub use names::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LOCK_FILE, LegacyName, OWNER_FILE, PROMISE_FILE,
     TEMP_DIRECTORY, is_foreign,

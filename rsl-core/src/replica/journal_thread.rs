@@ -77,7 +77,7 @@ impl JournalThread {
         if let Some(known) = known {
             return Ok(*known);
         }
-        let (journal, earlier) = Journal::open(Arc::clone(disk), &directory, JOURNAL_SIZE)?;
+        let (journal, earlier) = open(disk, &directory)?;
         let thread = &*Box::leak(Box::new(JournalThread {
             disk: Arc::clone(disk),
             directory,
@@ -181,6 +181,12 @@ impl JournalThread {
             self.changed.wait(&mut queue);
         }
     }
+}
+
+/// Opens a journal. A new one gets a random id.
+pub(super) fn open(disk: &Arc<dyn Disk>, directory: &Path) -> Result<(Journal, EarlierRuns), LockError> {
+    let id = (super::start::seed() >> 33) as u32;
+    Journal::open_with_id(Arc::clone(disk), &std::path::absolute(directory)?, JOURNAL_SIZE, id)
 }
 
 /// Syncs the logs of a full journal file in the background. The file then arrives as a spare one. If a log cannot be synced,

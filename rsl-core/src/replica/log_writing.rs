@@ -349,8 +349,8 @@ impl Logging {
     pub(super) fn close(&self) -> bool {
         let closed = self.writer.lock().close();
         if let Err(error) = &closed {
-            // Every record is durable, and a restart truncates the rest as well.
-            tracing::warn!(%error, "cannot release preallocated log space");
+            // Every record is durable in the log or in the journal, and a restart truncates the rest as well.
+            tracing::warn!(%error, "cannot close the log in order: the next start completes it");
         }
         closed.is_ok()
     }

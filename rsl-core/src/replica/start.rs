@@ -10,7 +10,7 @@ use super::executor::{change_configuration, execute_requests};
 use super::files::{FileSettings, Files, LearnFiles};
 use super::hosted_loop::TRANSFERS;
 use super::identity::{self, IdentityState};
-use super::journal_thread::JournalThread;
+use super::journal_thread::{self, JournalThread};
 use super::shared::Shared;
 use super::start_threads::{LoopParts, Parts, spawn};
 use super::threads::{NativeThreads, OwnThreads, SharedThreads, ThreadGroup, ThreadSpawner};
@@ -22,8 +22,8 @@ use crate::limits;
 use crate::net::learn::{LearnServer, LearnSettings, LearnTimeouts};
 use crate::net::{BindRetry, NetSettings, PacketService};
 use crate::storage::{
-    CheckpointReader, Directory, DirectoryError, Disk, EarlierRuns, JOURNAL_SIZE, Journal, LockError,
-    Preallocation, Restore, RestoreReason, RestoreSettings, RestoreTarget, Restored, Retention, SaveAnswer,
+    CheckpointReader, Directory, DirectoryError, Disk, EarlierRuns, Journal, LockError, Preallocation,
+    Restore, RestoreReason, RestoreSettings, RestoreTarget, Restored, Retention, SaveAnswer,
     restore_or_learn, restore_or_repair,
 };
 use crate::threads::event_loop::Place;
@@ -200,9 +200,7 @@ fn journal_failed(path: &Path, error: LockError) -> DirectoryError {
 }
 
 fn open_own_journal(disk: &Arc<dyn Disk>, path: &Path) -> Result<(Journal, EarlierRuns), DirectoryError> {
-    let opened = std::path::absolute(path).map_err(LockError::from);
-    let opened = opened.and_then(|directory| Journal::open(Arc::clone(disk), &directory, JOURNAL_SIZE));
-    opened.map_err(|error| journal_failed(path, error))
+    journal_thread::open(disk, path).map_err(|error| journal_failed(path, error))
 }
 
 /// Stores in the directory that this run makes its records durable through the journal of `mark`. Returns the key of the run.

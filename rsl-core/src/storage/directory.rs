@@ -72,13 +72,12 @@ pub(super) fn parent(path: &Path) -> &Path {
 }
 
 /// Syncs the parent of a directory, because the directory may be new and its name not durable.
-fn sync_name(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
-    let parent = parent(path);
-    match disk.sync_dir(parent) {
+pub(super) fn sync_name(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.sync_dir(parent(path)) {
         // A process that may not read the parent did not create the directory. The process that did has long synced
         // it.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        result => result.map_err(|source| DirectoryError::Io { path: parent.to_owned(), source }),
+        result => result,
     }
 }
 
@@ -131,7 +130,8 @@ impl Directory {
         create_leaf(&*disk, working)?;
         let directory = Directory::open_and_recover(Arc::clone(&disk), &path, earlier)?;
         if directory.is_new && add_member_id {
-            sync_name(&*disk, working)?;
+            sync_name(&*disk, working)
+                .map_err(|source| DirectoryError::Io { path: parent(working).to_owned(), source })?;
         }
         Ok(directory)
     }
@@ -164,7 +164,7 @@ impl Directory {
         let listing = Listing::read(&*disk, path).map_err(failed(path))?;
         let is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
         if is_new {
-            sync_name(&*disk, path)?;
+            sync_name(&*disk, path).map_err(failed(parent(path)))?;
         }
         for entry in disk.list(&temp).map_err(failed(&temp))? {
             if entry.is_file {

@@ -42,6 +42,11 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// Lets later reads fetch the bytes from the device, if the system allows that.
     fn leave_cache(&self) {}
 
+    /// Releases the cache of the synced bytes before `end`, which are unlikely to be read. This is only a hint.
+    fn leave_cache_before(&self, end: u64) {
+        let _ = end;
+    }
+
     /// Waits until all bytes and the file size are on stable storage.
     ///
     /// # Errors

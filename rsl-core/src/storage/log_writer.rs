@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, OpenMode};
-use super::journal::Journal;
+use super::journal::{Journal, JournaledLog};
 use super::log_index::{IndexedLog, LogIndex};
 use super::preallocation::Preallocation;
 use crate::format::{FileName, JournalKey, Record};
@@ -52,7 +52,7 @@ pub trait AppendLog: std::fmt::Debug + Send {
     /// Leaves the log as the next start expects it. Called after the last write.
     ///
     /// # Errors
-    /// When the storage fails. Every record is durable all the same.
+    /// When the storage fails. Every record is durable all the same, but a journal must keep its copy.
     fn close(&mut self) -> std::io::Result<()>;
 }
 
@@ -94,8 +94,8 @@ pub struct LogWriter {
     /// Whether the file may be truncated to `end` after a failed write. False if older records follow `end`: the
     /// model of the old library overwrites them [HARD-371].
     can_cut: bool,
-    /// Whether only a journal makes the newest records durable.
-    is_journaled: bool,
+    /// `file`, as long as only a journal makes its newest records durable.
+    journaled_file: Option<Arc<dyn DiskFile>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
     /// Records that a journal makes durable: their votes, and the end of the log after them.
@@ -108,6 +108,10 @@ pub struct LogWriter {
 /// The maximum number of bytes between two syncs. A restart writes this much of the newest log again [HARD-63]. The
 /// value exceeds the longest batch of requests, so that one sync is enough for a batch.
 pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
+
+/// At least so many of the newest bytes of a log stay in the page cache, for members that are a little behind. Older ones leave
+/// it: writes are much faster into pages that were just released, and the service keeps its own files cached.
+const CACHED: u64 = 4 * 1024 * 1024;
 
 /// A longer buffer is released after a flush.
 const KEPT_BUFFER: usize = 1024 * 1024;
@@ -145,7 +149,7 @@ impl LogWriter {
             name: newest.name,
             end: newest.end,
             can_cut: file.size().is_ok_and(|size| size <= newest.end),
-            is_journaled: false,
+            journaled_file: None,
             preallocation: Preallocation::new(newest.end, zeroes_ahead),
             file,
             pending: Vec::new(),
@@ -213,18 +217,18 @@ impl LogWriter {
     }
 
     /// Releases the preallocated space after the records, so that the newest file also has the form that a legacy
-    /// replica expects. Call it after the last write. After a failure it does nothing.
+    /// replica expects. Call it after the last write. After a failure it releases nothing. When it succeeds, the log
+    /// needs no journal.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn close(&mut self) -> std::io::Result<()> {
+        if let Some(file) = &self.journaled_file {
+            file.sync()?;
+            self.journaled_file = None;
+        }
         if self.failed.is_some() {
             return Ok(());
-        }
-        if self.is_journaled {
-            // From here on the log contains everything that it needs.
-            self.file.sync()?;
-            self.is_journaled = false;
         }
         self.preallocation.release(&*self.file, self.end)
     }
@@ -263,8 +267,8 @@ impl LogWriter {
         let (start, end) = (self.end, self.end + batch.bytes.len() as u64);
         self.preallocation.reserve(&*self.file, start, end)?;
         self.file.write_at(start, &batch.bytes)?;
-        journal.add(key, self.name, &self.file, start, &batch.bytes);
-        self.is_journaled = true;
+        let file = self.journaled_file.get_or_insert_with(|| JournaledLog::around(&self.file));
+        journal.add(key, self.name, file, start, &batch.bytes);
         self.end = end;
         let votes = batch.votes.iter().map(|(decree, offset)| (*decree, offset + start)).collect();
         self.unpublished.push((votes, end));
@@ -315,6 +319,9 @@ impl LogWriter {
             self.name = name;
             self.file = file;
             self.can_cut = true;
+        }
+        if start / CACHED < end / CACHED {
+            self.file.leave_cache_before((end / CACHED - 1) * CACHED);
         }
         self.end = end;
         for (_, offset) in &mut batch.votes {

@@ -12,7 +12,7 @@
 //! | `identity.rs` | the identity file |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
-//! | `journal.rs` | [`Journal`]: makes the records of many replicas durable at once |
+//! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
 //! | `log_index.rs` | [`LogIndex`]: the position of each vote, for reading and serving the log |
 //! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |
 //! | `checkpoint_reader.rs` | [`CheckpointReader`]: reads and verifies a checkpoint |
@@ -76,7 +76,7 @@ pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file
 pub use identity::{IdentityAtStart, read_identity};
 pub use journal::{
     EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, journal_path_from,
-    missing_from_logs, read_journal_mark,
+    missing_from_logs, read_journal_mark, recover_from_journal,
 };
 pub use log_index::{IndexedLog, LogIndex, ReadBackError, Segment};
 pub use log_update::{LogUpdateError, cut_log, log_end, update_log};

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -76,7 +77,13 @@ impl DiskFile for OsFile {
     }
 
     fn leave_cache(&self) {
-        sys::leave_cache(&self.file, 0);
+        sys::leave_cache(&self.file, 0, None);
+    }
+
+    fn leave_cache_before(&self, end: u64) {
+        if let Some(length) = NonZeroU64::new(end) {
+            sys::leave_cache(&self.file, 0, Some(length));
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -103,7 +110,7 @@ impl DiskFile for OsFile {
             // After a failed write, ext4 may mark a cached page as written. A second write of that page, and later
             // ones to the same block, then succeed but cannot be read after a power failure. Removing the page from
             // the cache first avoids this.
-            sys::leave_cache(&self.file, offset);
+            sys::leave_cache(&self.file, offset, None);
             self.write_at(offset, &piece)?;
             offset += PIECE;
         }
@@ -114,7 +121,7 @@ impl DiskFile for OsFile {
             let _ = self.file.set_modified(modified);
         }
         self.file.sync_all()?;
-        sys::leave_cache(&self.file, first);
+        sys::leave_cache(&self.file, first, None);
         let (mut stored, mut offset) = (Checksum::new(), first);
         while offset < size {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);

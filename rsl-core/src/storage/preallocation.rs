@@ -59,7 +59,7 @@ impl Preallocation {
             // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
             end
         } else {
-            match file.write_at(end, &vec![0; self.zeroes]) {
+            match write_zeroes(file, end, ahead) {
                 Ok(()) => end + ahead,
                 // The disk may still have enough space for the record.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -94,6 +94,16 @@ impl Preallocation {
         // Reserved blocks do not change the file size, so no sync is needed.
         if self.is_zeroed() { file.sync() } else { Ok(()) }
     }
+}
+
+/// Writes `count` zeroes at `offset`, in small pieces. Linux caches a large write in large units, and every later write or sync
+/// of one record would visit all blocks of its unit.
+pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::Result<()> {
+    static PIECE: [u8; 32 * 1024] = [0; _];
+    (0..count).step_by(PIECE.len()).try_for_each(|done| {
+        let length = usize::try_from(count - done).map_or(PIECE.len(), |left| left.min(PIECE.len()));
+        file.write_at(offset + done, &PIECE[..length])
+    })
 }
 
 /// The earlier name of [`Preallocation`].

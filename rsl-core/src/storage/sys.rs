@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
 
@@ -50,15 +51,16 @@ pub(super) fn reserve(file: &File, end: u64) {
 pub(super) const fn reserve(_file: &File, _end: u64) {}
 
 /// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the device again.
+/// Without a length, that is all up to the end.
 #[cfg(target_os = "linux")]
-pub(super) fn leave_cache(file: &File, offset: u64) {
+pub(super) fn leave_cache(file: &File, offset: u64, length: Option<NonZeroU64>) {
     // This is a hint: a file system without a device has no other copy to read.
-    let _ = rustix::fs::fadvise(file, offset, None, rustix::fs::Advice::DontNeed);
+    let _ = rustix::fs::fadvise(file, offset, length, rustix::fs::Advice::DontNeed);
 }
 
 /// Removes pages from the page cache. Only Linux supports that for files that are not opened with direct I/O.
 #[cfg(not(target_os = "linux"))]
-pub(super) const fn leave_cache(_file: &File, _offset: u64) {}
+pub(super) const fn leave_cache(_file: &File, _offset: u64, _length: Option<NonZeroU64>) {}
 
 /// Renames a file and replaces an existing file of the new name.
 #[cfg(unix)]

@@ -1,5 +1,7 @@
 //! The shared journal: power failures, full files, damage, and directories that were used without it.
 
+mod damage;
+
 use super::*;
 use crate::format::JournalKey;
 
@@ -7,6 +9,11 @@ const SIZE: u64 = 64 * 1024;
 
 fn journal_path() -> PathBuf {
     PathBuf::from("/data/journal")
+}
+
+fn journal_files(disk: &MemDisk) -> Vec<PathBuf> {
+    let is_journal = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "journal");
+    disk.paths().into_iter().filter(is_journal).collect()
 }
 
 fn open_journal(disk: &MemDisk) -> (Journal, EarlierRuns) {
@@ -46,7 +53,7 @@ fn last_decree(disk: &MemDisk, number: u8, earlier: Option<&mut EarlierRuns>) ->
     restore(&directory, &settings(), &mut App::default()).unwrap().recovered.accepted.decree().0
 }
 
-/// After a power failure, a restart finds every record that the journal has committed, and none that it has not, whatever
+/// After a power failure, a restart finds every record that the journal has committed, whatever
 /// part of the logs has reached the disk. Full journal files are used again in the meantime.
 #[test]
 fn a_power_failure_loses_nothing_that_was_committed() {
@@ -54,7 +61,7 @@ fn a_power_failure_loses_nothing_that_was_committed() {
         let disk = disk();
         let (mut journal, _) = open_journal(&disk);
         let mut members = [1, 2].map(|number| Member::start(&disk, &journal, number, None));
-        let mut spare = None;
+        let (first, mut spare) = (journal.number(), None);
         for decree in 1..=200 {
             members
                 .iter_mut()
@@ -65,7 +72,7 @@ fn a_power_failure_loses_nothing_that_was_committed() {
                 spare = Some(journal.switch(spare.take()).unwrap().release().unwrap());
             }
         }
-        assert!(journal.number() > 3, "several files were used");
+        assert!(journal.number() > first + 2, "several files were used");
         members[0].write(&mut journal, 201, false);
         let failed = disk.after_power_failure(|path, unsynced| {
             if path.extension().is_some_and(|extension| extension == "log") {
@@ -76,12 +83,9 @@ fn a_power_failure_loses_nothing_that_was_committed() {
         });
         let (again, mut earlier) = open_journal(&failed);
         // With the entries that the journal has read already, and without.
-        assert_eq!(last_decree(&failed, 1, Some(&mut earlier)), 200, "{kept_of_logs} {new_logs}");
-        let count = |disk: &MemDisk| {
-            let is_journal =
-                |path: &PathBuf| path.extension().is_some_and(|extension| extension == "journal");
-            disk.paths().iter().filter(|path| is_journal(path)).count()
-        };
+        let last = if kept_of_logs == usize::MAX { 201 } else { 200 };
+        assert_eq!(last_decree(&failed, 1, Some(&mut earlier)), last, "{kept_of_logs} {new_logs}");
+        let count = |disk| journal_files(disk).len();
         assert!(count(&failed) > 1, "member 2 has not started");
         assert_eq!(last_decree(&failed, 2, Some(&mut earlier)), 200);
         assert_eq!(count(&failed), 1, "the others are not needed");
@@ -117,7 +121,7 @@ fn an_orderly_end_leaves_a_usual_directory() {
     assert_eq!(last_decree(&failed, 1, None), 1);
 }
 
-/// A damaged block before others is an error that names the journal. A missing journal is one, too.
+/// A damaged block before others is an error that names the journal.
 #[test]
 fn damage_is_detected() {
     let disk = disk();
@@ -128,15 +132,11 @@ fn damage_is_detected() {
         journal.commit().unwrap();
     }
     drop((member, journal));
-    let file =
-        disk.paths().into_iter().find(|path| path.extension().is_some_and(|e| e == "journal")).unwrap();
+    let file = journal_files(&disk).remove(0);
     let whole = disk.get(&file).unwrap();
-    let start = |bytes: Option<&[u8]>| {
+    let start = |bytes: &[u8]| {
         let disk = disk.fork();
-        match bytes {
-            Some(bytes) => disk.put(&file, bytes),
-            None => disk.remove(&file).and_then(|()| disk.remove(&journal_path())).unwrap_or_default(),
-        }
+        disk.put(&file, bytes);
         let opened = Directory::open_for(Arc::new(disk), &root(), member_id(), true);
         opened.map(drop).map_err(|error| error.to_string())
     };
@@ -146,11 +146,11 @@ fn damage_is_detected() {
     before.put(&log, &cut[..cut.len() - 600]);
     assert_eq!(missing_from_logs(&before, &root().join("1")).unwrap(), 2);
     assert_eq!(last_decree(&before, 1, None), 3);
-    assert_eq!(start(Some(&whole)), Ok(()));
+    assert_eq!(start(&whole), Ok(()));
     let mut damaged = whole.clone();
-    damaged[300] ^= 1;
-    let error = start(Some(&damaged)).unwrap_err();
-    assert!(error.contains("the block at 0 is damaged") && error.contains("/data/journal"), "{error}");
+    damaged[800] ^= 1;
+    let error = start(&damaged).unwrap_err();
+    assert!(error.contains("the block at 512 is damaged") && error.contains("/data/journal"), "{error}");
 }
 
 fn member_id() -> MemberId {
@@ -223,6 +223,10 @@ fn a_torn_beginning_of_a_used_file_is_ignored() {
             spare = Some(journal.switch(spare.take()).unwrap().release().unwrap());
         }
     }
+    // The switch releases the file and marks it unused, each with a write and a sync. Then the power fails.
+    disk.fail_after(Some(4));
+    journal.switch(spare).unwrap_err();
+    disk.fail_after(None);
     let failed = disk.after_power_failure(|_, _| 0);
     let is_used_again = |path: &PathBuf| {
         let bytes = failed.get(path).unwrap();
@@ -230,7 +234,7 @@ fn a_torn_beginning_of_a_used_file_is_ignored() {
     };
     let used_again = failed.paths().into_iter().find(is_used_again).expect("a file is used again");
     let mut torn = failed.get(&used_again).unwrap();
-    torn[600..900].fill(7);
+    torn[64..128].fill(7);
     failed.put(&used_again, &torn);
     let (_journal, mut earlier) = open_journal(&failed);
     assert_eq!(last_decree(&failed, 1, Some(&mut earlier)), decree);

@@ -1,0 +1,24 @@
+//! The journal: many replicas of a process make their log records durable with one write and one sync.
+//!
+//! Every replica also writes its records to its own log, but does not wait for the disk there. After a power failure, the next
+//! start of the replica takes the missing records from the journal. A journal file is used again when all logs
+//! that it contains records of are synced.
+//!
+//! | file | job |
+//! |---|---|
+//! | `writer.rs` | commits blocks and changes files |
+//! | `reader.rs` | reads the files, and tells an interrupted write from damage |
+//! | `recovery.rs` | repeats the writes that the logs of a directory lack |
+//! | `journaled_log.rs` | a log file that both its replica and the journal sync |
+
+mod journaled_log;
+mod reader;
+mod recovery;
+mod writer;
+
+pub(super) use journaled_log::JournaledLog;
+pub(super) use recovery::recover;
+pub use recovery::{
+    EarlierRuns, journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal,
+};
+pub use writer::{FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal};
