@@ -15,7 +15,7 @@ use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::{LegacyRestart, Outcome};
 use crate::inspect::log::{Entry, Found};
 use crate::inspect::restart::{Members, Restart, refusal};
-use crate::inspect::survey::{Show, require_directory, survey};
+use crate::inspect::survey::{Show, journal_problem, require_directory, survey};
 use crate::output;
 
 /// Bytes in a mebibyte.
@@ -114,6 +114,12 @@ impl Args {
             report.start = Some(Start::of(start));
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
+        }
+        if let Some(problem) = journal_problem(&self.dir) {
+            // The logs alone do not tell where a start ends.
+            report.start = None;
+            report.notes.retain(|note| *note != problem);
+            report.dangers.push(problem);
         }
         report.dangers.extend(refusal(&dir, &restart.ours));
         for note in &restart.ours.notes {

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use rsl_core::format::{FileName, LogScanner, Record, Step, Tail};
+use rsl_core::format::{FileName, JOURNAL_FILE, LogScanner, Record, Step, Tail};
 use rsl_core::storage::{
     CheckpointReader, Disk, Listing, OpenMode, OsDisk, change_checkpoint, change_set, changed_header,
-    cut_log, log_end, update_log,
+    cut_log, log_end, missing_from_logs, recover_from_journal, update_log,
 };
 use rsl_core::types::{Decree, MemberSet, Node, ProtocolVersion};
 use serde_json::json;
@@ -20,7 +20,7 @@ use serde_json::json;
 use crate::host::Member;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::restart::{Members, plan_start, refusal};
-use crate::inspect::survey::require_directory;
+use crate::inspect::survey::{journal_problem, require_directory};
 use crate::output;
 
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
@@ -49,6 +49,9 @@ pub struct Args {
     /// debugging: all replicas need the same change. May be repeated.
     #[arg(long, value_name = "DECREE=LIST", group = "what")]
     log_members: Vec<Reconfiguration>,
+    /// Write the records that only the journal has to the logs, after a power failure. The directory then needs no journal.
+    #[arg(long, group = "what", conflicts_with_all = ["truncate", "members", "checkpoint_version", "log_members"])]
+    leave_journal: bool,
     /// Print the planned changes without writing anything.
     #[arg(long)]
     dry_run: bool,
@@ -100,6 +103,7 @@ enum Change {
     Checkpoint { decree: Decree, from: ProtocolVersion, to: Option<ProtocolVersion>, members: MemberSet },
     Log { log: Decree, votes: usize },
     Identity,
+    Journal,
 }
 
 /// Says which member and set a directory belongs to: no longer true when it gets the members of another one.
@@ -118,6 +122,7 @@ impl fmt::Display for Change {
             Change::Log { log, votes } => {
                 write!(f, "{}: members of {votes} reconfiguration votes", FileName::Log(*log))
             }
+            Change::Journal => write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal"),
             Change::Identity => write!(f, "{IDENTITY}: removed, the directory begins a new set"),
         }
     }
@@ -143,6 +148,7 @@ pub(crate) fn give_members(dir: &Path, members: Vec<Node>) -> io::Result<Vec<Str
         members: Some(List(members)),
         checkpoint_version: None,
         log_members: Vec::new(),
+        leave_journal: false,
         dry_run: false,
         json: false,
     };
@@ -182,6 +188,16 @@ impl Args {
 
     fn plan(&self) -> io::Result<Plan> {
         let mut plan = Plan::default();
+        if self.dir.join(JOURNAL_FILE).try_exists()? {
+            // First of all: a later start would repeat the journal's writes in logs that have changed.
+            plan.changes.push(Change::Journal);
+            if !self.leave_journal || missing_from_logs(&OsDisk, &self.dir).is_err() {
+                plan.problems.extend(journal_problem(&self.dir));
+            }
+        }
+        if self.leave_journal || !plan.problems.is_empty() {
+            return Ok(plan);
+        }
         let dir = WorkingDir::open(&self.dir)?;
         let start = plan_start(&dir, &Members::Assumed)?;
         if let Some(why) = refusal(&dir, &start) {
@@ -333,6 +349,7 @@ impl Args {
                 Change::Log { log, .. } => {
                     update_log(&disk, &self.dir, *log, &plan.sets).map_err(io::Error::other)?;
                 }
+                Change::Journal => recover_from_journal(&OsDisk, &self.dir)?,
                 Change::Identity => OsDisk.remove(&self.dir.join(IDENTITY))?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));

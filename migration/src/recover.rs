@@ -14,7 +14,7 @@ use rsl_core::types::{DirectoryId, Node, SetId};
 use crate::convert::{List, give_members};
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::restart::{Members, Restart, refusal};
-use crate::inspect::survey::require_directory;
+use crate::inspect::survey::{journal_problem, require_directory};
 use crate::output;
 
 /// Make a new replica set from the directories that are left after a majority was lost for good.
@@ -134,6 +134,10 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 /// Where a replica would start with this directory, or why it would not.
 fn look_at(path: &Path) -> io::Result<Result<PlannedStart, String>> {
     require_directory(path)?;
+    if let Some(problem) = journal_problem(path) {
+        // This directory may know most, so no other one is chosen in its place.
+        return Err(io::Error::other(problem));
+    }
     let directory = WorkingDir::open(path)?;
     let restart = Restart::of(&directory, &Members::Assumed)?;
     if let Some(why) = refusal(&directory, &restart.ours) {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use migration::host::ports::{PortLease, lease};
@@ -123,6 +124,44 @@ fn a_directory_with_a_journal_opens() {
     assert!(cluster.stop(0, PATIENCE));
     inspected(&dir);
     assert!(!dir.join("journal.dat").exists());
+}
+
+/// A copy of `journal-with-notes`, whose journal file is kept without its zeroes.
+fn journal_with_notes(base: &Path) -> PathBuf {
+    let dir = copy("journal-with-notes", base);
+    fs::File::options().write(true).open(dir.join("shared/1.journal")).unwrap().set_len(32 << 20).unwrap();
+    dir
+}
+
+#[test]
+fn a_directory_whose_journal_has_notes_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let (mut cluster, _ports) = start(journal_with_notes(base.path()), base.path(), &["101"]);
+    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+}
+
+/// No tool takes the logs for the whole history while the journal has more, or is gone.
+#[test]
+fn tools_do_not_overlook_a_journal() {
+    for is_gone in [false, true] {
+        let base = tempfile::tempdir().unwrap();
+        let dir = journal_with_notes(base.path());
+        if is_gone {
+            fs::remove_file(dir.join("shared/1.journal")).unwrap();
+        }
+        let rsl = |words: &str| {
+            let output =
+                Command::new(env!("CARGO_BIN_EXE_rsl")).args(words.split(' ')).arg(&dir).output().unwrap();
+            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        };
+        for tool in ["verify", "check-upgrade", "recover", "convert --truncate"] {
+            let (ok, said) = rsl(tool);
+            let expected = if is_gone { "the files of the last run are missing" } else { "--leave-journal" };
+            assert!(!ok && said.contains(expected), "{tool}: {said}");
+        }
+        assert_eq!(rsl("convert --leave-journal").0, !is_gone);
+        assert_eq!(rsl("recover").1.contains("accepted decree 9"), !is_gone);
+    }
 }
 
 /// A member that came back without its disk, and had not heard from all others when it ended, still waits for them (HARD-395)

@@ -161,12 +161,8 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         if let Some(line) = identity::damage(&IdentityAtStart::read(&OsDisk, path)) {
             problems.add(line);
         }
-        match missing_from_logs(&OsDisk, path) {
-            Ok(0) => {}
-            Ok(count) => problems.add(format!(
-                "{JOURNAL_FILE}: {count} writes are in the journal, but not in the log; start the replica once, which repeats them"
-            )),
-            Err(error) => problems.add(format!("{JOURNAL_FILE}: {error}")),
+        if let Some(line) = journal_problem(path) {
+            problems.add(line);
         }
         for (kind, file) in dir.files() {
             // One file that cannot be read hides nothing of the others.
@@ -186,6 +182,18 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
     let kind = kind_of(path)?;
     survey_file(kind, path, show, &mut problems)?;
     Ok((Surveyed::File, problems))
+}
+
+/// Why the logs of a directory may not be its whole history: its journal has more, or cannot be read.
+pub(crate) fn journal_problem(dir: &Path) -> Option<String> {
+    match missing_from_logs(&OsDisk, dir) {
+        Ok(0) => None,
+        Ok(count) => Some(format!(
+            "{JOURNAL_FILE}: {count} writes are in the journal, but not in the log; a start of the replica repeats them, and so \
+             does `rsl convert DIR --leave-journal`"
+        )),
+        Err(error) => Some(format!("{JOURNAL_FILE}: {error}")),
+    }
 }
 
 fn survey_file(kind: Kind, path: &Path, show: &mut dyn Show, problems: &mut Problems) -> io::Result<()> {
