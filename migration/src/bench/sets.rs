@@ -23,6 +23,8 @@ type Failure = Box<dyn std::error::Error>;
 
 /// A process that does not answer has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// New sets store their identities after the first election. That is not the cost of an idle set.
+const SETTLING: Duration = Duration::from_secs(3);
 /// The number of processes, and of members of each set.
 const MEMBERS: u8 = 3;
 
@@ -211,6 +213,7 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
         input.next().is_some()
     };
     next(String::new());
+    std::thread::sleep(SETTLING);
     let (period, before) = (Duration::from_secs(args.seconds), processor_time()?);
     std::thread::sleep(period);
     let idle = processor_time()? - before;

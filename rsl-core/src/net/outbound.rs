@@ -35,7 +35,11 @@ pub(super) struct Outbound {
 
 impl PacketService {
     pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        let addresses: Vec<SocketAddrV4> = self.outbound_tokens.values().copied().collect();
+        let has_news = |out: &Outbound| {
+            out.connection.as_ref().is_some_and(|open| open.connecting || open.is_readable())
+        };
+        let addresses: Vec<SocketAddrV4> =
+            self.outbound.iter().filter(|(_, out)| has_news(out)).map(|(&address, _)| address).collect();
         let mut connected = Vec::new();
         for address in addresses {
             let Some(outbound) = self.outbound.get_mut(&address) else { continue };

@@ -1,6 +1,7 @@
 //! The loop of a replica on an event loop that it shares with other replicas. The log and the callbacks use shared threads.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mio::event::Event;
 
@@ -19,6 +20,9 @@ pub(super) static LOGS: Workers = Workers::new("rsl logs", 16);
 pub(super) static TRANSFERS: Workers = Workers::new("rsl transfers", 4);
 /// End replicas, which waits for their callbacks.
 pub(super) static ENDINGS: Workers = Workers::new("rsl endings", 2);
+
+/// A turn that leaves work is followed by another at once, while the replica's state is in the processor's cache.
+const TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
 pub(super) struct HostedLoop<C> {
@@ -58,21 +62,28 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
     fn turn(&mut self) -> Turn {
         let Some(threads) = &self.threads else { return Turn::End };
         let mut driver = threads.driver.lock();
-        let wake_at = if driver.is_logging() { threads.logging.report() } else { None };
-        let Turned { batch, is_urgent: _, stop } = driver.turn();
-        if let Some(batch) = batch {
-            let left = threads.logging.submit(batch, true);
-            assert!(left.is_none(), "the event loop never writes");
-            if let Some((journal, _)) = &threads.journal {
-                journal.submit(Arc::clone(threads) as _);
+        let mut turns = 0;
+        let timeout = loop {
+            let wake_at = if driver.is_logging() { threads.logging.report() } else { None };
+            let Turned { batch, is_urgent: _, stop } = driver.turn();
+            if let Some(batch) = batch {
+                let left = threads.logging.submit(batch, true);
+                assert!(left.is_none(), "the event loop never writes");
+                if let Some((journal, _)) = &threads.journal {
+                    journal.submit(Arc::clone(threads) as _);
+                }
             }
-        }
-        if let Some(reason) = stop {
-            drop(driver);
-            self.end_by(move |threads| threads.end(&reason));
-            return Turn::End;
-        }
-        let timeout = driver.timeout(wake_at);
+            if let Some(reason) = stop {
+                drop(driver);
+                self.end_by(move |threads| threads.end(&reason));
+                return Turn::End;
+            }
+            turns += 1;
+            let timeout = driver.timeout(wake_at);
+            if timeout != Some(Duration::ZERO) || turns == TURNS_IN_A_ROW {
+                break timeout;
+            }
+        };
         // Heartbeats may come together. Elections must not: their times are random, so that one candidate is first.
         if driver.engine.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }

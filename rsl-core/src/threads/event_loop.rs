@@ -19,9 +19,12 @@ const WAKER: Token = Token(0);
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The number of events that are taken from the system at once.
 const EVENTS: usize = 1024;
-/// [`Turn::About`]: turns that are further away than the first value wait until a multiple of the second one. Clients that do
-/// little, such as a heartbeat, then do it together. One at a time costs a wake-up and a sync for each.
-const ROUNDED: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(20));
+/// [`Turn::About`]: turns that are further away than the first value of a pair wait until a multiple of the second one. Clients
+/// that do little, such as a heartbeat, then do it together. One at a time costs a wake-up and a sync for each.
+const ROUNDED: [(Duration, Duration); 2] = [
+    (Duration::from_secs(1), Duration::from_millis(100)),
+    (Duration::from_millis(100), Duration::from_millis(20)),
+];
 /// There is one loop for this many processors, but at most [`MAX_LOOPS`].
 const PROCESSORS: usize = 2;
 const MAX_LOOPS: usize = 4;
@@ -137,8 +140,8 @@ struct Clients {
     all: BTreeMap<usize, Hosted>,
     /// The times of the next turns.
     timers: BTreeSet<(Instant, usize)>,
-    /// The clients that get a turn now.
-    due: BTreeSet<usize>,
+    /// The clients that get a turn now, some more than once in the list.
+    due: Vec<usize>,
     started: Option<Instant>,
 }
 
@@ -175,7 +178,7 @@ impl EventLoop {
                 let number = event.token().0 >> CLIENT_BITS;
                 if let Some(hosted) = clients.all.get_mut(&number) {
                     hosted.client.ready(event);
-                    clients.due.insert(number);
+                    clients.due.push(number);
                 }
             }
             events.clear();
@@ -183,7 +186,7 @@ impl EventLoop {
             let inbox = std::mem::take(&mut *self.inbox.lock());
             for (number, client) in inbox.new {
                 clients.all.insert(number, Hosted { client, wakes_at: None });
-                clients.due.insert(number);
+                clients.due.push(number);
             }
             clients.due.extend(inbox.woken);
             wake_together(|| {
@@ -221,10 +224,13 @@ impl Clients {
             && at <= now
         {
             self.timers.pop_first();
-            self.due.insert(number);
+            self.due.push(number);
         }
         let mut ended = 0;
-        for number in std::mem::take(&mut self.due) {
+        let mut due = std::mem::take(&mut self.due);
+        due.sort_unstable();
+        due.dedup();
+        for number in due {
             // A client that has ended may have been woken once more.
             let Some(hosted) = self.all.get_mut(&number) else { continue };
             let mut turn = Turn::End;
@@ -236,7 +242,7 @@ impl Clients {
             }
             match turn {
                 Turn::Within(Some(Duration::ZERO)) | Turn::About(Some(Duration::ZERO)) => {
-                    self.due.insert(number);
+                    self.due.push(number);
                 }
                 Turn::Within(timeout) | Turn::About(timeout) => {
                     now = Instant::now();
@@ -258,10 +264,7 @@ impl Clients {
 
 /// The time until a turn, rounded up if it is far away. The loop has run for the time `age`.
 fn round(age: Duration, timeout: Duration) -> Duration {
-    let (far, step) = ROUNDED;
-    if timeout < far {
-        return timeout;
-    }
+    let Some((_, step)) = ROUNDED.iter().find(|(far, _)| timeout >= *far) else { return timeout };
     let at = (age + timeout).as_micros();
     let rest = at.next_multiple_of(step.as_micros()) - at;
     timeout + Duration::from_micros(u64::try_from(rest).unwrap_or_default())
@@ -297,6 +300,7 @@ mod tests {
         assert_eq!(round(ms(7), ms(99)), ms(99));
         assert_eq!((round(ms(7), ms(100)), round(ms(13), ms(100))), (ms(113), ms(107)));
         assert_eq!(round(ms(20), ms(200)), ms(200));
+        assert_eq!((round(ms(7), ms(2000)), round(ms(93), ms(2000))), (ms(2093), ms(2007)));
     }
 
     /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends this client

@@ -66,13 +66,15 @@ impl Sleeper for Workers {
         if state.queue.is_empty() {
             return;
         }
-        if state.idle == 0 {
-            if state.threads < self.usual
-                && let Err(error) = self.start_thread(&mut state)
-            {
-                // The keeper tries again.
-                tracing::warn!(%error, "cannot create a thread for callbacks");
-            }
+        if state.idle == 0
+            && state.threads < self.usual
+            && let Err(error) = self.start_thread(&mut state)
+        {
+            // The keeper tries again.
+            tracing::warn!(%error, "cannot create a thread for callbacks");
+        }
+        // One thread is woken, and its first piece of work may hang.
+        if state.idle == 0 || state.queue.len() > 1 {
             self.call_keeper(&mut state, Instant::now() + PATIENCE);
         }
         drop(state);
@@ -172,7 +174,7 @@ impl Workers {
         }
     }
 
-    /// The body of the keeper: wakes tasks at their time, and starts threads when work waits for too long.
+    /// The body of the keeper: wakes tasks at their time, and wakes or starts threads when work waits for too long.
     fn keep(&'static self) {
         let mut state = self.state.lock();
         loop {
@@ -192,6 +194,7 @@ impl Workers {
                 let is_late = waited >= PATIENCE && is_blocked
                     || waited >= SLOW && state.threads < MANY.max(self.usual);
                 if is_late
+                    && !self.work.notify_one()
                     && state.idle == 0
                     && state.threads < MAX_THREADS
                     && let Err(error) = self.start_thread(&mut state)
@@ -318,6 +321,24 @@ mod tests {
         WORKERS.run(Box::new(move || sender.send(()).unwrap())).unwrap();
         assert_eq!(receiver.recv_timeout(LONG), Ok(()));
         drop(hanging);
+    }
+
+    /// One thread is woken for several pieces of work. If the first one hangs, an idle thread takes the next.
+    #[test]
+    fn work_that_hangs_delays_nothing_that_came_with_it() {
+        static WORKERS: Workers = Workers::new("test", 1);
+        WORKERS.run(Box::new(|| ())).unwrap();
+        let is_quiet = |state: &State| state.idle > 0 && state.keeper_wakes_at.is_none();
+        while !is_quiet(&WORKERS.state.lock()) {
+            std::thread::sleep(2 * PATIENCE);
+        }
+        let ((release, hangs), (sender, receiver)) = (mpsc::channel::<()>(), mpsc::channel());
+        crate::threads::wake_together(|| {
+            WORKERS.run(Box::new(move || assert!(hangs.recv().is_err()))).unwrap();
+            WORKERS.run(Box::new(move || sender.send(()).unwrap())).unwrap();
+        });
+        assert_eq!(receiver.recv_timeout(IDLE / 2), Ok(()));
+        drop(release);
     }
 
     /// A task runs once more when it is woken while it runs, and never on two threads at once. It is woken at its time.

@@ -127,7 +127,8 @@ impl Default for MemberId {
 
 impl Ord for MemberId {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.length.cmp(&other.length).then_with(|| self.as_bytes().cmp(other.as_bytes()))
+        // Ids are short, so a loop is faster than a call of memcmp.
+        self.length.cmp(&other.length).then_with(|| self.as_bytes().iter().cmp(other.as_bytes()))
     }
 }
 
