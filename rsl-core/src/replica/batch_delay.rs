@@ -26,7 +26,7 @@ const LONGEST_WAIT: Duration = Duration::from_millis(50);
 const LONGEST_REST: u32 = 1024;
 
 /// At most this many votes begin in the time of one.
-const MOST_OVERLAPS: u32 = 16;
+const MOST_OVERLAPS: u32 = 128;
 /// Votes overlap if they take this many times longer than a write to the log.
 const NETWORK_BOUND: u32 = 4;
 
@@ -44,7 +44,7 @@ pub(super) struct BatchDelay {
     next_rest: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
-    /// The duration of the last write to the log.
+    /// The usual duration of a write to the log.
     write: Duration,
     /// When the last requests were sent.
     sent_at: Instant,
@@ -142,8 +142,9 @@ impl BatchDelay {
     }
 
     /// The log has written a batch in this time.
-    pub(super) const fn written(&mut self, took: Duration) {
-        self.write = took;
+    pub(super) fn written(&mut self, took: Duration) {
+        // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
+        self.write = if self.write.is_zero() { took } else { took.min(self.write + self.write / 4) };
     }
 
     /// Whether a vote may begin during the present one.
@@ -151,9 +152,9 @@ impl BatchDelay {
         self.is_pipelining && self.vote > NETWORK_BOUND * self.write
     }
 
-    /// The shortest time between two votes that overlap. The disk has nothing to do for half of it at least.
+    /// The shortest time between two votes that overlap. More votes would only wait for the disk.
     fn interval(&self) -> Duration {
-        (self.vote / MOST_OVERLAPS).max(2 * self.write)
+        (self.vote / MOST_OVERLAPS).max(self.write)
     }
 
     /// When the next vote may begin during the present one.
@@ -346,14 +347,15 @@ mod tests {
         }
     }
 
-    /// Votes take 16 ms, and the log half a millisecond. With several votes in flight, requests wait for a sixteenth of a vote at
-    /// most. If the disk takes most of the time, they wait for the vote.
+    /// Votes take 16 ms, and the log one. With several votes in flight, requests wait for one write at most, also after a
+    /// stall of the disk. If the disk takes most of the time, they wait for the vote.
     #[test]
     fn votes_overlap_where_the_network_is_slow() {
-        for (is_pipelining, write, waits) in [(true, 500, 1000), (true, 4000, 16_000), (false, 500, 16_000)] {
+        for (is_pipelining, write, waits) in [(true, 800, 1000), (true, 4000, 16_000), (false, 800, 16_000)] {
             let mut fixture = Fixture::new();
             fixture.batch_delay.set_pipelining(is_pipelining);
             fixture.batch_delay.written(Duration::from_micros(write));
+            fixture.batch_delay.written(Duration::from_millis(15));
             fixture.submit(1);
             assert_eq!(fixture.take(0), 1);
             fixture.batch_delay.voted(fixture.now, Duration::from_millis(16), &fixture.admission);

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rsl_core::engine::{Recovered, Role};
+use rsl_core::engine::Role;
 use rsl_core::types::{Ballot, MemberSet};
 use rsl_core::wire::Message;
 use stateright::{Model, Property};
 
-use super::replica::{Facts, Replica, Told, Weakness, members, restart};
+use super::replica::{Facts, Replica, Start, Told, Weakness, members, restart};
 
 /// What may happen at most how often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,7 +30,7 @@ pub(crate) struct Bounds {
 /// One replica in one state, and how to get there.
 struct Local {
     member: u64,
-    disk: Arc<Recovered>,
+    disk: Arc<Start>,
     at_start: Arc<Facts>,
     told: Vec<Told>,
     /// So many of them before the rules were weakened.
@@ -119,6 +119,8 @@ pub(crate) struct Cluster {
     weakness: Weakness,
     /// Appends are durable at once: fewer states.
     syncs_at_once: bool,
+    /// Version 7 is allowed, and so many requests are chosen before the check begins.
+    pipelining: Option<u8>,
     book: Mutex<Book>,
 }
 
@@ -131,6 +133,7 @@ impl Cluster {
             bounds,
             weakness: Weakness::None,
             syncs_at_once: false,
+            pipelining: None,
             book: Mutex::default(),
         }
     }
@@ -142,6 +145,12 @@ impl Cluster {
 
     pub(crate) fn syncs_at_once(mut self) -> Cluster {
         self.syncs_at_once = true;
+        self
+    }
+
+    /// Allows several votes in flight. The first request activates that, and the second one is the first linked vote.
+    pub(crate) fn pipelining_after(mut self, requests: u8) -> Cluster {
+        self.pipelining = Some(requests);
         self
     }
 
@@ -166,7 +175,7 @@ impl Cluster {
     fn enter(
         &self,
         replica: &Replica,
-        disk: Arc<Recovered>,
+        disk: Arc<Start>,
         at_start: Arc<Facts>,
         told: Vec<Told>,
         strong: usize,
@@ -300,13 +309,15 @@ impl Cluster {
 
     fn start_again(&self, member: u64, mut facts: Facts) -> (usize, Vec<(u64, Message)>) {
         let mut disk = restart(member, &self.set, &facts.durable, self.weakness());
-        disk.relearn = facts.return_mark;
+        disk.recovered.relearn = facts.return_mark;
+        disk.pipelining = self.pipelining.is_some();
         let disk = Arc::new(disk);
         // Requests of the run before are gone with it.
         facts.ended.clear();
         let held = facts.durable.iter().map(|record| record.position().ballot).max().unwrap_or_default();
-        if disk.promised < held {
-            facts.broken = Some(format!("PROTO-14: starts with {}, {held} was durable", disk.promised));
+        if disk.recovered.promised < held {
+            facts.broken =
+                Some(format!("PROTO-14: starts with {}, {held} was durable", disk.recovered.promised));
         }
         let mut replica = Replica::start(member, &disk, &facts);
         let sent = std::mem::take(&mut replica.sent);
@@ -371,11 +382,7 @@ impl Model for Cluster {
     /// Member 1 leads; the cluster is at rest.
     fn init_states(&self) -> Vec<State> {
         self.book().weak = false;
-        let start = |member| {
-            let disk = Arc::new(restart(member, &self.set, &[], Weakness::None));
-            let facts = Arc::new(Facts::default());
-            self.enter(&Replica::start(member, &disk, &facts), disk, facts, Vec::new(), 0)
-        };
+        let start = |member| self.start_again(member, Facts::default()).0;
         let left = Bounds { rounds: 0, requests: 0, changes: 0, crashes: 0, losses: 0, repeats: 0 };
         let mut state = State { nodes: (1..=self.size).map(start).collect(), network: BTreeSet::new(), left };
         for round in 0..20 {
@@ -388,6 +395,9 @@ impl Model for Cluster {
             assert!(round < 19, "the first member comes to lead");
             let event = Event::Round(state.nodes[(node + 1) % state.nodes.len()]);
             state = self.settle(self.after(&state, node, event).unwrap_or(state));
+        }
+        for earlier in 0..self.pipelining.unwrap_or(0) {
+            state = self.settle(self.after(&state, 0, Event::Request(200 + earlier)).unwrap());
         }
         let mut book = self.book();
         book.steps.clear();
@@ -500,7 +510,12 @@ impl Model for Cluster {
             properties.push(Property::<Self>::sometimes("a request is executed", |model, state| {
                 let locals = model.locals(state);
                 let mut values = locals.iter().flat_map(|local| local.facts.executed.values());
-                values.any(|value| value.contains("request"))
+                values.any(|value| value.contains("request 0"))
+            }));
+        }
+        if self.pipelining.is_some_and(|earlier| earlier > 0) && self.bounds.requests > 1 {
+            properties.push(Property::<Self>::sometimes("votes overlap", |model, state| {
+                model.locals(state)[1..].iter().any(|local| local.facts.has_overlapping_votes())
             }));
         }
         if self.bounds.losses > 0 {

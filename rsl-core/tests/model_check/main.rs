@@ -131,6 +131,29 @@ fn nightly_two_elections() {
     check(Cluster::new(3, bounds(2, 0, 1, 0)).syncs_at_once());
 }
 
+/// [V7-12] [V7-14] [V7-21]: two votes in flight, an election and a crash among two.
+#[test]
+fn two_votes_in_flight() {
+    check(Cluster::new(2, bounds(1, 2, 0, 1)).pipelining_after(2).syncs_at_once());
+}
+
+/// [V7-4] [V7-6]: elections and a crash before, during and after the activation.
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_an_activation() {
+    check(Cluster::new(2, bounds(2, 2, 0, 1)).pipelining_after(0));
+    check(Cluster::new(3, bounds(1, 2, 0, 0)).pipelining_after(0).syncs_at_once());
+}
+
+/// [V7-16] [V7-17] [V7-19]: votes in flight meet an election among three, a crash, and a change of the set.
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_votes_in_flight() {
+    check(Cluster::new(3, bounds(1, 2, 0, 0)).pipelining_after(2).syncs_at_once());
+    check(Cluster::new(2, bounds(2, 3, 0, 1)).pipelining_after(2).syncs_at_once());
+    check(Cluster::new(2, bounds(1, 2, 1, 0)).pipelining_after(2));
+}
+
 /// Weakens a rule; the checker finds a way to break `property`.
 fn finds(weakness: Weakness, model: Cluster, property: &'static str) {
     let found = HasDiscoveries::AnyOf([property].into());

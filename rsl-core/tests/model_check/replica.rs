@@ -147,10 +147,25 @@ impl Facts {
         self.spoken = Ballot::EMPTY;
     }
 
+    /// It holds a vote that was proposed before the one before it was chosen.
+    pub(crate) fn has_overlapping_votes(&self) -> bool {
+        let overlaps = |vote: &Vote| vote.is_linked() && vote.chosen_before() < vote.decree().previous();
+        self.durable.iter().any(|record| matches!(record, Record::Vote(vote) if overlaps(vote)))
+    }
+
     /// It has spoken for a vote or candidate after it had lost its disk.
     pub(crate) const fn has_returned(&self) -> bool {
         self.returned
     }
+}
+
+/// What a replica starts with.
+pub(crate) struct Start {
+    pub(crate) recovered: Recovered,
+    /// The votes before the newest one that are not known to be chosen.
+    unpassed: Vec<Vote>,
+    /// As primary it begins to have several votes in flight.
+    pub(crate) pipelining: bool,
 }
 
 /// A running replica.
@@ -174,11 +189,11 @@ pub(crate) struct Replica {
 const NOW: Instant = Instant(1_000_000_000);
 
 impl Replica {
-    pub(crate) fn start(member: u64, disk: &Recovered, facts: &Facts) -> Replica {
+    pub(crate) fn start(member: u64, disk: &Start, facts: &Facts) -> Replica {
         let mut replica = Replica {
             member,
             weakness: Weakness::None,
-            engine: Engine::recover(settings(member), disk.clone(), member, NOW),
+            engine: Engine::recover(settings(member), disk.recovered.clone(), member, NOW),
             outbox: Outbox::default(),
             peers: Vec::new(),
             appended: AppendSeq(0),
@@ -187,6 +202,8 @@ impl Replica {
             fetch: None,
             sent: Vec::new(),
         };
+        replica.engine.restore_votes(disk.unpassed.clone());
+        replica.engine.allow_pipelining(disk.pipelining);
         replica.turns(Vec::new());
         replica
     }
@@ -461,12 +478,7 @@ impl RestoreTarget for NoApplication {
 }
 
 /// What the production restart finds after the production log writer has written these records.
-pub(crate) fn restart(
-    member: u64,
-    set: &Arc<MemberSet>,
-    records: &[Record],
-    weakness: Weakness,
-) -> Recovered {
+pub(crate) fn restart(member: u64, set: &Arc<MemberSet>, records: &[Record], weakness: Weakness) -> Start {
     let path = Path::new("data");
     let disk = MemDisk::with_directory(path);
     let settings = RestoreSettings {
@@ -487,7 +499,8 @@ pub(crate) fn restart(
     }
     log.flush().unwrap();
     drop(log);
-    let mut recovered = start().recovered;
+    let restored = start();
+    let (unpassed, mut recovered) = (restored.unpassed_votes().unwrap(), restored.recovered);
     if weakness == Weakness::ForgetsPromises {
         recovered.promised = recovered.accepted.ballot();
     }
@@ -495,5 +508,5 @@ pub(crate) fn restart(
         // As if there had been records.
         recovered.logs.iter_mut().for_each(|log| log.len = log.len.max(512));
     }
-    recovered
+    Start { recovered, unpassed, pipelining: false }
 }
