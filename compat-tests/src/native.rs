@@ -1,6 +1,7 @@
 //! Builds `librsl` and C or C++ programs against it, for tests and for `cargo xtask cpp`.
 
 use std::ffi::OsString;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -192,6 +193,24 @@ impl Build {
         run(&mut command)
     }
 
+    /// Compiles a source, unless an earlier call has compiled the same preprocessed text in the same way. Several tests and
+    /// steps need the host and the samples.
+    fn object(&self, source: &Path) -> Result<PathBuf> {
+        let mut preprocess = self.command();
+        let text = preprocess.arg("-E").arg(source).output().context("the compiler cannot be started")?;
+        let mut hasher = DefaultHasher::new();
+        (format!("{preprocess:?}"), text.stdout, text.stderr).hash(&mut hasher);
+        let directory = target().join("objects");
+        let object = directory.join(format!("{:016x}.o", hasher.finish()));
+        if !object.exists() {
+            std::fs::create_dir_all(&directory)?;
+            let new = tempfile::NamedTempFile::new_in(&directory)?.into_temp_path();
+            run(self.command().arg("-c").arg(source).arg("-o").arg(&new))?;
+            new.persist(&object)?;
+        }
+        Ok(object)
+    }
+
     /// Compiles and links a program with the static library.
     ///
     /// # Errors
@@ -243,7 +262,8 @@ pub fn build_programs(release: bool) -> Result<Vec<PathBuf>> {
         let is_c = source.extension().is_some_and(|extension| extension == "c");
         let language = if is_c { Language::C } else { Language::Cpp(11) };
         let (new, program) = (stage.path().join(&name), output.join(&name));
-        Build::new(language).arg("-O1").program(&[source], &library, &new)?;
+        let build = Build::new(language).arg("-O1");
+        build.program(&[build.object(&source)?], &library, &new)?;
         std::fs::rename(new, &program)?;
         built.push(program);
     }

@@ -136,6 +136,12 @@ fn try_one(bench: &Bench, mutant: &Mutant, seeds: u64) -> Result<Outcome> {
     let mut order = vec![mutant.expected];
     order.extend(Catcher::ALL.into_iter().filter(|catcher| *catcher != mutant.expected));
     let tried = (|| {
+        if mutant.expected == Catcher::Tests
+            && let Some(test) = recorded_test(mutant)?
+            && let Verdict::Caught(found) = bench.check_one(&test)?
+        {
+            return Ok(Some((Catcher::Tests, found)));
+        }
         for catcher in order {
             if let Verdict::Caught(found) = bench.check(catcher, seeds)? {
                 return Ok(Some((catcher, found)));
@@ -151,6 +157,14 @@ fn try_one(bench: &Bench, mutant: &Mutant, seeds: u64) -> Result<Outcome> {
         Err(error) => (None, Some(format!("{error:#}"))),
     };
     Ok(Outcome { catcher, error, took: started.elapsed() })
+}
+
+/// The test that the table names for this mutant. Trying it first saves building and running all others.
+fn recorded_test(mutant: &Mutant) -> Result<Option<String>> {
+    let document =
+        std::fs::read_to_string(root().join(DOCUMENT)).with_context(|| format!("reading {DOCUMENT}"))?;
+    let row = split(&document)?.1.lines().find(|row| row_name(row) == Some(&mutant.name));
+    Ok(row.and_then(|row| row.rsplit('|').nth(2)?.split('`').nth(1)).map(str::to_owned))
 }
 
 fn clauses(mutant: &Mutant) -> String {

@@ -3,7 +3,7 @@
 //! Needs more than a new machine has (cargo-fuzz, cargo-deny, apt packages for other targets); what is missing makes
 //! its step fail.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -18,37 +18,13 @@ use crate::managed;
 /// passed.
 pub(crate) fn run(fuzz_seconds: u64, only: Vec<String>) -> Result<bool> {
     let program = build_rsl()?;
-    let rsl = |arguments: &str| {
-        let mut command = Command::new(&program);
-        command.args(arguments.split(' ')).current_dir(root());
-        command
-    };
     let mut steps = Steps::only(only);
     steps.run("simulator", || simulate("0..20000", "nightly"));
     steps.run("simulator, with old replicas", || simulate("0..4800", "mixed"));
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));
-    for scenario in ["bootstrap", "grow", "shrink", "replace-primary", "relinquish", "promote", "upgrade"] {
-        steps.run(&format!("demo: {scenario}"), || {
-            steps::command(&mut rsl(&format!("demo --scenario {scenario} --json")))
-        });
-    }
-    steps.run("demo: 100 kills", || steps::command(&mut rsl("demo --kills 100 --requests 50000 --json")));
-    for version in 1..=6 {
-        steps.run(&format!("conformance, version {version}"), || {
-            steps::command(&mut rsl(&format!("conformance --protocol {version}")))
-        });
-        steps.run(&format!("demo, version {version}"), || {
-            steps::command(&mut rsl(&format!("demo --protocol {version} --kills 3 --requests 10000 --json")))
-        });
-    }
-    for version in [3, 6] {
-        steps.run(&format!("conformance of the legacy model, version {version}"), || {
-            steps::command(&mut rsl(&format!("conformance --legacy-model --protocol {version}")))
-        });
-    }
-    let listed = plans(&mut rsl("upgrade --list"))?;
+    steps.beside(demos_and_conformance(&program), |_| ());
+    let listed = plans(Command::new(&program).args(["upgrade", "--list"]))?;
     super::upgrades::all(&mut steps, &program, &listed);
-    steps.run("upgrade: soak", || steps::command(&mut rsl("upgrade soak --seconds 600 --json")));
     steps.run("get .NET", || steps::command(&mut Command::new(root().join(managed::GET_DOTNET))));
     windows::add_steps(&mut steps, true);
     steps.run("long tests", || {
@@ -82,6 +58,28 @@ pub(crate) fn run(fuzz_seconds: u64, only: Vec<String>) -> Result<bool> {
         steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
     });
     Ok(steps.summary())
+}
+
+fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {
+    let mut all = vec![steps::named("demo: 100 kills", rsl, "demo --kills 100 --requests 50000 --json")];
+    let mut add = |name: String, arguments: String| all.push(steps::named(name, rsl, &arguments));
+    for scenario in ["bootstrap", "grow", "shrink", "replace-primary", "relinquish", "promote", "upgrade"] {
+        add(format!("demo: {scenario}"), format!("demo --scenario {scenario} --json"));
+    }
+    for version in 1..=6 {
+        add(format!("conformance, version {version}"), format!("conformance --protocol {version}"));
+        add(
+            format!("demo, version {version}"),
+            format!("demo --protocol {version} --kills 3 --requests 10000 --json"),
+        );
+    }
+    for version in [3, 6] {
+        add(
+            format!("conformance of the legacy model, version {version}"),
+            format!("conformance --legacy-model --protocol {version}"),
+        );
+    }
+    all
 }
 
 /// The names of the plans that `rsl upgrade` brings.

@@ -1,8 +1,10 @@
-//! Runs the steps of a check one after another and sums up what they counted.
+//! Runs the steps of a check and sums up what they counted.
 
 use std::fmt;
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -88,6 +90,45 @@ impl Steps {
         self.done.push(Step { name: name.to_owned(), ok, counts, took: start.elapsed() });
     }
 
+    /// Runs commands that mostly wait, a few at a time and each as a step, while `meanwhile` runs other steps. Their output
+    /// follows in one piece each.
+    pub(crate) fn beside(
+        &mut self,
+        mut commands: Vec<(String, Command)>,
+        meanwhile: impl FnOnce(&mut Steps),
+    ) {
+        const AT_A_TIME: usize = 3;
+        commands.retain(|(name, _)| self.includes(name));
+        let queue = Mutex::new(commands.into_iter());
+        let next = || queue.lock().expect("nothing panics under this lock").next();
+        let (sender, ended) = mpsc::channel();
+        std::thread::scope(|scope| {
+            for sender in vec![sender; AT_A_TIME] {
+                scope.spawn(move || {
+                    while let Some((name, mut command)) = next() {
+                        let (start, output) = (Instant::now(), command.output());
+                        sender
+                            .send((name, command, output, start.elapsed()))
+                            .expect("the receiver outlives us");
+                    }
+                });
+            }
+            meanwhile(self);
+            for (name, command, output, took) in &ended {
+                println!("\n== {name}");
+                announce(&command);
+                let ok = output.as_ref().is_ok_and(|output| output.status.success());
+                match output {
+                    Ok(output) => {
+                        print!("{}", String::from_utf8_lossy(&[output.stderr, output.stdout].concat()))
+                    }
+                    Err(error) => println!("it cannot be started: {error}"),
+                }
+                self.done.push(Step { name, ok, counts: Counts::one(ok), took });
+            }
+        });
+    }
+
     /// Prints one line per step and the sum. True when all went well, and there was something to do.
     pub(crate) fn summary(&self) -> bool {
         println!("\n== summary");
@@ -143,6 +184,13 @@ impl Outcome {
     pub(crate) fn skipped() -> Self {
         Self { ok: true, counts: Counts { skipped: 1, ..Counts::default() } }
     }
+}
+
+/// A step for [`Steps::beside`]: a program with arguments that are separated by spaces.
+pub(crate) fn named(name: impl Into<String>, program: &Path, arguments: &str) -> (String, Command) {
+    let mut command = Command::new(program);
+    command.args(arguments.split_whitespace()).current_dir(super::sources::root());
+    (name.into(), command)
 }
 
 /// Runs a command to its end; the step passes when it exits 0.
@@ -267,6 +315,17 @@ mod tests {
         some.run("bad", || anyhow::bail!("left out"));
         some.run("a good one", || Ok(Outcome::check(true)));
         assert!(some.summary());
+    }
+
+    #[test]
+    fn steps_beside_others_count() {
+        for (program, ok) in [("true", true), ("false", false), ("no-such-program", false)] {
+            let mut steps = Steps::only(vec!["wanted".to_owned()]);
+            let commands = [("wanted", program), ("left out", "false")];
+            let commands = commands.map(|(name, program)| (name.to_owned(), Command::new(program)));
+            steps.beside(commands.into(), |steps| steps.run("wanted too", || Ok(Outcome::check(true))));
+            assert_eq!((steps.summary(), steps.done.len()), (ok, 2), "{program}");
+        }
     }
 
     #[test]

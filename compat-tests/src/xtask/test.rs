@@ -37,8 +37,6 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
     });
     native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
-    steps.run("simulator", || simulate("0..800", "ci"));
-    steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
     steps.run("tidy", || Ok(Outcome::check(tidy::run()?)));
     steps.run("clauses of complete files", || {
         let complete: Result<Vec<Selection>, String> = COMPLETE.iter().map(|file| file.parse()).collect();
@@ -46,18 +44,20 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     });
     // The tests have built it.
     let rsl = built_binary("debug", "rsl");
-    steps.run("host contract", || steps::command(Command::new(&rsl).arg("conformance")));
-    steps.run("host contract, version 3", || {
-        steps::command(Command::new(&rsl).args(["conformance", "--protocol", "3"]))
-    });
-    steps.run("host contract, legacy model", || {
-        steps::command(Command::new(&rsl).args(["conformance", "--legacy-model"]))
+    let waiting = vec![
+        steps::named("host contract", &rsl, "conformance"),
+        steps::named("host contract, version 3", &rsl, "conformance --protocol 3"),
+        steps::named("host contract, legacy model", &rsl, "conformance --legacy-model"),
+        steps::named("demo", &rsl, "demo"),
+    ];
+    steps.beside(waiting, |steps| {
+        steps.run("simulator", || simulate("0..800", "ci"));
+        steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     steps.run("managed bindings", dotnet::step);
     install::check(&mut steps);
     readme::add_steps(&mut steps);
-    steps.run("demo", || steps::command(Command::new(&rsl).arg("demo")));
     super::upgrades::usual(&mut steps, &rsl);
     Ok(steps.summary())
 }

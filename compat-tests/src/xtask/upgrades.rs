@@ -8,12 +8,12 @@ use anyhow::Result;
 use super::steps::{self, Outcome, Steps};
 use crate::{managed, native};
 
-const TLS: &[&str] = &["--tls"];
+const TLS: &str = "--tls";
 
 /// What every change must pass: the usual course to the C++ host with TLS, swaps by kill to the C# host, and a network that
 /// fails during an upgrade to the Rust host.
-const USUAL: [(&str, &str, &[&str]); 3] =
-    [("classic-3", "cpp", TLS), ("crash-swap", "csharp", &[]), ("partitioned-primary", "rust", &[])];
+const USUAL: [(&str, &str, &str); 3] =
+    [("classic-3", "cpp", TLS), ("crash-swap", "csharp", ""), ("partitioned-primary", "rust", "")];
 
 /// Those that also run with TLS at night.
 const WITH_TLS: [(&str, &str); 4] = [
@@ -25,39 +25,46 @@ const WITH_TLS: [(&str, &str); 4] = [
 
 /// Plays the usual plans; without mono the one with the C# host is skipped.
 pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
+    let mut plays = Vec::new();
     for (plan, new, options) in USUAL {
-        steps.run(&format!("upgrade: {plan}, {new} host"), || {
-            match new {
-                "cpp" => drop(native::build_programs(false)?),
-                "csharp" if !managed::has_mono() => {
-                    println!("skipped: mono is not here: {}", managed::GET_MONO);
-                    return Ok(Outcome::skipped());
-                }
-                "csharp" => managed::build_framework(false)?,
-                _rust => {}
-            }
-            play(rsl, plan, new, options)
-        });
-    }
-}
-
-/// Plays all plans with the Rust host, and each with one of the others.
-pub(crate) fn all(steps: &mut Steps, rsl: &Path, plans: &[String]) {
-    steps.run("the C++ and the C# host are built", || {
-        native::build_programs(true)?;
-        managed::build_framework(true)?;
-        Ok(Outcome::check(true))
-    });
-    for (number, plan) in plans.iter().enumerate() {
-        for new in ["rust", ["cpp", "csharp"][number % 2]] {
-            steps.run(&format!("upgrade: {plan}, {new} host"), || play(rsl, plan, new, &[]));
+        let play = play(rsl, plan, new, options);
+        if new == "csharp" && !managed::has_mono() {
+            steps.run(&play.0, || {
+                println!("skipped: mono is not here: {}", managed::GET_MONO);
+                Ok(Outcome::skipped())
+            });
+        } else {
+            plays.push(play);
         }
     }
-    for (plan, new) in WITH_TLS {
-        steps.run(&format!("upgrade: {plan} with TLS, {new} host"), || play(rsl, plan, new, TLS));
+    run(steps, plays, false);
+}
+
+/// Plays all plans with the Rust host, and each with one of the others; and random steps for ten minutes.
+pub(crate) fn all(steps: &mut Steps, rsl: &Path, plans: &[String]) {
+    let mut plays = vec![steps::named("upgrade: soak", rsl, "upgrade soak --seconds 600 --json")];
+    for (number, plan) in plans.iter().enumerate() {
+        plays.extend(["rust", ["cpp", "csharp"][number % 2]].map(|new| play(rsl, plan, new, "")));
+    }
+    plays.extend(WITH_TLS.map(|(plan, new)| play(rsl, plan, new, TLS)));
+    run(steps, plays, true);
+}
+
+/// Builds the hosts, unless no plan is selected, and plays the plans.
+fn run(steps: &mut Steps, plays: Vec<(String, Command)>, release: bool) {
+    let Some((first, _)) = plays.iter().find(|(name, _)| steps.includes(name)) else { return };
+    match build_hosts(release) {
+        Ok(()) => steps.beside(plays, |_| ()),
+        Err(error) => steps.run(first, || Err(error.context("no plan was played: the hosts do not build"))),
     }
 }
 
-fn play(rsl: &Path, plan: &str, new: &str, options: &[&str]) -> Result<Outcome> {
-    steps::command(Command::new(rsl).args(["upgrade", plan, "--new", new]).args(options))
+fn build_hosts(release: bool) -> Result<()> {
+    native::build_programs(release)?;
+    if managed::has_mono() { managed::build_framework(release) } else { Ok(()) }
+}
+
+fn play(rsl: &Path, plan: &str, new: &str, options: &str) -> (String, Command) {
+    let name = format!("upgrade: {plan}, {new} host {options}");
+    steps::named(name.trim_end(), rsl, &format!("upgrade {plan} --new {new} {options}"))
 }

@@ -48,7 +48,9 @@ struct State {
     directories: BTreeSet<PathBuf>,
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
-    renames: Vec<NameChange>,
+    /// The unsynced changes of each directory, with their places in the order of all changes.
+    renames: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
+    rename_count: u64,
     files: Vec<Content>,
     locked: BTreeSet<PathBuf>,
     /// Calls that change something, counted down to the one at which the power goes off.
@@ -143,10 +145,10 @@ fn to_usize(number: u64) -> usize {
 
 fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     let start = to_usize(offset);
-    if content.len() < start + bytes.len() {
-        content.resize(start + bytes.len(), 0);
-    }
-    content[start..start + bytes.len()].copy_from_slice(bytes);
+    content.resize(content.len().max(start), 0);
+    let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - start));
+    content[start..start + inside.len()].copy_from_slice(inside);
+    content.extend_from_slice(beyond);
 }
 
 /// The pieces of a write that a disk, or persistent memory, writes at once, and where.
@@ -214,7 +216,9 @@ impl State {
 
     fn rename_to(&mut self, change: NameChange) {
         change.apply(&mut self.names);
-        self.renames.push(change);
+        self.rename_count += 1;
+        let directory = change.directory().map(Path::to_owned).unwrap_or_default();
+        self.renames.entry(directory).or_default().push((self.rename_count, change));
     }
 }
 
@@ -300,9 +304,9 @@ impl SimDisk {
         if crash == Crash::Kill {
             return;
         }
-        let changes = std::mem::take(&mut state.renames);
+        let changes: BTreeMap<_, _> = std::mem::take(&mut state.renames).into_values().flatten().collect();
         let kept = if rng.chance(300) { changes.len() } else { rng.index(changes.len() + 1) };
-        for change in &changes[..kept] {
+        for change in changes.values().take(kept) {
             change.apply(&mut state.durable_names);
         }
         state.names = state.durable_names.clone();
@@ -516,13 +520,8 @@ impl Disk for SimDisk {
         if state.broken {
             return Err(io::Error::other("the sync failed"));
         }
-        let changes = std::mem::take(&mut state.renames);
-        for change in changes {
-            if change.directory() == Some(directory) {
-                change.apply(&mut state.durable_names);
-            } else {
-                state.renames.push(change);
-            }
+        for (_, change) in state.renames.remove(directory).unwrap_or_default() {
+            change.apply(&mut state.durable_names);
         }
         Ok(())
     }

@@ -15,8 +15,6 @@ use super::patch::Catcher;
 const LIMIT: Duration = Duration::from_secs(300);
 /// What the unmutated tree needs is a fraction of that.
 const POLL: Duration = Duration::from_millis(20);
-/// Features and package of everything that is built here.
-const HOW: [&str; 3] = ["--locked", "--profile", "mutants"];
 
 /// What a check said.
 #[derive(Debug)]
@@ -81,7 +79,7 @@ impl Bench {
 
     fn cargo(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        command.args(arguments).args(HOW).current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.build);
+        command.args(arguments).arg("--locked").current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.build);
         command
     }
 
@@ -92,15 +90,21 @@ impl Bench {
             Catcher::Tests => {
                 let packages = ["rsl-core", "rsl-sim", "legacy-model"];
                 let named = packages.iter().flat_map(|package| ["--package", package]);
-                self.run_tests(&named.chain(["--lib"]).collect::<Vec<_>>())
+                self.run_tests(&named.chain(["--lib"]).collect::<Vec<_>>(), &[])
             }
-            Catcher::Model => self.run_tests(&["--package", "rsl-core", "--test", "model_check"]),
+            Catcher::Model => self.run_tests(&["--package", "rsl-core", "--test", "model_check"], &[]),
         }
+    }
+
+    /// Runs one unit test of the library. A name that no test has is green.
+    pub(super) fn check_one(&self, test: &str) -> Result<Verdict> {
+        self.run_tests(&["--package", "rsl-core", "--lib"], &["--exact", test])
     }
 
     /// Up to the first cluster that breaks a rule.
     fn simulate(&self, seeds: u64) -> Result<Verdict> {
-        let built = self.cargo(&["build", "--quiet", "--package", "rsl-sim"]).output()?;
+        let built =
+            self.cargo(&["build", "--quiet", "--profile", "mutants", "--package", "rsl-sim"]).output()?;
         ensure!(built.status.success(), "it does not build:\n{}", String::from_utf8_lossy(&built.stderr));
         let name = format!("rsl-sim{}", std::env::consts::EXE_SUFFIX);
         let mut command = Command::new(self.build.join("mutants").join(name));
@@ -120,11 +124,11 @@ impl Bench {
         Ok(caught(text("rule"), text("text"), failure["seed"].as_u64().map(|seed| seed + 1)))
     }
 
-    fn run_tests(&self, which: &[&str]) -> Result<Verdict> {
+    fn run_tests(&self, which: &[&str], filter: &[&str]) -> Result<Verdict> {
         let mut failed = Vec::new();
         for binary in self.test_binaries(which)? {
             let mut command = Command::new(&binary);
-            let Some((status, output)) = self.run(&mut command)? else {
+            let Some((status, output)) = self.run(command.args(filter))? else {
                 failed.push("a test that does not end".to_owned());
                 continue;
             };
