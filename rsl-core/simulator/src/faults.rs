@@ -367,11 +367,23 @@ impl World<'_> {
     /// learner can work off answers that are older than the files they speak of, for ever [HARD-372] [HARD-378].
     pub(super) fn care(&mut self) -> Check {
         let decree = self.checker.history.last_executed();
+        // After its restart an old replica does not serve decree 0 [HARD-369]. Another old one then tries to learn that from it
+        // instead of winning an election, until the operator stops the first one for a while.
+        let hides_decree_0 = |process: &Process| {
+            process.core.is_model() && process.core.status().log_range.min_decree_in_log == Decree(1)
+        };
+        let has_decree_0 = !self.plan.bootstrap;
         for node in 0..self.nodes.len() {
             let behind = |process: &Process| process.core.is_model() && process.execution.executed < decree;
             if self.nodes[node].process.as_ref().is_some_and(behind) {
                 self.counts.legacy_restarts += 1;
                 self.crash(node, Crash::Kill, Duration::from_secs(1));
+            } else if has_decree_0
+                && decree == Decree::ZERO
+                && self.nodes[node].process.as_ref().is_some_and(hides_decree_0)
+            {
+                self.counts.legacy_restarts += 1;
+                self.keep_down(node, Crash::Kill, self.plan.patience() / 4);
             }
         }
         self.after(self.plan.patience() / 2, Event::Care);
@@ -426,8 +438,12 @@ impl World<'_> {
         let Some(primary) = process(lead) else { return false };
         let members = primary.core.status().state_members;
         let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
-        // A new member knows nobody but the primary until it has copied a checkpoint: it cannot ask another one.
-        let is_misled = |process: &Process| Some(lead) == liar && process.core.status().configuration == 0;
+        // A new member knows nobody but the primary until it has copied a checkpoint: it cannot ask another one. Neither
+        // can one that was removed and is added again.
+        let is_outside = |process: &Process| {
+            process.core.status().configuration == 0 || process.core.role() == Role::Inactive
+        };
+        let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
         let has_it = |process: &Process| process.execution.executed >= decree || is_misled(process);
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
             && members.all(|node| Some(node) == liar || process(node).is_some_and(has_it))

@@ -493,6 +493,11 @@ impl World<'_> {
 
     /// The replica is gone; what it was writing reaches the disk in part.
     pub(super) fn crash(&mut self, node: usize, crash: Crash, down: Duration) {
+        self.keep_down(node, crash, if self.is_healed() { down.min(Duration::from_secs(1)) } else { down });
+    }
+
+    /// Ends a process for this long, also in a cluster that is healed.
+    pub(super) fn keep_down(&mut self, node: usize, crash: Crash, down: Duration) {
         let Some(end) = self.end(node) else { return };
         self.checker.history.ended(member(node));
         let known = &mut self.nodes[node];
@@ -515,7 +520,6 @@ impl World<'_> {
         self.counts.crashes += 1;
         self.trace
             .note(self.now, &[14, node as u64], || format!("node {node} is gone ({crash:?}) for {down:?}"));
-        let down = if self.is_healed() { down.min(Duration::from_secs(1)) } else { down };
         self.after(down, Event::Start(node));
     }
 }
