@@ -167,7 +167,8 @@ impl LogBook {
     /// Drops each file whose successor starts at or below `needed` [XFER-42]. An empty file is no successor
     /// [HARD-373]. Returns the name of the oldest remaining file.
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
-        while self.files.len() > 1 {
+        // A vote below the name of its file replaces an earlier one, and may not be written yet. So the name counts too.
+        while self.files.get(1).is_some_and(|next| next.name <= needed) {
             let next = self.files.iter().skip(1).find_map(|file| file.votes).map(|(first, _)| first);
             if next.is_none_or(|first| first > needed) {
                 break;
@@ -205,5 +206,17 @@ mod tests {
         assert_eq!(empty.min_decree(), Decree((1 << 63) - 1), "nothing can be served");
         let opened = LogBook::new(vec![file(5, None), file(8, Some((8, 8)))], 1);
         assert_eq!(opened.min_decree(), Decree(8));
+    }
+
+    /// The file with the first vote of a decree stays, although a later file repeats that decree [XFER-42] [V7-21].
+    #[test]
+    fn a_replacing_vote_drops_no_file() {
+        let file = |name, first, last| LogFileInfo {
+            name: Decree(name),
+            votes: Some((Decree(first), Decree(last))),
+            len: 512,
+        };
+        let mut book = LogBook::new(vec![file(0, 0, 9), file(10, 9, 12)], 0);
+        assert_eq!((book.trim(Decree(9)), book.trim(Decree(10))), (Decree(0), Decree(10)));
     }
 }

@@ -211,13 +211,13 @@ impl Replay<'_> {
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         let replaces =
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
+        let is_again =
+            is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
         if replaces {
             self.replace_accepted().map_err(|error| fail(error.into()))?;
-            if let Record::Vote(vote) = &record
-                && position.decree == self.executed
-            {
-                self.accepted = vote.clone();
-            }
+        }
+        if is_again && let Record::Vote(vote) = &record {
+            self.accepted = vote.clone();
         }
         if position.decree <= self.executed && !(is_first && self.executed == Decree::ZERO) {
             return Ok(());

@@ -150,7 +150,7 @@ fn damage_is_detected() {
     let mut damaged = whole.clone();
     damaged[800] ^= 1;
     let error = start(&damaged).unwrap_err();
-    assert!(error.contains("the block at 512 is damaged") && error.contains("/data/journal"), "{error}");
+    assert!(error.contains("the block at 512 is damaged") && error.contains("1.journal"), "{error}");
 }
 
 fn member_id() -> MemberId {
@@ -180,13 +180,13 @@ fn a_directory_that_was_used_without_its_journal_keeps_its_log() {
 /// The mark leads from the data directory to the journal, also after both were moved together.
 #[test]
 fn a_journal_is_found_from_the_data_directory() {
-    let from = |data: &str, journal: &str| journal_path_from(Path::new(data), Path::new(journal));
-    assert_eq!(from("/srv/rsl/7/1", "/srv/rsl/journal"), "../../journal");
-    assert_eq!(from("/srv/rsl/7", "/srv/rsl/7/journal"), "journal");
-    assert_eq!(
-        (from("/srv/rsl", "/var/journal"), from("data", "journal")),
-        ("/var/journal".into(), "../journal".into())
-    );
+    let top = Path::new(if cfg!(windows) { "C:\\" } else { "/" });
+    let from = |data, journal| PathBuf::from(journal_path_from(&top.join(data), &top.join(journal)));
+    assert_eq!(from("srv/rsl/7/1", "srv/rsl/journal"), Path::new("../../journal"));
+    assert_eq!(from("srv/rsl/7", "srv/rsl/7/journal"), Path::new("journal"));
+    assert_eq!(from("srv/rsl", "var/journal"), top.join("var/journal"));
+    let relative = journal_path_from(Path::new("data"), Path::new("journal"));
+    assert_eq!(Path::new(&relative), Path::new("../journal"));
 }
 
 /// A replica that fails and starts again in the same process leaves nothing that keeps the files of this process for ever.

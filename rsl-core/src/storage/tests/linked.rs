@@ -61,6 +61,19 @@ fn later_votes_replace_earlier_ones() {
     }
 }
 
+/// One primary after another proposes the last chosen decree again. The newest of these votes is the accepted one.
+#[test]
+fn the_executed_decree_is_accepted_under_its_last_ballot() {
+    let mut records = chain();
+    for id in 2..=4 {
+        let disk = disk();
+        records.push(linked(3, id, &records[2], 2));
+        put_log(&disk, 0, &records);
+        assert_eq!(started(&disk), (vec![1, 2, 3], vec![], 3));
+        assert_eq!(start(&disk).0.unwrap().recovered.accepted.ballot(), ballot(id));
+    }
+}
+
 /// A copied checkpoint is ahead of the log, which holds later votes that were replaced. Their files are set aside, because the
 /// next log needs the name.
 #[test]
