@@ -92,6 +92,31 @@ fn a_checkpoint_ahead_of_replaced_votes_is_continued() {
     assert!(names(&disk).contains(&"5.log.unreachable".to_owned()), "{:?}", names(&disk));
 }
 
+/// The log holds votes 4 to 6 of a deposed primary, and continues after a copied checkpoint of another history. Without that
+/// checkpoint, nothing says that they were chosen. The start refuses, or repairs the log [V7-21] [PROTO-12].
+#[test]
+fn votes_below_an_unusable_copied_checkpoint_are_not_executed() {
+    for (copied, next, new_log) in [(6, 7, true), (4, 5, false), (5, 5, false)] {
+        let disk = disk();
+        let mut records = chain();
+        let other = linked(next, 2, &linked(next - 1, 2, &records[3], 3), next - 1);
+        if new_log {
+            put_log(&disk, next, &[other]);
+        } else {
+            records.push(other);
+        }
+        put_log(&disk, 0, &records);
+        disk.put(&root().join(format!("{copied}.codex")), b"damaged");
+        let (restored, app) = start(&disk);
+        assert_eq!(app.executed, [1, 2, 3], "checkpoint {copied}");
+        assert!(restored.unwrap_err().to_string().contains(&format!("{copied}.codex")));
+        let mut app = App::default();
+        let repaired = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap();
+        assert_eq!((app.executed, repaired.unpassed_votes().unwrap().len()), (vec![1, 2, 3], 2));
+        assert!(repaired.recovered.relearn.is_some());
+    }
+}
+
 /// A vote cannot replace what has passed: such a record is in the wrong place.
 #[test]
 fn a_vote_before_the_passed_ones_is_damage() {
