@@ -37,7 +37,11 @@ impl Replay<'_> {
                 | RestoreReason::NotNext { .. }
                 | RestoreReason::DecisionWithoutVote(_)
         );
-        self.help == Help::All && is_damage && self.voting_configuration.members.nodes.len() > 1
+        self.help == Help::All && is_damage && self.has_others()
+    }
+
+    pub(super) fn has_others(&self) -> bool {
+        self.voting_configuration.members.nodes.len() > 1
     }
 
     /// Ends the usable history at `offset` of a log, or returns the error again.
@@ -98,7 +102,8 @@ impl Replay<'_> {
     }
 
     /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write
-    /// leaves pages of zeroes.
+    /// leaves pages of zeroes. Over zeroes it may also end within the last page: a replica with others then learns again, to be
+    /// safe, but a sole member would never start.
     pub(super) fn is_damage<S: ReadAt + ?Sized>(&self, file: &S, offset: u64, tail: &TailRecord) -> bool {
         let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
         let page = usize::try_from(PAGE).unwrap_or(usize::MAX);
@@ -106,5 +111,6 @@ impl Replay<'_> {
         self.help == Help::All
             && read_exact_at(file, offset, &mut record).is_ok()
             && !record.chunks(page).any(is_zero)
+            && (self.has_others() || self.settings.zeroes_ahead == 0 || record.last() != Some(&0))
     }
 }

@@ -13,8 +13,8 @@ impl Replay<'_> {
     pub(super) fn look_for_lost_logs(&mut self) {
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
-        let has_others = self.voting_configuration.members.nodes.len() > 1;
-        if self.help >= Help::Checkpoints && self.listing.logs.is_empty() && has_history && has_others {
+        if self.help >= Help::Checkpoints && self.listing.logs.is_empty() && has_history && self.has_others()
+        {
             self.require_relearning(Promise::all_lost(self.voting_configuration.number));
             self.notes.push(Note::LogsMissing { checkpoint });
         }

@@ -132,3 +132,25 @@ fn without_others_damage_ends_the_start() {
     let error = restore_or_repair(&open(&disk), &alone, &mut App::default()).unwrap_err();
     assert!(matches!(*error.reason, RestoreReason::Damaged(_)), "{error}");
 }
+
+/// A write over zeroes that ended within its last page does not keep a sole member from starting. A wrong bit does [XFER-44].
+#[test]
+fn a_sole_member_starts_after_an_interrupted_write() {
+    for is_interrupted in [true, false] {
+        let disk = two_logs();
+        let mut bytes = disk.get(&log_name(4)).unwrap();
+        let at = bytes.len() - 400;
+        if is_interrupted {
+            bytes[at..].fill(0)
+        } else {
+            bytes[at] ^= 1
+        }
+        disk.put(&log_name(4), &bytes);
+        let alone = RestoreSettings { initial_members: Some(members(1)), zeroes_ahead: 4096, ..settings() };
+        let restored = restore_or_repair(&open(&disk), &alone, &mut App::default());
+        assert_eq!(
+            restored.ok().map(|restored| restored.recovered.accepted.decree()),
+            is_interrupted.then_some(Decree(5))
+        );
+    }
+}
