@@ -157,7 +157,12 @@ impl History {
             }
             return Ok(());
         }
-        if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
+        // With several votes in flight, a deposed primary may propose past an end that a later one has chosen.
+        let is_deposed =
+            |end| vote.is_linked() && self.chosen.get(end).is_some_and(|end| key.ballot < end.under.ballot);
+        if let Some(end) =
+            self.ends.get(&key.configuration).filter(|end| key.decree > **end && !is_deposed(*end))
+        {
             return Err(Violation::new("PROTO-23", format!("{key:?} is behind the end at {end}")));
         }
         let previous = key.configuration.checked_sub(1).and_then(|number| self.ends.get(&number));
@@ -263,6 +268,9 @@ impl History {
         proposal.forgotten.remove(&member);
         if proposal.acks.len() < majority {
             return Ok(());
+        }
+        if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
+            return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
         }
         if let Some(members) = &proposal.reconfigures {
             self.ends.insert(key.configuration, key.decree);
