@@ -9,11 +9,17 @@
 //!
 //! | test | replicas; rounds, requests, changes, crashes, repeats | states |
 //! |---|---|---|
-//! | `two_replicas` | 2; 2, 1, 0, 1, 0 | 11,428 |
-//! | `a_message_twice` | 2; 1, 1, 0, 0, 1 | 479 |
-//! | `an_election_under_a_request` | 3; 1, 1, 0, 0, 0 | 23,695 |
-//! | `a_smaller_set` | 2; 1, 1, 1, 1, 0 | 8,132 |
-//! | `a_lost_disk` | 2; 2, 1, 0, 0, 0, one loses its disk | |
+//! | `two_replicas` | 2; 2, 1, 0, 1, 0 | 19,195 |
+//! | `a_message_twice` | 2; 1, 1, 0, 0, 1 | 849 |
+//! | `an_election_under_a_request` | 3; 1, 1, 0, 0, 0 | 29,957 |
+//! | `a_smaller_set` | 2; 1, 1, 1, 1, 0 | 10,515 |
+//! | `a_lost_disk` | 2; 2, 1, 0, 0, 0, one loses its disk | 9,176 |
+//! | `two_votes_in_flight` | version 7: 2; 1, 2, 0, 1, 0, synced at once | 1,348 |
+//! | `nightly_an_activation` | version 7: 2; 2, 2, 0, 1, 0 | 130,518 |
+//! | | version 7: 3; 1, 2, 0, 0, 0, synced at once | 101,090 |
+//! | `nightly_votes_in_flight` | version 7: 3; 1, 2, 0, 0, 0, synced at once | 149,724 |
+//! | | version 7: 2; 2, 3, 0, 1, 0, synced at once | 92,926 |
+//! | | version 7: 2; 1, 2, 1, 0, 0 | 5,577 |
 //! | `nightly_an_election_and_a_crash` | 3; 1, 1, 0, 1, 0 | 195,229 |
 //! | `nightly_three_elections` | 2; 3, 1, 0, 1, 0 | 165,567 |
 //! | `nightly_two_crashes` | 2; 2, 1, 0, 2, 0 | 62,789 |
