@@ -60,9 +60,10 @@ struct Facts {
     values: BTreeMap<(Decree, Ballot), u64>,
     /// The highest ballot it ever spoke for.
     spoken: Ballot,
-    /// The newest vote it acknowledged, and whether that was linked.
+    /// The newest vote it acknowledged, whether that was linked, and its configuration.
     acked: Position,
     acked_linked: bool,
+    acked_in: u32,
     /// The configuration that an old replica has entered in a turn whose appends are not durable yet, and its size.
     entered: Option<(u32, usize)>,
     /// Tokens of this run that have not ended, with what had been acknowledged before they were given out.
@@ -201,6 +202,7 @@ impl Checker {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));
         };
         facts.acked = Position::new(key.decree, key.ballot);
+        facts.acked_in = key.configuration;
         facts.acked_linked = self.history.is_linked(&key);
         facts.spoken = facts.spoken.max(key.ballot);
         self.history.acked(member(node), key, value)
@@ -282,9 +284,11 @@ impl Checker {
         if reported.decree > asked.decree && !is_linked {
             return Err(Violation::new("PROTO-15", format!("node {node} holds {reported}, asked {asked}")));
         }
-        if order(reported) < order(facts.acked)
-            || (reported.decree == facts.acked.decree && reported.ballot < facts.acked.ballot)
-        {
+        let is_older = order(reported) < order(facts.acked)
+            || (reported.decree == facts.acked.decree && reported.ballot < facts.acked.ballot);
+        // Votes in flight may reach past the decree at which a later primary has ended their configuration.
+        let is_void = facts.acked_linked && facts.acked_in < promise.header.configuration;
+        if is_older && !is_void {
             let text = format!("node {node} reports {reported}, it acknowledged {}", facts.acked);
             return Err(Violation::new("PROTO-21", text));
         }
