@@ -219,7 +219,7 @@ impl LogIndex {
 
     /// The answer to a FetchVotes request for `decree`: the oldest file that contains a vote for it, from the last
     /// such vote on, and every later file. An empty answer means that there is nothing to send [WIRE-35] [XFER-3]
-    /// [HARD-61]. The answer ends before a file that cannot be opened.
+    /// [HARD-61]. The answer ends before a file that cannot be opened, and never begins with a replaced vote.
     #[must_use]
     pub fn segments(&self, decree: Decree) -> Vec<Segment> {
         let open = |(log, place): (LogFile, Place)| {
@@ -237,9 +237,16 @@ impl LogIndex {
 
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
         let files = self.read();
+        // Only linked votes make a later file begin below the last vote of an earlier one [V7-21].
+        let is_replaced = |at: usize, last| {
+            files
+                .iter()
+                .skip(at + 1)
+                .any(|later| later.last().is_some() && later.first <= decree && later.first < last)
+        };
         let start = files.iter().enumerate().find_map(|(at, log)| match log.last() {
             None => (decree == Decree::ZERO).then_some((at, 0)),
-            Some(_) => log.offset_of(decree).map(|offset| (at, offset)),
+            Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
         });
         let Some((first, offset)) = start else { return Vec::new() };
         let later = files.iter().skip(first).enumerate();

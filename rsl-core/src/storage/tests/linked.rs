@@ -61,6 +61,20 @@ fn later_votes_replace_earlier_ones() {
     }
 }
 
+/// A later file replaces votes of an earlier one. A learner that got those first could never follow [V7-21] [XFER-3].
+#[test]
+fn a_learner_does_not_begin_with_a_replaced_vote() {
+    let disk = disk();
+    let records = chain();
+    let again = linked(4, 2, &records[3], 3);
+    let next = linked(5, 2, &again, 3);
+    put_log(&disk, 0, &records[..6]);
+    put_log(&disk, 6, &[records[6].clone(), again, next]);
+    let restored = start(&disk).0.unwrap();
+    let first_file = |decree| restored.log.index().segments(Decree(decree)).remove(0).path;
+    assert_eq!([3, 4, 5].map(first_file), [0, 6, 6].map(log_name));
+}
+
 /// One primary after another proposes the last chosen decree again. The newest of these votes is the accepted one.
 #[test]
 fn the_executed_decree_is_accepted_under_its_last_ballot() {
