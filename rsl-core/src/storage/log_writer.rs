@@ -282,8 +282,12 @@ impl LogWriter {
         }
     }
 
-    /// Writes no zeroes after the records: with a journal they save nothing.
+    /// Writes no zeroes after the records: with a journal they save nothing. Those of the restart are removed, because
+    /// several unsynced records over zeroes could leave a hole. If that fails, so does the next write.
     pub fn without_zeroes(&mut self) {
+        if let Err(error) = self.preallocation.release(&*self.file, self.end) {
+            self.fail(self.name, &error);
+        }
         self.preallocation = Preallocation::new(self.end, 0);
     }
 

@@ -239,3 +239,15 @@ fn a_torn_beginning_of_a_used_file_is_ignored() {
     let (_journal, mut earlier) = open_journal(&failed);
     assert_eq!(last_decree(&failed, 1, Some(&mut earlier)), decree);
 }
+
+/// The restart of a zeroed log may write a record, and zeroes after it. With a journal, nothing is written over them.
+#[test]
+fn a_journaled_log_ends_with_its_last_record() {
+    let disk = disk();
+    let zeroed = RestoreSettings { zeroes_ahead: 8192, ..settings() };
+    let mut log = restore(&open(&disk), &zeroed, &mut App::default()).unwrap().log;
+    log.append(&vote(0, 1), None).unwrap();
+    log.flush().unwrap();
+    log.without_zeroes();
+    assert_eq!(disk.after_power_failure(|_, _| 0).get(&log_name(0)).unwrap().len(), 512);
+}
