@@ -328,6 +328,11 @@ impl Checker {
         if promised.member != MemberId::EMPTY {
             facts.promised = promised;
         }
+        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged one. That one is chosen and
+        // part of the state, so every log that is not behind the next vote has it too.
+        if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
+            facts.acked.ballot = facts.acked.ballot.min(position.ballot);
+        }
         facts.held = (position, value_of(accepted));
         if position.ballot != Ballot::EMPTY {
             let before = facts.values.insert((position.decree, position.ballot), value_of(accepted));
