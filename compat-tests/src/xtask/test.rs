@@ -59,6 +59,12 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     install::check(&mut steps);
     readme::add_steps(&mut steps);
     super::upgrades::usual(&mut steps, &rsl);
+    steps.run("persistent memory and RDMA devices", || {
+        println!(
+            "skipped: `cargo xtask guest` tests them in virtual machines; the tests above use stand-ins"
+        );
+        Ok(Outcome::skipped())
+    });
     Ok(steps.summary())
 }
 
