@@ -186,6 +186,7 @@ impl<'a> Replay<'a> {
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
+        self.leave_log_of_unusable_checkpoint();
         self.require_members()?;
         self.look_for_lost_logs();
         let position = self.accepted.position();

@@ -20,6 +20,19 @@ impl Replay<'_> {
         }
     }
 
+    /// Sets an empty log aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later start
+    /// could use that checkpoint [HARD-374] [STOR-17].
+    pub(super) fn leave_log_of_unusable_checkpoint(&mut self) {
+        while let [_, .., newest] = &self.logs[..]
+            && newest.end.offset == 0
+            && newest.indexed.name > self.accepted.decree().next()
+            && self.unusable.iter().any(|(decree, _)| newest.indexed.name.follows(*decree))
+        {
+            self.repeating.push(newest.indexed.name);
+            self.logs.pop();
+        }
+    }
+
     /// Handles missing votes before `found`. If an unusable checkpoint covers the gap, the history ends here;
     /// otherwise the start fails [HARD-374] [HARD-375].
     pub(super) fn gap(

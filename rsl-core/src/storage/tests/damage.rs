@@ -154,3 +154,21 @@ fn a_sole_member_starts_after_an_interrupted_write() {
         );
     }
 }
+
+/// The log for a copied checkpoint is still empty when one start cannot use that checkpoint. The next one can [HARD-374].
+#[test]
+fn a_checkpoint_that_was_unusable_once_is_used_again() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=3));
+    put_log(&disk, 10, &[]);
+    let next = empty_vote(ProtocolVersion::V4, 10, ballot(1));
+    save(&open(&disk), new_checkpoint(9, next, ballot(1)), b"state").unwrap();
+    let path = root().join("9.codex");
+    let sound = disk.get(&path).unwrap();
+    disk.put(&path, b"unreadable");
+    let mut log = start(&disk).0.unwrap().log;
+    log.append(&vote(4, 1), None).unwrap();
+    log.flush().unwrap();
+    disk.put(&path, &sound);
+    assert_eq!(start(&disk).0.unwrap().recovered.executed, Decree(9));
+}
