@@ -61,8 +61,13 @@ impl Engine {
                 }
             } else if place == Place::Next {
                 if position.is_same(&current) && !vote.same_value(&self.accepted) {
-                    // The sender has proposed two values under one ballot [DEC-21].
-                    self.report(Report::ConflictingVote(vote.header().member));
+                    if position.ballot < self.promised {
+                        // The accepted vote may be a synthetic one, with the value of a later primary [XFER-16].
+                        self.answer_not_accepted(&from, self.vote_payload);
+                    } else {
+                        // The sender has proposed two values under one ballot [DEC-21].
+                        self.report(Report::ConflictingVote(vote.header().member));
+                    }
                     continue;
                 }
                 if self.role == Role::Primary {

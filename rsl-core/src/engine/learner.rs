@@ -44,6 +44,9 @@ struct Learning {
     started_at: Position,
     /// The last vote of the stream had the value of this replica's own vote, under a lower ballot.
     same_value: Option<Decree>,
+    /// The proposer of the last vote of the stream, if this replica holds another value at that position. One of the two may be a
+    /// synthetic vote, and then a higher ballot replaces both [XFER-16].
+    conflict: Option<MemberId>,
     /// Linked votes that this replica does not have. It takes them as soon as the last of them is newer than its own newest
     /// vote [V7-18].
     pending: VecDeque<Vote>,
@@ -273,6 +276,7 @@ impl Engine {
             last: None,
             started_at: self.accepted.position(),
             same_value: None,
+            conflict: None,
             pending: VecDeque::new(),
             pending_len: 0,
         });
@@ -329,6 +333,9 @@ impl Engine {
         if position.ballot.id > MAX_BALLOT_ID || asks && !self.is_plausible(position.ballot) {
             return Learned::Failed("an implausible ballot");
         }
+        if !self.resolves_conflict(&record) {
+            return Learned::Failed("two values under one ballot");
+        }
         match record {
             Record::Prepare(prepare) => {
                 if position.ballot > self.promised {
@@ -349,6 +356,18 @@ impl Engine {
             Record::Vote(_) if self.accepted.is_linked() => Learned::Continue,
             Record::Vote(vote) => self.learn_vote(vote),
         }
+    }
+
+    /// False if the record builds on a vote that contradicts the accepted one: it would pass the wrong value [DEC-21].
+    fn resolves_conflict(&mut self, record: &Record) -> bool {
+        let Some(learning) = &mut self.learner.learning else { return true };
+        if let Record::Vote(vote) = record
+            && vote.decree() == self.accepted.decree()
+            && vote.ballot() > self.accepted.ballot()
+        {
+            learning.conflict = None;
+        }
+        learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
     /// Learns a linked vote. The log of the source may hold votes that it has replaced since, and votes that have not
@@ -422,8 +441,8 @@ impl Engine {
             return Learned::Continue; // Older history than ours.
         }
         if position == current && !vote.same_value(&self.accepted) {
-            self.report(Report::ConflictingVote(vote.header().member));
-            return Learned::Failed("two values under one ballot");
+            learning.conflict = Some(vote.header().member);
+            return Learned::Continue;
         }
         if !position.is_next(&current) {
             // The vote has a lower ballot than the log. A copy under the log's ballot keeps the log in order.
@@ -475,6 +494,9 @@ impl Engine {
     /// round [XFER-11] [XFER-15].
     fn end_learning(&mut self, caught_up: bool, empty: bool) {
         let Some(learning) = self.learner.learning.take() else { return };
+        if let Some(proposer) = learning.conflict {
+            self.report(Report::ConflictingVote(proposer));
+        }
         let advanced = self.accepted.position() != learning.started_at;
         if advanced {
             self.learner.empty.clear();

@@ -166,6 +166,15 @@ fn a_second_value_under_one_ballot_is_dropped() {
     assert_eq!(replica.log.len(), 0);
 }
 
+/// Below the promise, the accepted vote may be a synthetic one. The deposed primary has done nothing wrong [XFER-16].
+#[test]
+fn another_value_below_the_promise_is_refused_without_a_report() {
+    let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(4, 3));
+    replica.receive(2, Message::Vote(vote(at(5, 3, 2), 2, "other")));
+    assert_eq!(replica.sent_messages(), ["2: NotAccepted 5@4.3"]);
+    assert_eq!(replica.reports, []);
+}
+
 /// Status queries are answered in every role, whoever asks [PROTO-48] [WIRE-100].
 #[test]
 fn anybody_may_ask_for_the_status() {

@@ -439,6 +439,18 @@ fn the_cache_drops_repetitions_by_proposer() {
 /// A learned record that contradicts an accepted vote ends the transfer and is reported [DEC-21].
 #[test]
 fn a_contradicting_record_is_reported() {
-    let replica = learned(at(5, 2, 2), vec![record(at(5, 2, 2), "other")]);
-    assert!(replica.reports.contains(&Report::ConflictingVote(super::harness::id(2))));
+    for rest in [vec![], vec![record(at(6, 2, 2), "six")]] {
+        let replica = learned(at(5, 2, 2), [vec![record(at(5, 2, 2), "other")], rest].concat());
+        assert!(replica.reports.contains(&Report::ConflictingVote(super::harness::id(2))));
+        assert_eq!(replica.log, []);
+    }
+}
+
+/// The source has bridged a jump in the ballots with a vote that differs from the one proposed under that ballot. The vote
+/// that replaces both is learned [XFER-16].
+#[test]
+fn a_synthetic_vote_of_the_source_does_not_end_learning() {
+    let records = [at(5, 2, 2), at(5, 3, 2), at(6, 3, 2)].map(|position| record(position, "other"));
+    let replica = learned(at(5, 2, 2), records.to_vec());
+    assert_eq!((&replica.log[..], &replica.reports[..]), (&records[1..], &[][..]));
 }
