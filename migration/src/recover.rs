@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::format::{FileName, Identity};
+use rsl_core::format::Identity;
 use rsl_core::storage::{Directory, Disk, Listing, OsDisk, PlannedStart, data_directory};
 use rsl_core::types::{DirectoryId, Node, SetId};
 
@@ -192,10 +192,7 @@ fn make_set(from: &Path, nodes: &[Node], into: &Path) -> io::Result<bool> {
 /// left out: they are gone, and a member that waits for them would never vote.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
-    let listing = Listing::read(&OsDisk, from)?;
-    let logs = listing.logs.iter().map(|log| FileName::Log(*log).to_string());
-    let checkpoints = listing.checkpoints.iter().map(|decree| FileName::Checkpoint(*decree).to_string());
-    for name in logs.chain(checkpoints) {
+    for name in Listing::read(&OsDisk, from)?.history() {
         let copied =
             fs::copy(from.join(&name), to.join(&name)).and_then(|_| File::open(to.join(&name))?.sync_all());
         copied.map_err(|error| named(&from.join(&name), &error))?;

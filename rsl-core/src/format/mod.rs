@@ -31,6 +31,7 @@ pub use names::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LOCK_FILE, LegacyName, OWNER_FILE, PROMISE_FILE,
     TEMP_DIRECTORY, is_foreign,
 };
+pub(crate) use names::{copy_mark, parse_copy_mark};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
 pub use small::{Promise, PromiseError, decode_defunct, encode_defunct};

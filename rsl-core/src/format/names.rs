@@ -7,6 +7,8 @@ use crate::types::Decree;
 const LOG: &str = ".log";
 /// Suffix of checkpoint files.
 const CHECKPOINT: &str = ".codex";
+/// Suffix of the marks of copied checkpoints.
+const COPY_MARK: &str = ".copied";
 
 /// The file with the highest defunct configuration number [STOR-7].
 pub const DEFUNCT_FILE: &str = "defunct.txt";
@@ -22,6 +24,17 @@ pub const TEMP_DIRECTORY: &str = "Temp";
 pub const LOCK_FILE: &str = "rsl.lock";
 /// The file that names the process with the lock.
 pub const OWNER_FILE: &str = "rsl.owner";
+
+/// The name of the empty file which says that the state after `decree` came from another member. The linked votes that the log
+/// holds up to there may never have been chosen [V7-21].
+pub(crate) fn copy_mark(decree: Decree) -> String {
+    format!("{decree}{COPY_MARK}")
+}
+
+/// The decree in the name of a [`copy_mark`].
+pub(crate) fn parse_copy_mark(name: &str) -> Option<Decree> {
+    name.strip_suffix(COPY_MARK)?.parse().ok().map(Decree).filter(|decree| copy_mark(*decree) == name)
+}
 
 /// A log or a checkpoint, from its file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,7 +10,7 @@ use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_f
 use super::journal::{self, EarlierRuns};
 use crate::format::{
     DEFUNCT_FILE, FileName, JOURNAL_FILE, JournalMark, PROMISE_FILE, Promise, PromiseError, TEMP_DIRECTORY,
-    decode_defunct, encode_defunct, is_foreign,
+    copy_mark, decode_defunct, encode_defunct, is_foreign, parse_copy_mark,
 };
 use crate::types::{Ballot, Decree, MemberId, Position};
 
@@ -340,6 +340,18 @@ impl Listing {
     #[must_use]
     pub fn checkpoint_name(decree: Decree) -> String {
         FileName::Checkpoint(decree).to_string()
+    }
+
+    /// The names of the files that hold the history: logs, checkpoints and the marks of copied checkpoints.
+    pub fn history(&self) -> impl Iterator<Item = String> + '_ {
+        let logs = self.logs.iter().copied().map(FileName::Log);
+        let checkpoints = self.checkpoints.iter().copied().map(FileName::Checkpoint);
+        logs.chain(checkpoints).map(|name| name.to_string()).chain(self.copy_marks().map(copy_mark))
+    }
+
+    /// The decrees at which a checkpoint of another member has continued a log with linked votes.
+    pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
+        self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
     }
 
     /// The directory entry of a log or checkpoint.

@@ -1,5 +1,5 @@
 //! The replay of a working directory: selects a checkpoint, then reads the logs [STOR-59]. It writes nothing but the
-//! checkpoints that replayed requests ask for.
+//! checkpoints that replayed requests ask for, and the mark of a copied checkpoint.
 
 mod choice;
 mod damage;
@@ -179,6 +179,9 @@ impl<'a> Replay<'a> {
         save_to: Option<&Directory>,
     ) -> Result<(), RestoreError> {
         self.choose_checkpoint(target)?;
+        if let Some(directory) = save_to {
+            self.mark_copy(directory)?;
+        }
         self.take_initial_members();
         self.read_logs(target, save_to)?;
         // No log contains the promises that belong to a copied checkpoint [PROTO-14]. This one is added only after

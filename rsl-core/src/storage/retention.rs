@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::directory::{Directory, Listing};
-use crate::format::FileName;
+use crate::format::{FileName, copy_mark};
 use crate::types::Decree;
 
 /// The number of files to keep.
@@ -57,12 +57,13 @@ impl Directory {
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
+        // A mark goes one round after its logs, when their deletion is durable.
+        let marks = listing.copy_marks().filter(|mark| listing.logs.first().is_some_and(|log| log > mark));
         names
             .into_iter()
-            .filter_map(|name| {
-                let path = self.file(name);
-                self.disk.remove(&path).err().map(|error| DeleteError { path, error })
-            })
+            .map(|name| self.file(name))
+            .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
+            .filter_map(|path| self.disk.remove(&path).err().map(|error| DeleteError { path, error }))
             .collect()
     }
 }

@@ -148,6 +148,9 @@ impl Replay<'_> {
             LogScanner::new(&*file)?.records_from(0, |_, record| {
                 let Record::Vote(vote) = record else { return };
                 found = true;
+                if vote.is_linked() && !(vote.decree() == executed && vote.reconfiguration().is_some()) {
+                    return; // It is not the vote that was chosen there.
+                }
                 let own = vote.header().configuration;
                 if vote.decree() == executed {
                     number = Some(own.saturating_add(vote.reconfiguration().is_some().into()));

@@ -207,9 +207,14 @@ impl Replay<'_> {
         }
         // Without a checkpoint, decree 0 was accepted but is never executed [HARD-369].
         let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
+        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
+        // The vote was in flight when its configuration ended. The loaded checkpoint is of a later one.
+        if is_linked && record.header().configuration < self.state_configuration.number {
+            self.has_replaced |= position.decree > self.executed;
+            return Ok(());
+        }
         // This vote may replace all that the log has after the executed state. It may also be the last executed one, proposed
         // again.
-        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         let replaces =
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
@@ -285,7 +290,8 @@ impl Replay<'_> {
         }
         if previous != Position::default() {
             let found = vote.position();
-            if !found.is_next(&previous) {
+            // Only a decision ends the linked votes.
+            if !found.is_next(&previous) || self.accepted.is_linked() {
                 return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
             }
             if found.decree != previous.decree {

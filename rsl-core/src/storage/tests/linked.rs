@@ -131,6 +131,74 @@ fn votes_below_an_unusable_copied_checkpoint_are_not_executed() {
     }
 }
 
+/// Saves the checkpoint of another member, which is in configuration `number` since that decree or earlier.
+fn copy_checkpoint(disk: &MemDisk, next: Vote, number: u32) {
+    let mut new = new_checkpoint(next.decree().0 - 1, next, ballot(2));
+    new.member = member("2");
+    new.configuration.number = number;
+    if number > 1 {
+        new.configuration.initial_decree = Decree(5);
+    }
+    save(&open(disk), new, b"state").unwrap();
+}
+
+/// The directory remembers where a copied checkpoint continued the log, also when an operator deletes that checkpoint. It
+/// forgets that after the log is gone [V7-21].
+#[test]
+fn votes_below_a_deleted_copied_checkpoint_are_not_executed() {
+    let disk = disk();
+    let records = chain();
+    put_log(&disk, 0, &records);
+    let Record::Vote(next) = linked(7, 2, &linked(6, 2, &records[3], 3), 6) else { panic!("a vote") };
+    copy_checkpoint(&disk, next.clone(), 1);
+    assert_eq!(started(&disk), (vec![], vec![], 7));
+    assert!(open(&disk).retain(Retention::default()).is_empty());
+    let history: Vec<String> = Listing::read(&disk, &root()).unwrap().history().collect();
+    assert_eq!(history, ["0.log", "7.log", "6.codex", "6.copied"]);
+    disk.remove(&path("6.codex")).unwrap();
+    let (restored, app) = start(&disk);
+    assert_eq!(app.executed, [1, 2, 3]);
+    assert!(restored.unwrap_err().to_string().contains("without 6.codex"));
+
+    copy_checkpoint(&disk, next, 1);
+    for _ in 0..2 {
+        assert!(open(&disk).retain(Retention { max_checkpoints: 1, max_logs: 1 }).is_empty());
+    }
+    assert_eq!(names(&disk), ["6.codex", "7.log"]);
+}
+
+/// The others have changed the configuration at decree 4. Votes 4 to 6 of the deposed primary mean nothing in the new one,
+/// and no start executes them [V7-21].
+#[test]
+fn votes_in_flight_end_with_their_configuration() {
+    let next = |decree, configuration, ballot| {
+        let header = Header { configuration, ..header(ProtocolVersion::V6, decree, ballot) };
+        Vote::new(header, &VoteContent::default()).unwrap()
+    };
+    for next in [next(6, 2, ballot(2)), next(5, 2, ballot(2)), next(5, 0, Ballot::EMPTY)] {
+        let disk = disk();
+        put_log(&disk, 0, &chain());
+        copy_checkpoint(&disk, next.clone(), 2);
+        for _ in 0..2 {
+            let restored = start(&disk).0.unwrap();
+            assert_eq!(restored.recovered.accepted.position(), next.position());
+            assert_eq!(restored.recovered.voting_configuration.number, 2);
+            assert_eq!(restored.unpassed_votes().unwrap(), []);
+        }
+    }
+}
+
+/// Only a decision leads from linked votes to others. Without one, a copied checkpoint is missing between them.
+#[test]
+fn a_vote_by_the_old_rules_proves_nothing_about_linked_ones() {
+    let disk = disk();
+    put_log(&disk, 0, &chain());
+    put_log(&disk, 6, &[vote(6, 2), vote(7, 2)]);
+    let (restored, app) = start(&disk);
+    assert!(restored.is_err());
+    assert_eq!(app.executed, [1, 2, 3]);
+}
+
 /// A vote cannot replace what has passed: such a record is in the wrong place.
 #[test]
 fn a_vote_before_the_passed_ones_is_damage() {
