@@ -4,7 +4,7 @@ use crate::LegacyModel;
 use rsl_core::engine::{
     Consensus, Effect, Engine, Input, ReadToken, Recovered, Role, Settings, Status, Window,
 };
-use rsl_core::types::{Decree, Instant, Position};
+use rsl_core::types::{Ballot, Decree, Instant, Position};
 use rsl_core::wire::Vote;
 
 /// The engine or the model. Its functions are those of [`Consensus`].
@@ -90,6 +90,15 @@ impl Core {
     #[must_use]
     pub fn status(&self) -> Status {
         either!(self, core => core.status())
+    }
+
+    /// The highest promised ballot.
+    #[must_use]
+    pub fn promised(&self) -> Ballot {
+        match self {
+            Core::Engine(engine) => engine.promised(),
+            Core::Model(model) => model.promised,
+        }
     }
 
     /// The role.

@@ -41,8 +41,7 @@ impl Keeper {
 
 impl Process {
     fn view(&self) -> View {
-        let status = self.core.status();
-        View { role: status.role, promised: status.promised }
+        View { role: self.core.role(), promised: self.core.promised() }
     }
 
     /// When [`World::identify`] has something to do without a message.

@@ -204,7 +204,8 @@ pub(super) struct World<'a> {
     pub(super) plan: Plan,
     pub(super) rng: Rng,
     pub(super) now: Instant,
-    events: BTreeMap<(Instant, u64), Event>,
+    /// Boxed, because the map moves its values at every change.
+    events: BTreeMap<(Instant, u64), Box<Event>>,
     serial: u64,
     pub(super) network: Network,
     pub(super) nodes: Vec<Node>,
@@ -295,14 +296,14 @@ impl<'a> World<'a> {
                 return Err(Violation::new("progress", "nothing is left to happen"));
             };
             self.now = at;
-            self.happen(event)?;
+            self.happen(*event)?;
         }
         self.checker.finish()
     }
 
     pub(super) fn at(&mut self, at: Instant, event: Event) {
         self.serial += 1;
-        self.events.insert((at.max(self.now), self.serial), event);
+        self.events.insert((at.max(self.now), self.serial), Box::new(event));
     }
 
     pub(super) fn after(&mut self, time: Duration, event: Event) {
