@@ -191,6 +191,9 @@ enum Command {
         /// How long to fuzz each target.
         #[arg(long, default_value_t = 600, value_name = "SECONDS")]
         fuzz_seconds: u64,
+        /// The first of the simulator's seeds. Other seeds find other faults.
+        #[arg(long, default_value_t = 0, value_name = "SEED")]
+        first_seed: u64,
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
@@ -215,7 +218,7 @@ pub fn main() -> ExitCode {
         Command::Arm => arm::run(),
         Command::Test { only } => test::run(only),
         Command::Sanitize { only } => sanitize::run(only),
-        Command::Nightly { fuzz_seconds, only } => nightly::run(fuzz_seconds, only),
+        Command::Nightly { fuzz_seconds, first_seed, only } => nightly::run(fuzz_seconds, first_seed, only),
         Command::Guest { rsl, only } => guest::run(rsl, only),
         Command::InGuest { role } => guest::run_inside(&role),
         Command::Nuget => nuget::run(false),

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 
 use super::sources::{files, root};
 use super::steps::{self, Outcome, Steps};
@@ -14,35 +14,25 @@ use super::test::{built_binary, cargo, simulate};
 use super::{arm, compatibility, dist, dotnet, guest, instructions, mutants, nuget, sanitize, windows};
 use crate::managed;
 
+/// Simulated clusters of each profile.
+const SEEDS: u64 = 20_000;
+
 /// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
 /// passed.
-pub(crate) fn run(fuzz_seconds: u64, only: Vec<String>) -> Result<bool> {
+pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Result<bool> {
     let program = build_rsl()?;
     let mut steps = Steps::only(only);
-    steps.run("simulator", || simulate("0..20000", "nightly"));
-    steps.run("simulator, with old replicas", || simulate("0..4800", "mixed"));
+    let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
+    for profile in ["ci", "mixed", "nightly"] {
+        steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
+    }
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));
     steps.beside(demos_and_conformance(&program), |_| ());
     let listed = plans(Command::new(&program).args(["upgrade", "--list"]))?;
     super::upgrades::all(&mut steps, &program, &listed);
     steps.run("get .NET", || steps::command(&mut Command::new(root().join(managed::GET_DOTNET))));
     windows::add_steps(&mut steps, true);
-    steps.run("long tests", || {
-        steps::test_command(cargo().args([
-            "test",
-            "--workspace",
-            "--all-features",
-            "--release",
-            "--",
-            "--ignored",
-            // They ran in the step before.
-            "--skip",
-            "windows_",
-            // They need a checkout that only some have.
-            "--skip",
-            "legacy_source_",
-        ]))
-    });
+    steps.run("long tests", long_tests);
     steps.run("instructions", || instructions::run(false).map(|()| Outcome::check(true)));
     steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));
     for target in fuzz_targets()? {
@@ -58,6 +48,24 @@ pub(crate) fn run(fuzz_seconds: u64, only: Vec<String>) -> Result<bool> {
         steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
     });
     Ok(steps.summary())
+}
+
+/// The ignored tests. Only the programs that have some are built, because optimising all takes longer than the tests.
+fn long_tests() -> Result<Outcome> {
+    let mut command = cargo();
+    command.args(["test", "--workspace", "--all-features", "--release", "--no-fail-fast"]);
+    for source in files(root(), &[".rs"])? {
+        let ignores = ["#[ignore", "with_ignored_flag(true)"].iter().any(|mark| source.text.contains(mark));
+        if !ignores || source.path.contains("/xtask/") {
+            continue;
+        }
+        match source.path.split('/').collect::<Vec<_>>()[..] {
+            [_, "tests", program, ..] => command.args(["--test", program.trim_end_matches(".rs")]),
+            _ => bail!("{} has an ignored test, but is no test program", source.path),
+        };
+    }
+    // Those for Windows have a step of their own.
+    steps::test_command(command.args(["--", "--ignored", "--skip", "windows_"]))
 }
 
 fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {

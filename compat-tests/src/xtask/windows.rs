@@ -43,7 +43,7 @@ fn cross_cargo(command: &str) -> Command {
 pub(crate) fn build() -> Result<()> {
     let mut cargo = cross_cargo("build");
     // No directories of this machine, and no debug information that only gdb reads; names for backtraces stay.
-    cargo.env("RUSTFLAGS", format!("{} -Cstrip=debuginfo", contents::short_paths()?));
+    cargo.env("RUSTFLAGS", format!("{} -Cdebuginfo=0 -Cstrip=debuginfo", contents::short_paths()?));
     let built = cargo.args(["--release", "--package", "rsl-ffi", "--package", "migration"]).status()?;
     ensure!(built.success(), "the library does not build for Windows");
     let (from, to) = (cross_target().join(TARGET).join("release"), directory());

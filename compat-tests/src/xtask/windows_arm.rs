@@ -20,7 +20,7 @@ pub(crate) fn directory() -> PathBuf {
 
 /// Builds `rsl.dll`, `rsl.lib`, `rsl.def` and `rsl.exe`. Needs what `cargo xtask windows` built.
 pub(crate) fn build() -> Result<()> {
-    let flags = format!("{} -Cstrip=debuginfo", contents::short_paths()?);
+    let flags = format!("{} -Cdebuginfo=0 -Cstrip=debuginfo", contents::short_paths()?);
     let build = |command: &str, package: &[&str], more: &[OsString]| -> Result<()> {
         let mut cargo = cross_zigbuild(TARGET, command)?;
         cargo.args(["--release", "--locked", "--package"]).args(package).args(["--target", TARGET]);
