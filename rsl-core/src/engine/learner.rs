@@ -156,7 +156,9 @@ impl Engine {
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
                 if engine.accepted.is_linked() || answer.newest.is_linked {
-                    engine.is_ahead(&answer.newest) && answer.newest.position.decree >= reference.decree
+                    // A newer log may be shorter than this one. Its length matters only for reaching the live votes.
+                    engine.is_ahead(&answer.newest)
+                        && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
                     answer.newest.position.is_higher(&reference)
                 }

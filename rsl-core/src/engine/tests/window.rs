@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::harness::{Cluster, TestReplica, at, ballot, header, id, vote};
+use super::harness::{Cluster, TestReplica, at, ballot, header, id, status_response, vote};
 use crate::engine::window::{Newest, Place};
 use crate::engine::{AbortReason, Apply, Effect, Input, ReadToken, Window};
 use crate::format::Record;
@@ -270,4 +270,23 @@ fn old_votes_of_a_source_are_limited() {
         // The limit is a window and two votes: 3 MB.
         assert_eq!(replica.engine.learner.is_busy(), decree < 9, "{decree}");
     }
+}
+
+/// The log of a later primary is newer although it is shorter. That primary may need this replica for its majority, so the
+/// replica cannot wait until the other log has grown [V7-16] [V7-18].
+#[test]
+fn a_longer_log_learns_from_a_newer_one() {
+    let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
+    for decree in 6..=9 {
+        let next = linked(at(decree, 2, 2), &replica.engine.accepted, 5);
+        replica.receive(2, Message::Vote(next));
+    }
+    let newer = linked(at(7, 3, 2), &vote(at(6, 3, 2), 2, "other"), 5);
+    replica.receive(2, Message::Vote(newer.clone()));
+    let mut answer = status_response(newer.position(), at(9, 2, 2), 2, 0);
+    if let Message::StatusResponse(response) = &mut answer {
+        response.header.payload = replica.engine.mark_of(&Newest::of(&newer));
+    }
+    replica.receive(2, answer);
+    assert!(replica.engine.is_learning());
 }
