@@ -219,6 +219,20 @@ impl History {
         });
     }
 
+    /// `owner` has told `member` that its durable log ends at `decree`. A member that has lost its disk does not learn the later
+    /// proposals, so the owner must not count its forgotten acknowledgements of them [HARD-395]. If it does, it executes a decree
+    /// that is not chosen here.
+    pub(super) fn left_out(&mut self, member: MemberId, owner: MemberId, configuration: u32, decree: Decree) {
+        let majority = self.majority(configuration);
+        let after = Key { configuration, decree: Decree(decree.0.saturating_add(1)), ballot: Ballot::EMPTY };
+        for (key, proposal) in self.proposals.range_mut(after..) {
+            let is_open = key.configuration == configuration && proposal.acks.len() < majority;
+            if is_open && key.ballot.member == owner && proposal.forgotten.remove(&member) {
+                proposal.acks.remove(&member);
+            }
+        }
+    }
+
     fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {
         let configurations = &self.configurations;
         for (key, proposal) in &mut self.proposals {
@@ -361,6 +375,27 @@ mod tests {
     use crate::plan::{member, member_set};
     use rsl_core::types::ProtocolVersion;
     use rsl_core::wire::{Header, VoteContent};
+
+    /// A forgotten acknowledgement counts until the owner has answered its giver without that vote.
+    #[test]
+    fn a_forgotten_acknowledgement_ends_with_a_status_that_leaves_the_vote_out() {
+        let (owner, other) = (member(0), member(1));
+        for (lost, reported, chosen) in [(true, 1, false), (true, 2, true), (false, 1, true)] {
+            let mut history = History::default();
+            history.first_configuration(1, member_set(0..3));
+            let header = Header::new(ProtocolVersion::V6, owner, Decree(2), 1, Ballot::new(1, owner));
+            let vote = Vote::new(header, &VoteContent::default()).unwrap();
+            let (key, value) = (Key::of(&vote), value_of(&vote));
+            history.proposed(&vote).unwrap();
+            history.acked(other, key, value).unwrap();
+            if lost {
+                history.forgotten(other);
+            }
+            history.left_out(other, owner, 1, Decree(reported));
+            history.acked(owner, key, value).unwrap();
+            assert_eq!(history.is_chosen(&key), chosen);
+        }
+    }
 
     /// A vote that only its owner held is gone with the owner's disk. Whoever finds it in its cache later makes no majority.
     #[test]

@@ -434,6 +434,10 @@ impl World<'_> {
                 format!("node {to} gets {:?} {} from {from}", message.id(), message.header().position())
             });
             let from = Origin { connection, direction, address: address(arrival.from.node) };
+            if let Message::StatusResponse(response) = &message {
+                let (to, header) = (crate::plan::member(arrival.to.node), &response.header);
+                self.checker.history.left_out(to, header.member, header.configuration, header.decree);
+            }
             self.recognize(arrival.to, &from, &message, &bytes)?;
             self.give(arrival.to, Input::Message { from, message });
         }
