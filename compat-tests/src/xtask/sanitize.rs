@@ -36,7 +36,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         let mut loom = cargo();
         loom.args(["test", "--package", "rsl-core", "--lib", "--target-dir"]);
         loom.arg(crate::native::target().join("loom")).arg("explored");
-        loom.env("RUSTFLAGS", "--cfg loom").env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS);
+        loom.env("RUSTFLAGS", "--cfg rsl_loom").env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS);
         steps::test_command(&mut loom)
     });
     Ok(steps.summary())

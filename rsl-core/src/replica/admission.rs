@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-#[cfg(not(all(test, loom)))]
+#[cfg(not(all(test, rsl_loom)))]
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-#[cfg(all(test, loom))]
+#[cfg(all(test, rsl_loom))]
 use loom::sync::atomic::{AtomicBool, AtomicU64};
-#[cfg(not(all(test, loom)))]
+#[cfg(not(all(test, rsl_loom)))]
 use parking_lot::Mutex;
 
-#[cfg(all(test, loom))]
+#[cfg(all(test, rsl_loom))]
 use self::explored::Mutex;
 
 use super::{Cookie, Refused};
@@ -251,10 +251,10 @@ impl Admission {
     }
 }
 
-#[cfg(all(test, loom))]
+#[cfg(all(test, rsl_loom))]
 mod explored;
 
-#[cfg(all(test, not(loom)))]
+#[cfg(all(test, not(rsl_loom)))]
 mod tests {
     use super::*;
 

@@ -211,7 +211,7 @@ impl BatchDelay {
     }
 }
 
-#[cfg(all(test, not(loom)))]
+#[cfg(all(test, not(rsl_loom)))]
 mod tests {
     use super::*;
     use crate::replica::{Cookie, Grouping};

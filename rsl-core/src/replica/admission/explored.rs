@@ -1,6 +1,6 @@
 //! Model tests of the admission with loom: every interleaving of its lock and atomics for a few threads.
 //!
-//! `cargo xtask sanitize` runs these tests with `--cfg loom`.
+//! `cargo xtask sanitize` runs these tests with `--cfg rsl_loom`.
 
 use loom::thread;
 
