@@ -119,12 +119,19 @@ namespace ManagedRSLib.Tests
         public static TestMachine Leader(params TestMachine[] machines)
         {
             TestMachine leader = null;
+            Predicate<TestMachine> leads = machine => machine.IsRecovered && machine.GetEngineStatus().Role == ManagedRSLRole.Primary;
             Expect.Soon(() =>
             {
-                leader = Array.Find(machines, machine => machine.IsRecovered && machine.GetEngineStatus().Role == ManagedRSLRole.Primary);
-                return leader != null;
+                leader = Array.Find(machines, leads);
+                if (leader == null)
+                {
+                    return false;
+                }
+                Array.ForEach(machines, machine => machine.ChangeElectionDelay(5));
+                // An election that the short delay has scheduled may still depose it.
+                System.Threading.Thread.Sleep(1500);
+                return leads(leader);
             }, "a primary");
-            Array.ForEach(machines, machine => machine.ChangeElectionDelay(5));
             return leader;
         }
 

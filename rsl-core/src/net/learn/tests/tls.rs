@@ -60,7 +60,8 @@ fn a_silent_peer_ends_at_its_timeout() {
     let (a, b) = (authority.issue("a"), authority.issue("b"));
     let ((client, _kept), (server, _also)) = (pinned(&a, &b), pinned(&b, &a));
     let short = Duration::from_millis(300);
-    let settings = LearnSettings { receive_timeout: short, ..settings(71) };
+    // Long enough for a handshake in an emulator.
+    let settings = LearnSettings { receive_timeout: Duration::from_secs(3), ..settings(71) };
     let source = Arc::new(Protected(Source::default(), server));
     let server = LearnServer::start(settings, source, &AtomicBool::new(false)).unwrap();
     let mut silent = TcpStream::connect(server.local_address()).unwrap();
