@@ -203,6 +203,8 @@ pub struct Engine {
     pub(super) resend_at: Option<Instant>,
     /// When to invite the members of a new configuration again.
     pub(super) invite_at: Instant,
+    /// When a member first answered the status rounds of this replica from a defunct configuration. A change of role resets it.
+    pub(super) lacks_members_since: Option<Instant>,
 }
 
 impl Engine {
@@ -285,6 +287,7 @@ impl Engine {
             status_round_at: None,
             resend_at: None,
             invite_at: now,
+            lacks_members_since: None,
             settings,
         }
     }

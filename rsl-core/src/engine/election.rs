@@ -108,6 +108,7 @@ impl Engine {
     pub(super) fn set_role(&mut self, role: Role) {
         if self.role != role {
             self.claims.role_changed();
+            self.lacks_members_since = None;
             tracing::info!(from = ?self.role, to = ?role, accepted = %self.accepted.position(), promised = %self.promised, "role changes");
         }
         self.role = role;

@@ -215,6 +215,18 @@ impl Engine {
         }
     }
 
+    /// Invites a member that answers from a defunct configuration, when the status rounds have led nowhere for two election
+    /// delays. It would ask for an invitation at a vote or Prepare, but without it there may be no majority for one [HARD-396].
+    pub(super) fn invite_again(&mut self, member: MemberId) {
+        if self.role != Role::Initializing {
+            return;
+        }
+        let since = *self.lacks_members_since.get_or_insert(self.now);
+        if self.now.since(since) >= 2 * self.election_delay {
+            self.send(Destination::Peer(member), Message::Join(self.invitation()));
+        }
+    }
+
     /// Handles an invitation to a later configuration: learns from the sender [PROTO-152]. A primary does not
     /// step down for a non-member. Any other replica follows one, because the sender's history may lead to a
     /// set that this replica belongs to [DEC-17] [HARD-309]. A member of a working set ignores an

@@ -20,7 +20,13 @@ impl Engine {
         match message {
             Message::Bootstrap(bootstrap) => self.on_bootstrap_message(&from, &bootstrap),
             Message::DefunctConfiguration(header) => self.on_defunct(&from, &header),
-            message if message.header().configuration <= self.defunct => self.answer_defunct(&from),
+            message if message.header().configuration <= self.defunct => {
+                self.answer_defunct(&from);
+                let member = message.header().member;
+                if matches!(message, Message::StatusResponse(_)) && self.is_peer(member, &from) {
+                    self.invite_again(member);
+                }
+            }
             Message::Join(join) => self.on_join(&from, &join),
             Message::JoinRequest(header) => self.on_join_request(&from, &header),
             message => {

@@ -409,3 +409,19 @@ fn a_removed_member_invites_after_a_restart() {
     assert_eq!(replica.peers, [3, 4]);
     assert!(replica.sent_messages().iter().any(|sent| sent.starts_with("all: Join")));
 }
+
+/// Member 2 is down, and member 3 has missed the invitations. No vote or Prepare will make it ask for one, so this replica
+/// invites it, but only when nothing else has helped [HARD-396].
+#[test]
+fn a_member_that_is_needed_for_a_majority_is_invited_again() {
+    let set = Configuration { number: 2, ..configuration(1..=3) };
+    let disk = crate::engine::Recovered { defunct: 1, ..recovered(&set, at(7, 5, 2), ballot(5, 2)) };
+    let mut replica = TestReplica::new(settings(1), disk, 1);
+    let delay = replica.engine.election_delay;
+    for (member, wait, expected) in [(3, 0, 0), (3, 1, 0), (3, 1, 1), (77, 1, 0), (3, 0, 1)] {
+        replica.wait(delay * wait);
+        replica.receive(member, super::harness::status_response(at(3, 1, 2), at(7, 5, 2), member, 0));
+        let joins = replica.sent_messages().iter().filter(|sent| sent.contains("Join")).count();
+        assert_eq!(joins, expected);
+    }
+}
