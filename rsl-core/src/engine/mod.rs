@@ -52,6 +52,7 @@
 //! | `proposer.rs` | the primary: queue, outstanding vote, majority, resending, heartbeat |
 //! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
 //! | `learner.rs` | finds out who is ahead, fetches votes or a checkpoint from there |
+//! | `learner/records.rs` | takes the fetched votes, promises and decisions |
 //! | `returning.rs` | a member that has lost its disk: when it may vote again |
 //! | `claims.rs` | what one member alone reports: how far the engine acts on it |
 //! | `membership.rs` | the change to another configuration, invitations, defunct configurations |
