@@ -113,6 +113,17 @@ fn a_directory_with_several_votes_in_flight_opens() {
     assert_eq!(messages.last().unwrap()["msg"]["version"], 7, "{after}");
 }
 
+/// [V7-21] The log continues after the checkpoint of another member.
+#[test]
+fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("copied", base.path());
+    inspected(&dir);
+    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101", "102", "103"]);
+    assert_eq!(until(&mut cluster, |status| status["count"] == 8)["hash"], "18af93f9d93fadda");
+    assert!(dir.join("11.copied").exists());
+}
+
 /// After a power failure, the newest records are in the journal alone. The replica starts without being told of it.
 #[test]
 fn a_directory_with_a_journal_opens() {
