@@ -23,7 +23,7 @@ pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Resu
     let program = build_rsl()?;
     let mut steps = Steps::only(only);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
-    for profile in ["ci", "mixed", "nightly"] {
+    for profile in ["ci", "mixed", "pipelining", "nightly"] {
         steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
     }
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));

@@ -316,6 +316,9 @@ impl Checker {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
+        while facts.kept.last().is_some_and(|(decree, ballot)| self.history.is_void(*decree, *ballot)) {
+            facts.kept.pop_last();
+        }
         let newest = facts.kept.last().copied().unwrap_or_default();
         // What is missing has to be learned before anything is said again [HARD-374].
         let missing = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();

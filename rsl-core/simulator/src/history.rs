@@ -247,6 +247,12 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.before.is_some())
     }
 
+    /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may forget it.
+    pub(super) fn is_void(&self, decree: Decree, ballot: Ballot) -> bool {
+        let mut ended = self.ends.iter().filter(|(_, end)| **end < decree);
+        ended.any(|(&configuration, _)| self.is_linked(&Key { configuration, decree, ballot }))
+    }
+
     pub(super) fn majority(&self, configuration: u32) -> usize {
         majority_of(self.configurations.get(&configuration))
     }

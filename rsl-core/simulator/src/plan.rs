@@ -31,6 +31,9 @@ pub enum Profile {
     /// split in every version. Faults that a replica of the old library is known not to survive are left out, see
     /// `docs/TESTING.md`.
     Mixed,
+    /// Short runs with many votes in flight. Configurations change and logs are deleted often, so that deposed primaries with
+    /// a long tail of votes have to copy checkpoints.
+    Pipelining,
 }
 
 /// What happens to messages that a partition stops.
@@ -171,16 +174,18 @@ impl Plan {
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
         let initial = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
         let initial = mixture.map_or(initial, |mixture| mixture.members);
+        let pipelines = profile == Profile::Pipelining;
         // New members need string ids, which a mixture of version 4 or higher has.
-        let reconfigures =
-            rng.chance(300) && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
+        let reconfigures = rng.chance(if pipelines { 600 } else { 300 })
+            && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
         let bootstrap = rng.chance(if reconfigures { 500 } else { 50 })
             && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
         let joiners = if reconfigures { rng.index(4) } else { 0 };
         let members = initial + joiners;
         let lowest = if reconfigures || bootstrap { ProtocolVersion::V4 } else { ProtocolVersion::V1 };
         let mut dice_for_window = Some(Rng::new(seed, 8)).filter(|_| mixture.is_none());
-        dice_for_window = dice_for_window.and_then(|mut dice| dice.chance(400).then_some(dice));
+        dice_for_window =
+            dice_for_window.and_then(|mut dice| (pipelines || dice.chance(400)).then_some(dice));
         // Several votes in flight need version 6.
         let lowest = if dice_for_window.is_some() { ProtocolVersion::V6 } else { lowest };
         let lowest = mixture.map_or(lowest, |mixture| mixture.version);
@@ -190,7 +195,7 @@ impl Plan {
             None => versions(&mut rng, members, lowest),
         };
         let safety = match profile {
-            Profile::Ci | Profile::Mixed => rng.millis(20_000, 60_000),
+            Profile::Ci | Profile::Mixed | Profile::Pipelining => rng.millis(20_000, 60_000),
             Profile::Nightly => rng.millis(60_000, 300_000),
         };
         let settings = settings(&mut rng);
@@ -227,7 +232,7 @@ impl Plan {
             .map(|dice| Window { votes: dice.pick(&[1, 2, 4, 16, 1024]), bytes: dice.pick(&[1, 1 << 20]) });
         // Votes are in flight together only when the requests come faster than the answers.
         let flurry = dice_for_window.map_or(1, |mut dice| dice.pick(&[1, 3, 10]));
-        Plan {
+        let plan = Plan {
             seed,
             upgrades: rng.chance(300),
             models,
@@ -251,7 +256,29 @@ impl Plan {
             window,
             liar,
             faults,
+        };
+        if pipelines { plan.with_long_tails() } else { plan }
+    }
+
+    /// Cuts members off under load, while the others save checkpoints and delete their logs.
+    fn with_long_tails(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, 10);
+        self.window = Some(Window { votes: rng.pick(&[8, 1024]), ..Window::default() });
+        self.load = rng.millis(30, 200);
+        self.settings.max_log_len = rng.pick(&[1, 4, 8]) * 1024;
+        self.retention = Retention { max_checkpoints: 1 + rng.index(2), max_logs: 1 + rng.index(2) };
+        let reconfigures = self.faults.iter().any(|(_, fault)| *fault == Fault::Reconfigure);
+        let delay = self.settings.election_delay;
+        let mut at = delay;
+        while at + delay * 2 < self.safety {
+            let (node, lasts) = (rng.index(self.initial), rng.between(delay, delay * 2));
+            let isolate = Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts };
+            self.faults.extend([(at, isolate), (at + rng.between(delay, lasts), Fault::SaveState)]);
+            self.faults.extend(reconfigures.then(|| (at + rng.between(delay, lasts), Fault::Reconfigure)));
+            at += lasts + rng.between(Duration::ZERO, delay);
         }
+        self.faults.sort_by_key(|(at, _)| *at);
+        self
     }
 
     /// How long a healed cluster may take until it acknowledges requests again, and again until all are equal.

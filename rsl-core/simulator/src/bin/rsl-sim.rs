@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed] [--json] [--keep-going] [--jobs N]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining] [--json] [--keep-going] [--jobs N]
                [--no-shrink]
-       rsl-sim --seed N [--profile ci|nightly|mixed] [--log full]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
@@ -77,6 +77,7 @@ fn parse() -> Option<Options> {
                     "ci" => Profile::Ci,
                     "nightly" => Profile::Nightly,
                     "mixed" => Profile::Mixed,
+                    "pipelining" => Profile::Pipelining,
                     _ => return None,
                 };
             }
@@ -96,6 +97,7 @@ const fn name(profile: Profile) -> &'static str {
         Profile::Ci => "ci",
         Profile::Nightly => "nightly",
         Profile::Mixed => "mixed",
+        Profile::Pipelining => "pipelining",
     }
 }
 
