@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::sources::root;
+use super::sources::{files, root};
 use super::spec::Selection;
 use super::steps::{self, Outcome, Steps};
 use super::{clauses, dotnet, install, readme, test_programs, tidy, windows_headers};
@@ -32,6 +32,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     steps.run("the core builds without drivers", || {
         steps::command(cargo().args(["check", "--quiet", "--package", "rsl-core", "--no-default-features"]))
     });
+    steps.run("lock files", lock_files);
     steps.run("tests", test_programs::run);
     steps.run("tests in the documentation", || {
         steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
@@ -53,6 +54,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     steps.beside(waiting, |steps| {
         steps.run("simulator", || simulate("0..800", "ci"));
         steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
+        steps.run("simulator, with many votes in flight", || simulate("0..400", "pipelining"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     steps.run("managed bindings", dotnet::step);
@@ -66,6 +68,17 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         Ok(Outcome::skipped())
     });
     Ok(steps.summary())
+}
+
+/// Packages outside of the workspace are built at night only. A new dependency of the library outdates their lock files.
+fn lock_files() -> Result<Outcome> {
+    let mut outcome = Outcome::none();
+    for lock in files(root(), &["Cargo.lock"])? {
+        let manifest = root().join(lock.path).with_extension("toml");
+        let check = ["update", "--quiet", "--workspace", "--locked", "--manifest-path"];
+        outcome = outcome.and(steps::command(cargo().args(check).arg(manifest))?);
+    }
+    Ok(outcome.with_tests())
 }
 
 /// Runs seeds of the simulator, optimised: unoptimised it takes ten times as long.
