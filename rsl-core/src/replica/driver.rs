@@ -515,8 +515,7 @@ impl<C: Consensus> Driver<C> {
             configuration.members.nodes.iter().filter(|node| node.id != own).cloned().collect();
         tracing::info!(number = configuration.number, peers = peers.len(), "configuration");
         self.net.set_peers(configuration.number, &peers);
-        self.resolver.keep(&peers);
-        peers.into_iter().for_each(|peer| self.resolver.want(peer));
+        self.resolver.set_peers(&peers);
         if let Some(identity) = &mut self.identity {
             identity.enter(&configuration);
         }

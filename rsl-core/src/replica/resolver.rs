@@ -43,13 +43,25 @@ struct Wanted {
     node: Node,
     /// The time of the next attempt.
     at: Instant,
-    /// The address from which a message with the peer's id came.
-    seen: Option<Ipv4Addr>,
+    cause: Cause,
+}
+
+/// Why a peer is resolved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// A configuration begins. That is no reason to give up the address in use.
+    Configured,
+    /// The address in use does not answer.
+    Unreachable,
+    /// A message with the peer's id came from this address.
+    Seen(Ipv4Addr),
 }
 
 /// The result of resolving a peer.
 #[derive(Clone, Copy, Debug)]
 struct Found {
+    /// The address in the peer's entry at that time.
+    configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
     /// When the name of a peer with a configured address was last looked up.
@@ -57,17 +69,17 @@ struct Found {
 }
 
 impl Resolver {
-    /// Requests the address of `node`, a configured entry. The resolver tries at once, and then every 30 s until it
-    /// succeeds.
+    /// Requests the address of `node`, a configured entry that does not answer. The resolver tries at once, and then
+    /// every 30 s until it succeeds.
     pub(super) fn want(&self, node: Node) {
-        self.put(node, None);
+        self.put(node, Cause::Unreachable);
     }
 
     /// Reports that a message with the id of `node`, a configured entry, came from another address. The resolver
     /// checks whether the host name resolves to that address.
     pub(super) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
         if !node.host_name.is_empty() && !self.is_recent(node.id) {
-            self.put(node, Some(seen));
+            self.put(node, Cause::Seen(seen));
         }
     }
 
@@ -77,17 +89,22 @@ impl Resolver {
         found.and_then(|found| found.named_at).is_some_and(|at| at.elapsed() < NAME_PAUSE)
     }
 
-    fn put(&self, node: Node, seen: Option<Ipv4Addr>) {
-        self.state.lock().wanted.insert(node.id, Wanted { node, at: Instant::now(), seen });
+    fn put(&self, node: Node, cause: Cause) {
+        self.state.lock().wanted.insert(node.id, Wanted { node, at: Instant::now(), cause });
         self.changed.notify_one();
     }
 
-    /// Forgets all peers except these.
-    pub(super) fn keep(&self, peers: &[Node]) {
-        let is_peer = |id: &MemberId| peers.iter().any(|peer| peer.id == *id);
+    /// Resolves the peers of a configuration. Forgets all others, and what was found for an entry with another address.
+    pub(super) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
-        state.wanted.retain(|id, _| is_peer(id));
-        state.found.retain(|id, _| is_peer(id));
+        state.wanted.clear();
+        state
+            .found
+            .retain(|id, found| peers.iter().any(|peer| peer.id == *id && peer.ip == found.configured));
+        drop(state);
+        for peer in peers {
+            self.put(peer.clone(), Cause::Configured);
+        }
     }
 
     /// Ends the thread after the current call.
@@ -99,12 +116,12 @@ impl Resolver {
     /// The resolver thread. A task returns false when it has to wait.
     pub(super) fn run(&self, machine: &dyn StateMachine, mailbox: &Mailbox) -> bool {
         loop {
-            let (node, seen) = match self.next() {
+            let (node, cause) = match self.next() {
                 Next::Work(due) => due,
                 Next::Nothing => return false,
                 Next::End => return true,
             };
-            let Some((mut resolved, named_at)) = self.resolve(machine, &node, seen) else { continue };
+            let Some((mut resolved, named_at)) = self.resolve(machine, &node, cause) else { continue };
             let mut state = self.state.lock();
             // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
             // the peer has changed or the peer was removed.
@@ -112,7 +129,7 @@ impl Resolver {
                 continue;
             }
             state.wanted.remove(&node.id);
-            state.found.insert(node.id, Found { ip: resolved.ip, named_at });
+            state.found.insert(node.id, Found { configured: node.ip, ip: resolved.ip, named_at });
             drop(state);
             // The resolver determines only the address.
             resolved.id = node.id;
@@ -125,8 +142,9 @@ impl Resolver {
         &self,
         machine: &dyn StateMachine,
         node: &Node,
-        seen: Option<Ipv4Addr>,
+        cause: Cause,
     ) -> Option<(Node, Option<Instant>)> {
+        let seen = if let Cause::Seen(seen) = cause { Some(seen) } else { None };
         let resolved = ask(machine, node)?;
         let found = self.state.lock().found.get(&node.id).copied();
         let (used, named_at) = found.map_or((resolved.ip, None), |found| (found.ip, found.named_at));
@@ -138,7 +156,7 @@ impl Resolver {
         if is_decided || !is_asked_for {
             return Some((resolved, named_at));
         }
-        if self.is_recent(node.id) {
+        if cause == Cause::Configured || self.is_recent(node.id) {
             return Some((Node { ip: used, ..resolved }, named_at));
         }
         let mut named = addresses(node);
@@ -148,7 +166,7 @@ impl Resolver {
     }
 
     /// Waits until a peer is due, and schedules its next attempt.
-    fn next(&self) -> Next<(Node, Option<Ipv4Addr>)> {
+    fn next(&self) -> Next<(Node, Cause)> {
         let mut state = self.state.lock();
         loop {
             if state.stopped {
@@ -163,7 +181,8 @@ impl Resolver {
             };
             if wanted.at <= now {
                 wanted.at = now + RETRY;
-                return Next::Work((wanted.node.clone(), wanted.seen.take()));
+                let cause = std::mem::replace(&mut wanted.cause, Cause::Unreachable);
+                return Next::Work((wanted.node.clone(), cause));
             }
             let at = wanted.at;
             if !self.changed.wait_until(&mut state, at) {
@@ -282,6 +301,27 @@ mod tests {
         }
     }
 
+    /// Runs the resolver until nothing is wanted. Returns the address that it found last.
+    fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4Addr> {
+        let found = resolver.state.lock().wanted.len();
+        resolver.state.lock().stopped = false;
+        if found == 0 {
+            return None;
+        }
+        std::thread::scope(|scope| {
+            let thread = scope.spawn(|| resolver.run(book, mailbox));
+            while !resolver.state.lock().wanted.is_empty() {
+                std::thread::yield_now();
+            }
+            resolver.stop();
+            thread.join().unwrap();
+        });
+        match mailbox.take().pop() {
+            Some(LoopMessage::Resolved(node)) => Some(node.ip),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// For a peer with an address and a name, the address is tried first, then the address of the name. A message
     /// from another address causes a look-up of the name, but not every such message does [HARD-104].
     #[test]
@@ -295,27 +335,28 @@ mod tests {
                 Some(seen) => resolver.heard_from(moved.clone(), seen),
                 None => resolver.want(moved.clone()),
             }
-            let found = resolver.state.lock().wanted.len();
-            resolver.state.lock().stopped = false;
-            if found == 0 {
-                return None;
-            }
-            std::thread::scope(|scope| {
-                let thread = scope.spawn(|| resolver.run(&book, &mailbox));
-                while !resolver.state.lock().wanted.is_empty() {
-                    std::thread::yield_now();
-                }
-                resolver.stop();
-                thread.join().unwrap();
-            });
-            match mailbox.take().pop() {
-                Some(LoopMessage::Resolved(node)) => Some(node.ip),
-                other => panic!("{other:?}"),
-            }
+            resolved(&resolver, &book, &mailbox)
         };
         assert_eq!(next(None), Some(old));
         assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 7))), Some(Ipv4Addr::new(10, 0, 0, 7)));
         assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 8))), None, "looked up a moment ago");
+    }
+
+    /// A host may have several addresses, and its name may resolve to one where no replica listens. A configuration change
+    /// keeps the address in use, unless the entry names a new one [HARD-104].
+    #[test]
+    fn a_configuration_change_keeps_an_address_that_works() {
+        let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
+        let ip = |last| Ipv4Addr::new(10, 0, 0, last);
+        let entry = |last| Node { ip: ip(last), ..node("1", "localhost") };
+        let change = |last| {
+            resolver.set_peers(&[entry(last)]);
+            resolved(&resolver, &book, &mailbox)
+        };
+        assert_eq!([change(1), change(1)], [Some(ip(1)); 2]);
+        resolver.heard_from(entry(1), ip(7));
+        assert_eq!(resolved(&resolver, &book, &mailbox), Some(ip(7)));
+        assert_eq!([change(1), change(2)], [Some(ip(7)), Some(ip(2))]);
     }
 
     /// Peers are resolved on a separate thread. A resolved peer is not resolved again until it is requested again,
@@ -349,7 +390,7 @@ mod tests {
         std::thread::sleep(Duration::from_millis(50));
         assert_eq!(book.0.load(Ordering::SeqCst), 3, "nobody is asked for without need");
         assert_eq!(resolver.state.lock().wanted.keys().copied().collect::<Vec<_>>(), ["2".parse().unwrap()]);
-        resolver.keep(&[node("1", "known")]);
+        resolver.set_peers(&[]);
         assert!(resolver.state.lock().wanted.is_empty());
         resolver.want(node("3", "old"));
         calls(5);
