@@ -1,11 +1,11 @@
 //! `cargo xtask install`: the library, headers and `rsl` below a prefix; and the check that programs can be built with them.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use migration::host::ports::lease;
 
 use super::contents;
 use super::steps::{self, Outcome, Steps};
@@ -140,13 +140,15 @@ fn try_programs(prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
 
 /// Starts two of the samples, as `program` says, and talks to them.
 pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Result<()> {
-    let start = |sample: &str, directory: &str| {
+    // An outgoing connection of any process can take a port that the system has chosen.
+    let ports = lease(2)?;
+    let start = |sample: &str, directory: &str, port: u16| {
         let directory = data.join(directory);
         fs::create_dir_all(&directory)?;
-        Sample::start(program(sample).arg(directory).arg(free_port()?.to_string()))
+        Sample::start(program(sample).arg(directory).arg(port.to_string()))
     };
-    let mut counter = start("counter_c", "c")?;
-    let mut store = start("keyvalue", "kv")?;
+    let mut counter = start("counter_c", "c", ports[0].first())?;
+    let mut store = start("keyvalue", "kv", ports[1].first())?;
     counter.expect("primary: 1")?;
     counter.say("5 7")?;
     counter.expect("12")?;
@@ -157,15 +159,4 @@ pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Res
     store.expect("17")?;
     counter.end()?;
     store.end()
-}
-
-/// A port whose successor is free, too.
-fn free_port() -> Result<u16> {
-    loop {
-        let first = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let port = first.local_addr()?.port();
-        if port < u16::MAX && TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1)).is_ok() {
-            return Ok(port);
-        }
-    }
 }
