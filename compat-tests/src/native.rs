@@ -60,6 +60,9 @@ pub fn scratch(name: &str) -> PathBuf {
 /// # Errors
 /// When cargo fails.
 pub fn library(release: bool) -> Result<PathBuf> {
+    if release && RELEASE_IS_BUILT.load(Ordering::Relaxed) {
+        return Ok(target().join("release"));
+    }
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root()).args(["build", "--quiet"]);
     if !release && is_workspace_built() {
@@ -91,6 +94,9 @@ pub const RSL_IS_BUILT: &str = "RSL_IS_BUILT";
 
 /// The same for this process.
 pub(crate) static WORKSPACE_IS_BUILT: AtomicBool = AtomicBool::new(false);
+
+/// This process has built the optimised library.
+pub(crate) static RELEASE_IS_BUILT: AtomicBool = AtomicBool::new(false);
 
 pub(crate) fn is_workspace_built() -> bool {
     WORKSPACE_IS_BUILT.load(Ordering::Relaxed) || std::env::var_os(RSL_IS_BUILT).is_some()

@@ -43,7 +43,15 @@ fn from_git() -> Result<Outcome> {
     let repository = asked(&["rev-parse", "--path-format=absolute", "--git-common-dir"])?;
     let place = tempfile::tempdir()?;
     let mut install = cargo();
-    install.current_dir(place.path()).args(["install", "--quiet", "--locked", "migration", "--git"]);
+    // The packages have the optimised program. This step finds files that are missing in a clone.
+    install.current_dir(place.path()).args([
+        "install",
+        "--quiet",
+        "--debug",
+        "--locked",
+        "migration",
+        "--git",
+    ]);
     install.arg(format!("file://{repository}")).args(["--rev", &asked(&["rev-parse", "HEAD"])?, "--root"]);
     install.arg(place.path()).env("CARGO_TARGET_DIR", native::target().join("from-git"));
     native::run(&mut install)?;

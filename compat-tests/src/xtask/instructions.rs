@@ -12,7 +12,6 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use super::sources::root;
-use super::test::cargo;
 
 /// Requests per decree and bytes per request of each case.
 const CASES: &[(u64, u64)] = &[(1, 16), (64, 16), (64, 1024), (512, 16), (4, 65536)];
@@ -29,7 +28,7 @@ fn record_file() -> PathBuf {
 
 /// Counts, prints the change, and with `record` keeps the new figures.
 pub(crate) fn run(record: bool) -> Result<()> {
-    let program = build()?;
+    let program = super::optimised::hot_path()?;
     let text = std::fs::read_to_string(record_file()).unwrap_or_else(|_| "{}".into());
     let before: Figures = serde_json::from_str(&text).context("instructions.json")?;
     let mut now = Figures::new();
@@ -50,14 +49,6 @@ pub(crate) fn run(record: bool) -> Result<()> {
         std::fs::write(record_file(), text).context("instructions.json")?;
     }
     Ok(())
-}
-
-fn build() -> Result<PathBuf> {
-    let arguments = ["build", "--quiet", "--release", "--package", "rsl-core"];
-    let status = cargo().args(arguments).args(["--example", "hot_path"]).status()?;
-    ensure!(status.success(), "the example hot_path does not build");
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
-    Ok(root().join(target).join("release/examples/hot_path"))
 }
 
 /// Instructions of one run.

@@ -53,6 +53,7 @@ mod linux;
 mod mutants;
 mod nightly;
 mod nuget;
+mod optimised;
 mod readme;
 mod sanitize;
 mod scenarios;

@@ -117,8 +117,9 @@ pub(crate) fn run(options: &Options) -> Result<bool> {
 
 /// The same commands over the tree as it is: what they notice there is no mutant's doing.
 fn control(bench: &Bench, seeds: u64) -> Result<()> {
-    for catcher in Catcher::ALL {
-        if let Verdict::Caught(found) = bench.check(catcher, seeds)? {
+    let checks = Catcher::ALL.into_iter().map(|catcher| bench.check(catcher, seeds));
+    for verdict in std::iter::once(bench.check_without_drivers(&[])).chain(checks) {
+        if let Verdict::Caught(found) = verdict? {
             bail!("the tree without mutants is not green: {} {}", found.by, found.text);
         }
     }

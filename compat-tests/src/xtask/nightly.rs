@@ -3,36 +3,41 @@
 //! Needs more than a new machine has (cargo-fuzz, cargo-deny, apt packages for other targets); what is missing makes
 //! its step fail.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::Ordering;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::sources::{files, root};
 use super::steps::{self, Outcome, Steps};
 use super::test::{built_binary, cargo, simulate};
-use super::{arm, compatibility, dist, dotnet, guest, instructions, mutants, nuget, sanitize, windows};
-use crate::managed;
+use super::{
+    arm, compatibility, dist, dotnet, guest, instructions, mutants, nuget, optimised, sanitize, windows,
+};
+use crate::{managed, native};
 
 /// Simulated clusters of each profile.
 const SEEDS: u64 = 20_000;
+/// How the names of the tests in [`optimised_tests`] begin.
+const OPTIMISED: &str = "nightly_";
 
 /// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
 /// passed.
 pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Result<bool> {
-    let program = build_rsl()?;
     let mut steps = Steps::only(only);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
     for profile in ["ci", "mixed", "pipelining", "nightly"] {
         steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
     }
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));
-    steps.beside(demos_and_conformance(&program), |_| ());
-    let listed = plans(Command::new(&program).args(["upgrade", "--list"]))?;
-    super::upgrades::all(&mut steps, &program, &listed);
+    let rsl = built_binary("release", "rsl");
+    steps.after_build(|| optimised::rsl().map(drop), demos_and_conformance(&rsl));
+    super::upgrades::all(&mut steps, &rsl, &plans()?);
     steps.run("get .NET", || steps::command(&mut Command::new(root().join(managed::GET_DOTNET))));
-    windows::add_steps(&mut steps, true);
     steps.run("long tests", long_tests);
+    steps.run("long tests, optimised", optimised_tests);
+    windows::add_steps(&mut steps, true);
     steps.run("instructions", || instructions::run(false).map(|()| Outcome::check(true)));
     steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));
     for target in fuzz_targets()? {
@@ -50,22 +55,21 @@ pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Resu
     Ok(steps.summary())
 }
 
-/// The ignored tests. Only the programs that have some are built, because optimising all takes longer than the tests.
+/// The ignored tests, except those that have a step of their own.
 fn long_tests() -> Result<Outcome> {
     let mut command = cargo();
-    command.args(["test", "--workspace", "--all-features", "--release", "--no-fail-fast"]);
-    for source in files(root(), &[".rs"])? {
-        let ignores = ["#[ignore", "with_ignored_flag(true)"].iter().any(|mark| source.text.contains(mark));
-        if !ignores || source.path.contains("/xtask/") {
-            continue;
-        }
-        match source.path.split('/').collect::<Vec<_>>()[..] {
-            [_, "tests", program, ..] => command.args(["--test", program.trim_end_matches(".rs")]),
-            _ => bail!("{} has an ignored test, but is no test program", source.path),
-        };
-    }
-    // Those for Windows have a step of their own.
-    steps::test_command(command.args(["--", "--ignored", "--skip", "windows_"]))
+    command.args(["test", "--workspace", "--all-features", "--tests", "--no-fail-fast"]);
+    command.args(["--", "--ignored", "--skip", "windows_", "--skip", OPTIMISED]);
+    let outcome = steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))?;
+    native::WORKSPACE_IS_BUILT.store(outcome.is_ok(), Ordering::Relaxed);
+    Ok(outcome)
+}
+
+/// The large model checks and the checked load, which need speed.
+fn optimised_tests() -> Result<Outcome> {
+    let mut command = optimised::tests();
+    command.args(["--test", "model_check", "--test", "version_7_model", "--test", "checked_load"]);
+    steps::test_command(command.args(["--no-fail-fast", "--", "--ignored", "--show-output", OPTIMISED]))
 }
 
 fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {
@@ -91,20 +95,12 @@ fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {
 }
 
 /// The names of the plans that `rsl upgrade` brings.
-fn plans(list: &mut Command) -> Result<Vec<String>> {
-    let listed = list.output().context("rsl upgrade --list")?;
-    let listed = String::from_utf8(listed.stdout)?;
-    let names = listed.lines().filter_map(|line| line.split_whitespace().next());
-    let names: Vec<String> = names.map(str::to_owned).collect();
-    ensure!(!names.is_empty(), "rsl upgrade --list names no plan");
+fn plans() -> Result<Vec<String>> {
+    let sources = files(&root().join("migration/scenarios"), &[".toml"])?;
+    let names = sources.iter().map(|source| source.path.trim_end_matches(".toml").to_owned());
+    let names: Vec<String> = names.filter(|name| !name.starts_with("demo-")).collect();
+    ensure!(!names.is_empty(), "no plan found");
     Ok(names)
-}
-
-/// Builds `rsl` optimised; gives the path of the binary.
-fn build_rsl() -> Result<PathBuf> {
-    let status = cargo().args(["build", "--release", "--package", "migration", "--bin", "rsl"]).status()?;
-    ensure!(status.success(), "rsl does not build");
-    Ok(built_binary("release", "rsl"))
 }
 
 /// Names of the fuzz targets: one file each.

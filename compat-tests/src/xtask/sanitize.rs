@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use super::steps::{self, Steps};
-use super::test::cargo;
+use super::test::{cargo, own_tests};
 use crate::native::{TEST_FLAGS, TEST_RUNNER};
 
 /// Instruments what the C and C++ compiler sees; the allocator is watched for the whole process, the library included.
@@ -26,11 +26,11 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         let probe =
             "echo 'int main() { return 0; }' | c++ -fsanitize=address,undefined -x c++ - -o /dev/null";
         needed(Command::new("sh").args(["-c", probe]), "libasan8 libubsan1 g++")?;
-        steps::test_command(tests(&["c_abi", "cpp_api"]).env(TEST_FLAGS, SANITIZERS))
+        steps::test_command(own_tests(&["c_abi", "cpp_api"]).env(TEST_FLAGS, SANITIZERS))
     });
     steps.run("Valgrind: C tests", || {
         needed(Command::new("valgrind").arg("--version"), "valgrind libc6-dbg")?;
-        steps::test_command(tests(&["c_abi"]).env(TEST_RUNNER, MEMCHECK))
+        steps::test_command(own_tests(&["c_abi"]).env(TEST_RUNNER, MEMCHECK))
     });
     steps.run("loom: admission", || {
         let mut loom = cargo();
@@ -40,16 +40,6 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps::test_command(&mut loom)
     });
     Ok(steps.summary())
-}
-
-/// Test programs of this package.
-fn tests(names: &[&str]) -> Command {
-    let mut command = cargo();
-    command.args(["test", "--package", "compat-tests"]);
-    for name in names {
-        command.args(["--test", name]);
-    }
-    command
 }
 
 fn needed(probe: &mut Command, packages: &str) -> Result<()> {

@@ -129,6 +129,19 @@ impl Steps {
         });
     }
 
+    /// Like [`Steps::beside`], after `build`. Nothing is built unless one of the commands is selected.
+    pub(crate) fn after_build(
+        &mut self,
+        build: impl FnOnce() -> Result<()>,
+        commands: Vec<(String, Command)>,
+    ) {
+        let Some((first, _)) = commands.iter().find(|(name, _)| self.includes(name)) else { return };
+        match build() {
+            Ok(()) => self.beside(commands, |_| ()),
+            Err(error) => self.run(first, || Err(error.context("no step that needs this build was run"))),
+        }
+    }
+
     /// Prints one line per step and the sum. True when all went well, and there was something to do.
     pub(crate) fn summary(&self) -> bool {
         println!("\n== summary");
@@ -315,6 +328,17 @@ mod tests {
         some.run("bad", || anyhow::bail!("left out"));
         some.run("a good one", || Ok(Outcome::check(true)));
         assert!(some.summary());
+    }
+
+    #[test]
+    fn only_selected_steps_need_their_build() {
+        let mut steps = Steps::only(vec!["wanted".to_owned()]);
+        let step = |name: &str| vec![(name.to_owned(), Command::new("true"))];
+        steps.after_build(|| panic!("nothing is selected"), step("left out"));
+        steps.after_build(|| Ok(()), step("wanted"));
+        assert!(steps.summary());
+        steps.after_build(|| anyhow::bail!("broken"), step("wanted too"));
+        assert!(!steps.summary());
     }
 
     #[test]

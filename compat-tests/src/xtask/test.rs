@@ -89,6 +89,18 @@ pub(crate) fn simulate(seeds: &str, profile: &str) -> Result<Outcome> {
     steps::command(Command::new(simulator).args(["--seeds", seeds, "--profile", profile]))
 }
 
+/// Runs test programs of this package, from the build of the whole workspace if there is one.
+pub(crate) fn own_tests(programs: &[&str]) -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).args(programs.iter().flat_map(|program| ["--test", program]));
+    if native::is_workspace_built() {
+        command.args(["--workspace", "--all-features"]).env(native::RSL_IS_BUILT, "yes");
+    } else {
+        command.args(["--package", "compat-tests"]);
+    }
+    command
+}
+
 /// Where cargo puts a binary of the workspace.
 pub(crate) fn built_binary(profile: &str, name: &str) -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), Into::into);

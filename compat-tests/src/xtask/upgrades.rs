@@ -37,7 +37,7 @@ pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
             plays.push(play);
         }
     }
-    run(steps, plays, false);
+    steps.after_build(|| build_hosts(false), plays);
 }
 
 /// Plays all plans with the Rust host, and each with one of the others; and random steps for ten minutes.
@@ -47,16 +47,7 @@ pub(crate) fn all(steps: &mut Steps, rsl: &Path, plans: &[String]) {
         plays.extend(["rust", ["cpp", "csharp"][number % 2]].map(|new| play(rsl, plan, new, "")));
     }
     plays.extend(WITH_TLS.map(|(plan, new)| play(rsl, plan, new, TLS)));
-    run(steps, plays, true);
-}
-
-/// Builds the hosts, unless no plan is selected, and plays the plans.
-fn run(steps: &mut Steps, plays: Vec<(String, Command)>, release: bool) {
-    let Some((first, _)) = plays.iter().find(|(name, _)| steps.includes(name)) else { return };
-    match build_hosts(release) {
-        Ok(()) => steps.beside(plays, |_| ()),
-        Err(error) => steps.run(first, || Err(error.context("no plan was played: the hosts do not build"))),
-    }
+    steps.after_build(|| super::optimised::rsl().and_then(|_| build_hosts(true)), plays);
 }
 
 fn build_hosts(release: bool) -> Result<()> {

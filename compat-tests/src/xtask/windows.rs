@@ -6,9 +6,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use super::contents;
-use super::sources::root;
 use super::steps::{self, Outcome, Steps};
-use super::test::{UNIT_TESTED, cargo};
+use super::test::{UNIT_TESTED, own_tests};
 use super::{windows_arm, windows_headers, windows_libraries, windows_package};
 use crate::windows::{TARGET, cross, cross_target, directory, language, program, programs};
 
@@ -96,19 +95,7 @@ fn golden_tests() -> Result<Outcome> {
 
 /// The tests of this machine that look at what was built, and run it under Wine.
 fn program_tests() -> Result<Outcome> {
-    let mut tests = cargo();
-    tests.args([
-        "test",
-        "--no-fail-fast",
-        "--package",
-        "compat-tests",
-        "--test",
-        "windows",
-        "--test",
-        "windows_libraries",
-        "--test",
-        "golden_cpp",
-    ]);
-    tests.args(["--", "windows_", "--ignored", "--test-threads=1"]).current_dir(root());
+    let mut tests = own_tests(&["windows", "windows_libraries", "golden_cpp"]);
+    tests.args(["--", "windows_", "--ignored", "--test-threads=1"]);
     steps::test_command(&mut tests)
 }

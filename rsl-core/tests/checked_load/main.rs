@@ -35,7 +35,7 @@ impl Steps {
 /// No answered write is lost, and no read is older than what was known before it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: cargo xtask nightly"]
-async fn answers_hold_while_the_set_changes() {
+async fn nightly_answers_hold_while_the_set_changes() {
     let directory = std::env::temp_dir().join(format!("rsl-checked-load-{}", std::process::id()));
     std::fs::create_dir(&directory).unwrap();
     let steps = Steps(Instant::now());

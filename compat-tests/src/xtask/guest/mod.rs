@@ -14,7 +14,6 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 
 use super::steps::{Outcome, Steps};
-use super::test::{built_binary, cargo};
 pub(crate) use inside::{Role, run as run_inside};
 use machine::Guest;
 
@@ -32,16 +31,9 @@ pub(crate) fn run(rsl: Option<PathBuf>, only: Vec<String>) -> Result<bool> {
 
 /// Runs the steps, for `cargo xtask nightly` too.
 pub(crate) fn add_steps(steps: &mut Steps, rsl: Option<PathBuf>) {
-    let rsl = || machine::without_symbols(&rsl.clone().map_or_else(build, Ok)?);
+    let rsl = || machine::without_symbols(&rsl.clone().map_or_else(super::optimised::rsl, Ok)?);
     steps.run("virtual machine: power failures with persistent memory", || lose_power(&rsl()?));
     steps.run("virtual machines: RDMA taken away", || take_rdma_away(&rsl()?));
-}
-
-/// Builds `rsl` with RDMA. Gives its path.
-fn build() -> Result<PathBuf> {
-    let arguments = ["build", "--release", "--package", "migration", "--bin", "rsl", "--features", "rdma"];
-    ensure!(cargo().args(arguments).status()?.success(), "rsl does not build with RDMA");
-    Ok(built_binary("release", "rsl"))
 }
 
 /// Takes the power at random moments under load, and looks each time whether everything acknowledged is there.

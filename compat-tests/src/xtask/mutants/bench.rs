@@ -98,7 +98,15 @@ impl Bench {
 
     /// Runs one unit test of the library. A name that no test has is green.
     pub(super) fn check_one(&self, test: &str) -> Result<Verdict> {
-        self.run_tests(&["--package", "rsl-core", "--lib"], &["--exact", test])
+        match self.check_without_drivers(&["--exact", test])? {
+            Verdict::Green => self.run_tests(&["--package", "rsl-core", "--lib"], &["--exact", test]),
+            caught @ Verdict::Caught(_) => Ok(caught),
+        }
+    }
+
+    /// Runs unit tests of the pure modules, which compile faster than the whole library.
+    pub(super) fn check_without_drivers(&self, filter: &[&str]) -> Result<Verdict> {
+        self.run_tests(&["--package", "rsl-core", "--lib", "--no-default-features"], filter)
     }
 
     /// Up to the first cluster that breaks a rule.
