@@ -284,8 +284,10 @@ impl Engine {
         self.out.push(Effect::CleanUp { serve_from });
     }
 
-    /// Runs the timer Tcp: a primary asks the others for a checkpoint to copy [PROTO-176].
+    /// Ends the pause after a failed save, and runs the timer Tcp: a primary asks the others for a checkpoint to copy [PROTO-176].
     pub(super) fn run_checkpoint_timer(&mut self) {
+        // The save may have to wait for something else. A deadline in the past would keep the loop busy until then.
+        self.checkpoints.retry_at.take_if(|at| *at <= self.now);
         if !is_due(self.checkpoints.query_at, self.now) {
             return;
         }

@@ -273,6 +273,22 @@ fn a_failed_save_is_tried_again() {
     assert_eq!(saves(&replica).len(), 2);
 }
 
+/// The minute after a failed save ends while no save is possible. The loop sleeps until one is.
+#[test]
+fn a_retry_that_has_to_wait_does_not_keep_the_loop_busy() {
+    let mut replica = small_logs(settings(1));
+    for decree in 6..=8 {
+        accept(&mut replica, decree);
+    }
+    replica.give(vec![Input::Saved(SaveOutcome::Failed)]);
+    replica.command(Command::AllowSaveState(false));
+    replica.now = replica.now + Duration::from_secs(61);
+    accept(&mut replica, 9);
+    assert!(replica.engine.deadline().is_some_and(|at| at > replica.now));
+    replica.command(Command::AllowSaveState(true));
+    assert_eq!(saves(&replica).len(), 2);
+}
+
 /// An election cancels an automatic save that has not started, but not one that the application requested
 /// [XFER-40].
 #[test]
