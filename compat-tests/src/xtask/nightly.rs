@@ -60,6 +60,8 @@ fn long_tests() -> Result<Outcome> {
     let mut command = cargo();
     command.args(["test", "--workspace", "--all-features", "--tests", "--no-fail-fast"]);
     command.args(["--", "--ignored", "--skip", "windows_", "--skip", OPTIMISED]);
+    // These are not long. They are ignored only without the legacy source, and cannot run then.
+    command.args(["--skip", "legacy_source_"]);
     let outcome = steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))?;
     native::WORKSPACE_IS_BUILT.store(outcome.is_ok(), Ordering::Relaxed);
     Ok(outcome)

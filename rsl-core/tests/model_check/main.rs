@@ -87,10 +87,11 @@ fn a_lost_disk() {
 }
 
 /// [HARD-395]: one of three loses its disk while a request is under way, and hears from both others before it votes.
+/// A third status round needs more than 20 GB of memory.
 #[test]
 #[ignore = "long: cargo xtask nightly"]
 fn nightly_a_lost_disk_among_three() {
-    check(Cluster::new(3, Bounds { losses: 1, ..bounds(3, 1, 0, 0) }).syncs_at_once());
+    check(Cluster::new(3, Bounds { losses: 1, ..bounds(2, 1, 0, 0) }).syncs_at_once());
 }
 
 /// [HARD-395]: the same among two, with a crash, perhaps on the way back.
