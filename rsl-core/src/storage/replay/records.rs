@@ -219,6 +219,10 @@ impl Replay<'_> {
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
             is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
+        // The votes that it replaces may be in an earlier log, which a start from a copied checkpoint does not read.
+        let is_copied = self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied);
+        self.has_replaced |=
+            is_linked && is_copied && position.decree < self.executed && self.executed < current.name;
         if replaces {
             self.replace_accepted().map_err(|error| fail(error.into()))?;
         }

@@ -188,6 +188,24 @@ fn votes_in_flight_end_with_their_configuration() {
     }
 }
 
+/// A crash has left `7.log` empty, and a later primary has replaced vote 5 there. The log of a checkpoint that is copied then needs
+/// the same name. The promise in the old file stays [V7-21].
+#[test]
+fn a_copied_checkpoint_takes_the_name_of_a_log_that_went_back() {
+    let disk = disk();
+    let records = chain();
+    let again = linked(5, 2, &records[4], 4);
+    put_log(&disk, 0, &records);
+    put_log(&disk, 7, &[again.clone(), prepare(5, 9)]);
+    assert_eq!(started(&disk), (vec![1, 2, 3, 4], vec![], 5));
+    let Record::Vote(next) = linked(7, 2, &linked(6, 2, &again, 4), 6) else { panic!("a vote") };
+    copy_checkpoint(&disk, next.clone(), 1);
+    for _ in 0..2 {
+        let recovered = start(&disk).0.unwrap().recovered;
+        assert_eq!((recovered.accepted.position(), recovered.promised), (next.position(), ballot(9)));
+    }
+}
+
 /// Only a decision leads from linked votes to others. Without one, a copied checkpoint is missing between them.
 #[test]
 fn a_vote_by_the_old_rules_proves_nothing_about_linked_ones() {
