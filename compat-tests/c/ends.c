@@ -117,7 +117,12 @@ int main(int count, char **words)
         connect(link, (struct sockaddr *)&address, sizeof address);
         /* A status query in version 1: the thread that answers begins with a whole request. */
         static const char query[48] = {1, 0, 48, [14] = '\xce', '\xfa', 13, '\xf0', 6};
+#ifdef MSG_NOSIGNAL
+        /* The port may be closed by now. SIGPIPE would end the process before the fatal path does. */
+        send(link, query, sizeof query, MSG_NOSIGNAL);
+#else
         send(link, query, sizeof query, 0);
+#endif
         sleep_ms(30000);
         return 98;
     }

@@ -37,7 +37,8 @@ impl Guest {
         let mut command = Command::new(root().join("compat-tests/toolchain/guest.sh"));
         command
             .args([name, "env", "RSL_LOG=info,rsl_core::net=debug"])
-            .arg(without_symbols(&std::env::current_exe()?)?)
+            // Not `current_exe`: it names a deleted file when an earlier step has built this program again.
+            .arg(without_symbols(&built_binary("debug", "xtask"))?)
             .arg("in-guest")
             .args(role.arguments());
         command.env("GUEST_NETWORK", network.map(|place| place.to_string()).unwrap_or_default());
