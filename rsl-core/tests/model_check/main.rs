@@ -20,16 +20,18 @@
 //! | `nightly_votes_in_flight` | version 7: 3; 1, 2, 0, 0, 0, synced at once | 149,724 |
 //! | | version 7: 2; 2, 3, 0, 1, 0, synced at once | 92,926 |
 //! | | version 7: 2; 1, 2, 1, 0, 0 | 5,577 |
-//! | `nightly_an_election_and_a_crash` | 3; 1, 1, 0, 1, 0 | 195,229 |
-//! | `nightly_three_elections` | 2; 3, 1, 0, 1, 0 | 165,567 |
-//! | `nightly_two_crashes` | 2; 2, 1, 0, 2, 0 | 62,789 |
-//! | `nightly_a_change_among_three` | 3; 1, 0, 1, 0, 0 | 109,919 |
-//! | | 3; 1, 1, 1, 0, 0, synced at once | 194,243 |
-//! | `nightly_two_elections` | 3; 2, 1, 0, 0, 0, synced at once | 3,089,458 |
-//! | | 3; 2, 0, 1, 0, 0, synced at once | 7,678,219 |
+//! | `nightly_an_election_and_a_crash` | 3; 1, 1, 0, 1, 0 | 232,507 |
+//! | `nightly_three_elections` | 2; 3, 1, 0, 1, 0 | 346,400 |
+//! | `nightly_two_crashes` | 2; 2, 1, 0, 2, 0 | 89,157 |
+//! | `nightly_a_change_among_three` | 3; 1, 0, 1, 0, 0 | 120,726 |
+//! | | 3; 1, 1, 1, 0, 0, synced at once | 208,961 |
+//! | `nightly_two_elections` | 3; 2, 1, 0, 0, 0, synced at once | 3,180,930 |
+//! | | 3; 2, 0, 1, 0, 0, synced at once | 8,717,804 |
+//! | `nightly_a_lost_disk_and_a_crash` | 2; 3, 1, 0, 1, 0, one loses its disk | 1,524,208 |
+//! | `nightly_a_lost_disk_among_three` | 3; 2, 1, 0, 0, 0, one loses its disk, synced at once | 19,418,232 |
 //!
-//! What runs in every test run takes 4 s of one core in a debug build; the nightly tests take 2 minutes and 1.8 GB,
-//! optimised.
+//! What runs in every test run takes 4 s of one core in a debug build; the nightly tests take several minutes and
+//! gigabytes, optimised.
 
 mod cluster;
 mod replica;
