@@ -103,6 +103,8 @@ if [ -n "$number" ]; then
     rdma link add rxe0 type rxe netdev "$card"
     export CARD=$card
 fi
+# The firmware may leave part of a line on the console.
+echo
 START
     printf '%q ' "$@"
 } >"$guest/start.sh"
