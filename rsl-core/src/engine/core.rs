@@ -395,6 +395,10 @@ impl Engine {
         if self.stopped {
             return;
         }
+        if self.role == Role::Secondary && self.vote_cache.is_empty() {
+            // Only the vote for a new decree sets this timer, and a higher promise may keep all of them out.
+            self.election_at.get_or_insert(self.now + self.election_delay);
+        }
         self.renew_promotion();
         let resend_due = is_due(self.resend_at, self.now);
         match self.role {

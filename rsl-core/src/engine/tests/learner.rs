@@ -454,3 +454,18 @@ fn a_synthetic_vote_of_the_source_does_not_end_learning() {
     let replica = learned(at(5, 2, 2), records.to_vec());
     assert_eq!((&replica.log[..], &replica.reports[..]), (&records[1..], &[][..]));
 }
+
+/// Since its start, this replica has learned only a re-proposal. That sets no election timer, but the replica must not
+/// wait for ever.
+#[test]
+fn a_secondary_that_accepts_no_vote_starts_another_round() {
+    let held = at(5, 2, 2);
+    let mut replica = TestReplica::new(settings(1), recovered(&configuration(1..=3), held, ballot(3, 3)), 1);
+    replica.receive(2, Message::Vote(vote(at(5, 3, 2), 2, "a")));
+    replica.receive(2, answer(at(6, 3, 2), held, 2, 0, 0));
+    let (fetch, ..) = fetch(&mut replica).unwrap();
+    replica.give(vec![Input::Fetched { fetch, records: vec![Record::Vote(vote(at(5, 3, 2), 2, "a"))] }]);
+    assert_eq!((replica.engine.role(), replica.engine.accepted.position()), (Role::Secondary, at(5, 3, 2)));
+    replica.wait(replica.engine.election_delay);
+    assert_eq!(replica.engine.role(), Role::Initializing);
+}
