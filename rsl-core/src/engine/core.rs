@@ -396,7 +396,7 @@ impl Engine {
             return;
         }
         if self.role == Role::Secondary && self.vote_cache.is_empty() {
-            // Only the vote for a new decree sets this timer, and a higher promise may keep all of them out.
+            // A learned re-proposal does not set this timer, and a higher promise may keep out all later votes.
             self.election_at.get_or_insert(self.now + self.election_delay);
         }
         self.renew_promotion();

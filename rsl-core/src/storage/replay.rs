@@ -88,7 +88,7 @@ pub(super) struct Replay<'a> {
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
     pub(super) repeating: Vec<Decree>,
-    /// The log holds votes after the executed state, and a later record replaces them.
+    /// A record replaces votes after the executed state, or goes back before that state in a log with a later name.
     has_replaced: bool,
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
