@@ -7,6 +7,8 @@
 //! What a disk must not do and does: `damage.rs`.
 
 mod damage;
+mod deleted;
+mod file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,8 +18,8 @@ use std::time::Duration;
 
 use super::rng::Rng;
 pub(super) use damage::Harm;
-use rsl_core::format::ReadAt;
-use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, write_anew};
+use file::{Content, SimFile, to_usize};
+use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 
 /// How a replica's machine ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,23 +71,6 @@ struct State {
 /// What a processor writes back at once.
 const CACHE_LINE: usize = 64;
 
-#[derive(Clone, Debug, Default)]
-struct Content {
-    live: Vec<u8>,
-    durable: Vec<u8>,
-    /// What was done since the last sync that succeeded, in order.
-    unsynced: Vec<Change>,
-    /// So many of these changes a failed sync has lost.
-    lost: usize,
-    modified: Duration,
-}
-
-#[derive(Clone, Debug)]
-enum Change {
-    Write(u64, Vec<u8>),
-    Resize(u64),
-}
-
 #[derive(Clone, Debug)]
 enum NameChange {
     Set { path: PathBuf, id: usize, from: Option<PathBuf> },
@@ -112,84 +97,6 @@ impl NameChange {
                 names.remove(path);
             }
         }
-    }
-}
-
-impl Change {
-    /// The size that the file has at least then.
-    fn end(&self) -> u64 {
-        match self {
-            Change::Write(offset, bytes) => offset + bytes.len() as u64,
-            Change::Resize(size) => *size,
-        }
-    }
-
-    fn weight(&self) -> u64 {
-        match self {
-            Change::Write(_, bytes) => bytes.len() as u64,
-            Change::Resize(_) => 1,
-        }
-    }
-
-    fn apply(&self, content: &mut Vec<u8>, keep: u64) {
-        match self {
-            Change::Write(offset, bytes) => write(content, *offset, &bytes[..to_usize(keep)]),
-            Change::Resize(size) => content.resize(to_usize(*size), 0),
-        }
-    }
-}
-
-fn to_usize(number: u64) -> usize {
-    usize::try_from(number).expect("a file in memory")
-}
-
-fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let start = to_usize(offset);
-    content.resize(content.len().max(start), 0);
-    let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - start));
-    content[start..start + inside.len()].copy_from_slice(inside);
-    content.extend_from_slice(beyond);
-}
-
-/// The pieces of a write that a disk, or persistent memory, writes at once, and where.
-fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
-    std::iter::from_fn(move || {
-        let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));
-        let start = at;
-        (at, bytes) = (at + page.len(), rest);
-        (!page.is_empty()).then_some((start, page))
-    })
-}
-
-impl Content {
-    /// Any of the pieces of this size may be lost, in any order.
-    fn survive(&mut self, piece: usize, rng: &mut Rng) {
-        self.lost = 0;
-        let total: u64 = self.unsynced.iter().map(Change::weight).sum();
-        let mut left = match rng.below(4) {
-            _ if total == 0 => 0,
-            0 => 0,
-            1 => total,
-            2 => rng.below(total + 1),
-            _ => rng.below(total + 1) / 512 * 512,
-        };
-        for change in std::mem::take(&mut self.unsynced) {
-            let part = change.weight().min(left);
-            left -= part;
-            match &change {
-                Change::Write(offset, bytes) if to_usize(*offset) + bytes.len() <= self.durable.len() => {
-                    let kept = rng.pick(&[0, 500, 900, 1000]);
-                    for (at, page) in pages(to_usize(*offset), bytes, piece) {
-                        if rng.chance(kept) {
-                            self.durable[at..at + page.len()].copy_from_slice(page);
-                        }
-                    }
-                }
-                _ if part > 0 => change.apply(&mut self.durable, part),
-                _ => {}
-            }
-        }
-        self.live.clone_from(&self.durable);
     }
 }
 
@@ -329,103 +236,6 @@ impl SimDisk {
     }
 }
 
-struct SimFile {
-    disk: SimDisk,
-    id: usize,
-    epoch: u64,
-    writable: bool,
-}
-
-impl SimFile {
-    fn reading(&self) -> io::Result<MutexGuard<'_, State>> {
-        let state = self.disk.state();
-        state.reachable()?;
-        if state.epoch != self.epoch {
-            return Err(io::Error::other("a handle of a dead process"));
-        }
-        Ok(state)
-    }
-
-    fn writing(&self) -> io::Result<MutexGuard<'_, State>> {
-        let state = self.reading()?;
-        if !self.writable {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        Ok(state)
-    }
-
-    fn put(&self, change: Change) -> io::Result<()> {
-        let mut state = self.writing()?;
-        // What the power interrupts may yet arrive in part.
-        let outcome = state.change();
-        let now = state.now;
-        let is_full = state.full;
-        let content = &mut state.files[self.id];
-        // What has its place is written on a full disk as well.
-        let full = is_full && change.end() > content.live.len() as u64;
-        let weight = change.weight();
-        let part = if full { weight / 2 } else { weight };
-        if part > 0 {
-            change.apply(&mut content.live, part);
-            let change = match change {
-                Change::Write(offset, mut bytes) => {
-                    bytes.truncate(to_usize(part));
-                    Change::Write(offset, bytes)
-                }
-                resize @ Change::Resize(_) => resize,
-            };
-            content.unsynced.push(change);
-            content.modified = now;
-        }
-        outcome?;
-        if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
-    }
-}
-
-impl ReadAt for SimFile {
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.reading()?.files[self.id].live.len() as u64)
-    }
-
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.reading()?.files[self.id].live.read_at(offset, into)
-    }
-}
-
-impl DiskFile for SimFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.put(Change::Write(offset, bytes.to_vec()))
-    }
-
-    fn set_len(&self, size: u64) -> io::Result<()> {
-        self.put(Change::Resize(size))
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        let mut state = self.writing()?;
-        state.change()?;
-        let broken = state.broken;
-        let content = &mut state.files[self.id];
-        if broken {
-            // Only who writes the bytes again makes them durable.
-            content.lost = content.unsynced.len();
-            return Err(io::Error::other("the sync failed"));
-        }
-        let lost = std::mem::take(&mut content.lost);
-        for change in std::mem::take(&mut content.unsynced).into_iter().skip(lost) {
-            change.apply(&mut content.durable, change.weight());
-        }
-        Ok(())
-    }
-
-    fn rewrite(&self, from: u64) -> io::Result<()> {
-        let modified = self.writing()?.files[self.id].modified;
-        let written = write_anew(self, from);
-        self.disk.state().files[self.id].modified = modified;
-        written
-    }
-}
-
 struct SimLock {
     disk: SimDisk,
     epoch: u64,
@@ -454,6 +264,7 @@ impl Disk for SimDisk {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change()?;
+                state.free_deleted();
                 let id = state.files.len();
                 let modified = state.now;
                 state.files.push(Content { modified, ..Content::default() });
@@ -462,9 +273,10 @@ impl Disk for SimDisk {
             }
             (OpenMode::Read | OpenMode::Write, found) => found.ok_or(io::ErrorKind::NotFound)?,
         };
-        let epoch = state.epoch;
+        let (epoch, handle) = (state.epoch, Arc::clone(&state.files[id].handles));
         drop(state);
-        Ok(Arc::new(SimFile { disk: self.clone(), id, epoch, writable: mode != OpenMode::Read }))
+        let writable = mode != OpenMode::Read;
+        Ok(Arc::new(SimFile { disk: self.clone(), id, epoch, writable, _handle: handle }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

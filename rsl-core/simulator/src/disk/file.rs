@@ -1,0 +1,204 @@
+//! One file of the simulated disk: its bytes in the cache and on the device, and a handle to it.
+
+use std::io;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use super::{Rng, SimDisk, State};
+use rsl_core::format::ReadAt;
+use rsl_core::storage::{DiskFile, write_anew};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Content {
+    pub(super) live: Vec<u8>,
+    pub(super) durable: Vec<u8>,
+    /// What was done since the last sync that succeeded, in order.
+    pub(super) unsynced: Vec<Change>,
+    /// So many of these changes a failed sync has lost.
+    pub(super) lost: usize,
+    pub(super) modified: Duration,
+    /// Every open handle has a clone.
+    pub(super) handles: Arc<()>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Change {
+    Write(u64, Vec<u8>),
+    Resize(u64),
+}
+
+impl Change {
+    /// The size that the file has at least then.
+    fn end(&self) -> u64 {
+        match self {
+            Change::Write(offset, bytes) => offset + bytes.len() as u64,
+            Change::Resize(size) => *size,
+        }
+    }
+
+    fn weight(&self) -> u64 {
+        match self {
+            Change::Write(_, bytes) => bytes.len() as u64,
+            Change::Resize(_) => 1,
+        }
+    }
+
+    fn apply(&self, content: &mut Vec<u8>, keep: u64) {
+        match self {
+            Change::Write(offset, bytes) => write(content, *offset, &bytes[..to_usize(keep)]),
+            Change::Resize(size) => content.resize(to_usize(*size), 0),
+        }
+    }
+}
+
+pub(super) fn to_usize(number: u64) -> usize {
+    usize::try_from(number).expect("a file in memory")
+}
+
+fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
+    let start = to_usize(offset);
+    content.resize(content.len().max(start), 0);
+    let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - start));
+    content[start..start + inside.len()].copy_from_slice(inside);
+    content.extend_from_slice(beyond);
+}
+
+/// The pieces of a write that a disk, or persistent memory, writes at once, and where.
+fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
+    std::iter::from_fn(move || {
+        let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));
+        let start = at;
+        (at, bytes) = (at + page.len(), rest);
+        (!page.is_empty()).then_some((start, page))
+    })
+}
+
+impl Content {
+    /// Any of the pieces of this size may be lost, in any order.
+    pub(super) fn survive(&mut self, piece: usize, rng: &mut Rng) {
+        self.lost = 0;
+        let total: u64 = self.unsynced.iter().map(Change::weight).sum();
+        let mut left = match rng.below(4) {
+            _ if total == 0 => 0,
+            0 => 0,
+            1 => total,
+            2 => rng.below(total + 1),
+            _ => rng.below(total + 1) / 512 * 512,
+        };
+        for change in std::mem::take(&mut self.unsynced) {
+            let part = change.weight().min(left);
+            left -= part;
+            match &change {
+                Change::Write(offset, bytes) if to_usize(*offset) + bytes.len() <= self.durable.len() => {
+                    let kept = rng.pick(&[0, 500, 900, 1000]);
+                    for (at, page) in pages(to_usize(*offset), bytes, piece) {
+                        if rng.chance(kept) {
+                            self.durable[at..at + page.len()].copy_from_slice(page);
+                        }
+                    }
+                }
+                _ if part > 0 => change.apply(&mut self.durable, part),
+                _ => {}
+            }
+        }
+        self.live.clone_from(&self.durable);
+    }
+}
+
+pub(super) struct SimFile {
+    pub(super) disk: SimDisk,
+    pub(super) id: usize,
+    pub(super) epoch: u64,
+    pub(super) writable: bool,
+    pub(super) _handle: Arc<()>,
+}
+
+impl SimFile {
+    fn reading(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.disk.state();
+        state.reachable()?;
+        if state.epoch != self.epoch {
+            return Err(io::Error::other("a handle of a dead process"));
+        }
+        Ok(state)
+    }
+
+    fn writing(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.reading()?;
+        if !self.writable {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        Ok(state)
+    }
+
+    fn put(&self, change: Change) -> io::Result<()> {
+        let mut state = self.writing()?;
+        // What the power interrupts may yet arrive in part.
+        let outcome = state.change();
+        let now = state.now;
+        let is_full = state.full;
+        let content = &mut state.files[self.id];
+        // What has its place is written on a full disk as well.
+        let full = is_full && change.end() > content.live.len() as u64;
+        let weight = change.weight();
+        let part = if full { weight / 2 } else { weight };
+        if part > 0 {
+            change.apply(&mut content.live, part);
+            let change = match change {
+                Change::Write(offset, mut bytes) => {
+                    bytes.truncate(to_usize(part));
+                    Change::Write(offset, bytes)
+                }
+                resize @ Change::Resize(_) => resize,
+            };
+            content.unsynced.push(change);
+            content.modified = now;
+        }
+        outcome?;
+        if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+}
+
+impl ReadAt for SimFile {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.reading()?.files[self.id].live.len() as u64)
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.reading()?.files[self.id].live.read_at(offset, into)
+    }
+}
+
+impl DiskFile for SimFile {
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.put(Change::Write(offset, bytes.to_vec()))
+    }
+
+    fn set_len(&self, size: u64) -> io::Result<()> {
+        self.put(Change::Resize(size))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut state = self.writing()?;
+        state.change()?;
+        let broken = state.broken;
+        let content = &mut state.files[self.id];
+        if broken {
+            // Only who writes the bytes again makes them durable.
+            content.lost = content.unsynced.len();
+            return Err(io::Error::other("the sync failed"));
+        }
+        let lost = std::mem::take(&mut content.lost);
+        for change in std::mem::take(&mut content.unsynced).into_iter().skip(lost) {
+            change.apply(&mut content.durable, change.weight());
+        }
+        Ok(())
+    }
+
+    fn rewrite(&self, from: u64) -> io::Result<()> {
+        let modified = self.writing()?.files[self.id].modified;
+        let written = write_anew(self, from);
+        self.disk.state().files[self.id].modified = modified;
+        written
+    }
+}
