@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::core::{Engine, Role, is_due};
+use super::core::{Engine, Role};
 use super::effect::{Apply, Effect, FetchId, SaveRequest};
 use super::input::{FetchOutcome, SaveOutcome};
 use super::prng::Prng;
+use super::timers::is_due;
 use super::{CheckpointInfo, Recovered, Settings};
 use crate::types::{Ballot, Configuration, Decree, Instant};
 use crate::wire::LogRange;

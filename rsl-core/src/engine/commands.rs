@@ -1,8 +1,9 @@
 //! Commands of the application and the host.
 
-use super::core::{Engine, randomized_election_delay};
+use super::core::Engine;
 use super::effect::{AbortReason, Apply, BootstrapResult};
 use super::input::Command;
+use super::timers::randomized_election_delay;
 
 impl Engine {
     pub(super) fn on_command(&mut self, command: Command) {

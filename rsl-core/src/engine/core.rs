@@ -1,4 +1,4 @@
-//! The state of the engine, the order of one turn, and the timers.
+//! The state of the engine, and what all its parts use.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -10,27 +10,23 @@ use super::checkpointing::Checkpointing;
 use super::claims::Claims;
 use super::effect::{Apply, Destination, FetchId, QuestionId};
 use super::election::Promotion;
-use super::input::{Direction, Origin, PeerLink};
-use super::invariants::Snapshot;
+use super::input::{Origin, PeerLink};
 use super::leadership::Leadership;
 use super::learner::Learner;
 use super::log_book::LogBook;
 use super::prng::Prng;
 use super::proposer::{Candidate, Outstanding, Queue};
 use super::reads::Reads;
-use super::receive::is_acceptable;
 use super::returning::Returning;
 use super::status::PeerVote;
+use super::timers::randomized_election_delay;
 use super::vote_cache::VoteCache;
 use super::window::Flight;
-use super::{AbortReason, Command, Effect, Input, Question, Recovered, Settings, StopReason};
+use super::{AbortReason, Effect, Question, Recovered, Settings, StopReason};
 use crate::types::{
     Ballot, Configuration, Decree, Instant, LogLimit, MemberId, Node, Position, ProtocolVersion,
 };
 use crate::wire::{Header, LogRange, Message, PrimaryCookie, Vote};
-
-/// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
-pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a replica does at present. StatusResponse carries these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -292,180 +288,6 @@ impl Engine {
         }
     }
 
-    /// Runs one turn: handles the inputs, proposals and timers, and appends what the driver has to do to `effects`
-    /// [PROTO-53]. The documentation of the module lists the steps. `now` never goes backwards.
-    pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
-        assert!(now >= self.now, "the clock of the driver never goes backwards");
-        self.now = now;
-        self.out = mem::take(effects);
-        let before = Snapshot::of(self);
-        let mut messages = Vec::new();
-        let mut commands = Vec::new();
-        for input in inputs {
-            self.sort_input(input, &mut messages, &mut commands);
-        }
-        self.enter_configuration();
-        // Commands come before anything that can end this replica's term as primary. The application then sees the aborts
-        // of its requests before the notification that it is no longer primary [API-105].
-        for command in commands {
-            self.on_command(command);
-        }
-        self.on_cached_votes();
-        self.on_messages(messages);
-        self.propose_or_demote();
-        self.run_timers();
-        self.invite_members();
-        self.request_save();
-        self.run_reads();
-        before.check(self);
-        *effects = mem::take(&mut self.out);
-    }
-
-    /// Handles status queries, completions and link states at once [PROTO-48]. Puts votes into the cache, and sorts the
-    /// rest for the later steps of the turn.
-    fn sort_input(
-        &mut self,
-        input: Input,
-        messages: &mut Vec<(Origin, Message)>,
-        commands: &mut Vec<Command>,
-    ) {
-        if self.stopped {
-            if let Input::Command(command) = input {
-                self.refuse(command, AbortReason::ShuttingDown);
-            }
-            return;
-        }
-        match input {
-            Input::Message { from, message: Message::StatusQuery(query) }
-                if from.direction != Direction::Outbound =>
-            {
-                self.on_status_query(&from, &query);
-            }
-            Input::Message { from, message } => {
-                if !is_acceptable(&from, &message) {
-                    tracing::debug!(id = ?message.id(), from = %from.address, "a message was dropped: its connection does not allow it");
-                } else if let Message::Vote(vote) = message {
-                    self.cache_vote(from, vote);
-                } else {
-                    messages.push((from, message));
-                }
-            }
-            Input::Command(command) => commands.push(command),
-            Input::Appended { through } => {
-                self.log.appended(through);
-                // The vote after the state to save may be durable by this append. Save before the next proposal puts
-                // another record into the log [XFER-34].
-                self.request_save();
-                self.check_promises();
-                self.check_majority();
-            }
-            Input::Executed { decree, save_state } => self.on_executed(decree, save_state),
-            Input::Saved(outcome) => self.on_saved(outcome),
-            Input::MembersPersisted { members, written } => self.on_members_persisted(members, written),
-            Input::Answered { question, answer } => self.on_answered(question, answer),
-            Input::Fetched { fetch, records } => self.on_fetched(fetch, records),
-            Input::FetchEnded { fetch, outcome } => self.on_fetch_ended(fetch, outcome),
-            Input::Links(links) => {
-                self.links = links;
-                self.apply_links();
-            }
-        }
-    }
-
-    pub(super) fn apply_links(&mut self) {
-        for link in &self.links {
-            if let Some(peer) = self.peers.get_mut(&link.member) {
-                peer.link = Some(*link);
-            }
-        }
-    }
-
-    fn on_messages(&mut self, messages: Vec<(Origin, Message)>) {
-        let changes = self.configuration_changes;
-        for (from, message) in messages {
-            if self.stopped || self.configuration_changes != changes {
-                break;
-            }
-            self.on_message(from, message);
-        }
-    }
-
-    /// Runs the timers of the current role [PROTO-115] [PROTO-175] [PROTO-176].
-    fn run_timers(&mut self) {
-        if self.stopped {
-            return;
-        }
-        if self.role == Role::Secondary && self.vote_cache.is_empty() {
-            // A learned re-proposal does not set this timer, and a higher promise may keep out all later votes.
-            self.election_at.get_or_insert(self.now + self.election_delay);
-        }
-        self.renew_promotion();
-        let resend_due = is_due(self.resend_at, self.now);
-        match self.role {
-            Role::Initializing if is_due(self.status_round_at, self.now) => self.initialize(),
-            Role::Secondary if self.election_is_due() && self.vote_cache.is_empty() => self.initialize(),
-            Role::Preparing => self.run_candidate_timers(resend_due),
-            Role::Primary => {
-                self.check_leadership();
-                if self.role == Role::Primary && resend_due {
-                    self.run_resend_timer();
-                }
-            }
-            Role::Inactive | Role::Initializing | Role::Secondary => {}
-        }
-        self.run_checkpoint_timer();
-        self.run_bootstrap_timer();
-    }
-
-    pub(super) fn election_is_due(&self) -> bool {
-        self.force_election || is_due(self.election_at, self.now)
-    }
-
-    /// The latest time for the next turn, even without input.
-    #[must_use]
-    pub fn deadline(&self) -> Option<Instant> {
-        if self.stopped {
-            return None;
-        }
-        if self.has_work() {
-            return Some(self.now);
-        }
-        let by_role = match self.role {
-            // The cached votes are handled before an election starts.
-            Role::Secondary if self.has_log_backlog() && !self.vote_cache.is_empty() => None,
-            Role::Secondary => {
-                let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
-                self.election_at.into_iter().chain(again).min()
-            }
-            Role::Preparing => self.candidate.as_ref().and_then(|candidate| candidate.retry_at),
-            Role::Primary => {
-                let heartbeat = self.heartbeat_at().filter(|_| !self.has_log_backlog());
-                self.leadership_deadline().into_iter().chain(heartbeat).min()
-            }
-            Role::Inactive | Role::Initializing => None,
-        };
-        let invite = self.invites_members().then_some(self.invite_at);
-        let timers =
-            [self.status_round_at, self.resend_at, self.checkpoints.deadline(), self.bootstrap_deadline()];
-        [by_role, invite, self.reads_deadline()].into_iter().chain(timers).flatten().min()
-    }
-
-    /// This turn left work for another turn, which has to follow at once.
-    fn has_work(&self) -> bool {
-        let accepts = !self.has_log_backlog();
-        let demotion = self.role != Role::Primary && self.is_primary && !self.remains_primary();
-        demotion
-            || match self.role {
-                Role::Primary => accepts && self.is_primary && self.has_room() && !self.queue.is_empty(),
-                Role::Secondary if self.vote_cache.is_empty() => self.force_election,
-                Role::Secondary | Role::Preparing if !accepts => false,
-                Role::Secondary => true,
-                Role::Preparing => !self.vote_cache.is_empty(),
-                Role::Inactive => self.is_member() || self.wants_members_persisted(),
-                Role::Initializing => false,
-            }
-    }
-
     /// The role. Cheaper than [`status`](Self::status).
     #[must_use]
     pub const fn role(&self) -> Role {
@@ -562,12 +384,4 @@ impl Engine {
         tracing::info!(?reason, "replica stops");
         self.out.push(Effect::Stop(reason));
     }
-}
-
-pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
-    deadline.is_some_and(|deadline| now >= deadline)
-}
-
-pub(super) fn randomized_election_delay(settings: &Settings, delay: Duration, prng: &mut Prng) -> Duration {
-    prng.randomize_duration(delay, settings.election_randomize_percent, settings.max_election_randomize)
 }

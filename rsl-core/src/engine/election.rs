@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::core::{Engine, RESEND_INTERVAL, Role, is_due};
+use super::core::{Engine, Role};
 use super::effect::{Apply, Destination, Question, QuestionId, Report};
 use super::input::Origin;
 use super::membership::checksum_of;
 use super::proposer::{Candidate, Proposal};
 use super::receive::MAX_BALLOT_ID;
+use super::timers::{RESEND_INTERVAL, is_due};
 use crate::types::{Ballot, Instant};
 use crate::wire::{
     EncodeError, Header, Message, Prepare, PrepareAccepted, PrimaryCookie, StatusResponse, Vote, VoteContent,

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::core::{Engine, RESEND_INTERVAL, Role};
+use super::core::{Engine, Role};
 use super::effect::{AppendSeq, Destination, Effect, Report};
 use super::log_book::AcceptorState;
+use super::timers::RESEND_INTERVAL;
 use crate::types::{Instant, MemberId};
 use crate::wire::Message;
 

@@ -41,7 +41,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `core.rs` | the state of the engine, the order of a turn, timers |
+//! | `core.rs` | the state of the engine |
+//! | `turn.rs`, `timers.rs` | the order of a turn; when the next one is due |
 //! | `input.rs`, `effect.rs` | what enters and what leaves a turn |
 //! | `commands.rs` | the commands of the application |
 //! | `receive.rs` | checks every message and calls its handler |
@@ -151,6 +152,8 @@ mod recovered;
 mod returning;
 mod settings;
 mod status;
+mod timers;
+mod turn;
 mod vote_cache;
 mod window;
 

@@ -15,8 +15,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::core::{Engine, RESEND_INTERVAL, Role};
+use super::core::{Engine, Role};
 use super::effect::{Destination, Effect};
+use super::timers::RESEND_INTERVAL;
 use crate::types::{Ballot, Decree, Instant, MemberId, Position};
 use crate::wire::{Header, Message, StatusResponse};
 
