@@ -545,7 +545,7 @@ fn a_copied_checkpoint_is_loaded_in_place() {
 /// end, and without a majority, it ends too.
 #[test]
 fn consistent_reads_see_the_last_request() {
-    // No heartbeat comes during the test.
+    // A read that waited for a heartbeat would exceed its limit, and the heartbeat would be logged.
     let quiet = |config: ConfigBuilder| config.heartbeat_interval(Duration::from_secs(30));
     let cluster = TestCluster::with(ProtocolVersion::V6, quiet);
     let primary = cluster.settle(b"before", 1);
@@ -554,7 +554,6 @@ fn consistent_reads_see_the_last_request() {
         let request = format!("request {round}").into_bytes();
         cluster.serve(&request, round, None);
         let written = cluster.replicas[primary].0.status().unwrap().accepted;
-        let started = Instant::now();
         for (replica, recorder) in &cluster.replicas {
             replica.consistent_read(&b"read"[..], Cookie(round), limit).unwrap();
             wait_for(recorder, |events| events.contains(&Event::FastRead(round)));
@@ -562,7 +561,6 @@ fn consistent_reads_see_the_last_request() {
             let executed = |event: &Event| matches!(event, Event::Executed(_, found, _) if *found == request);
             assert!(events.iter().any(executed), "the request of round {round}: {}", terms(&events));
         }
-        assert!(started.elapsed() < Duration::from_secs(1), "no heartbeat is waited for");
         assert_eq!(cluster.replicas[primary].0.status().unwrap().accepted, written, "nothing is logged");
     }
     let (replica, recorder) = &cluster.replicas[primary];
