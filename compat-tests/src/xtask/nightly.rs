@@ -21,6 +21,8 @@ use crate::{managed, native};
 const SEEDS: u64 = 20_000;
 /// How the names of the tests in [`optimised_tests`] begin.
 const OPTIMISED: &str = "nightly_";
+/// The programs of `rsl-core/tests` that have such tests.
+const OPTIMISED_PROGRAMS: [&str; 3] = ["checked_load", "model_check", "version_7_model"];
 
 /// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
 /// passed.
@@ -70,7 +72,7 @@ fn long_tests() -> Result<Outcome> {
 /// The large model checks and the checked load, which need speed.
 fn optimised_tests() -> Result<Outcome> {
     let mut command = optimised::tests();
-    command.args(["--test", "model_check", "--test", "version_7_model", "--test", "checked_load"]);
+    command.args(OPTIMISED_PROGRAMS.iter().flat_map(|program| ["--test", program]));
     steps::test_command(command.args(["--no-fail-fast", "--", "--ignored", "--show-output", OPTIMISED]))
 }
 
@@ -121,4 +123,23 @@ fn fuzz(target: &str, seconds: u64) -> Result<Outcome> {
     let mut command = cargo();
     command.args(["fuzz", "run", "-s", "none", target, "--", &time]).current_dir(root().join("rsl-core"));
     steps::command(command.env("RUSTC_BOOTSTRAP", "1"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// The other steps skip these tests by name, so one in a program that is not listed would never run.
+    #[test]
+    fn every_optimised_test_is_in_a_listed_program() {
+        let sources = files(root(), &[".rs"]).unwrap();
+        let programs: BTreeSet<&str> = sources
+            .iter()
+            .filter(|source| source.text.contains(&format!("fn {OPTIMISED}")))
+            .filter_map(|source| source.path.trim_start_matches("rsl-core/tests/").split(['/', '.']).next())
+            .collect();
+        assert_eq!(programs, BTreeSet::from(OPTIMISED_PROGRAMS));
+    }
 }
