@@ -347,19 +347,31 @@ impl Cluster {
         }
     }
 
-    fn is_chosen_once(&self, state: &State) -> bool {
-        let mut acks: BTreeMap<(u32, u64, Ballot, &str), usize> = BTreeMap::new();
-        let locals = self.locals(state);
-        for local in &locals {
-            for (configuration, decree, ballot, value) in &local.facts.acked {
-                *acks.entry((*configuration, *decree, *ballot, value)).or_default() += 1;
-            }
+    /// The votes that a majority has acknowledged, by configuration, decree and ballot, with their values.
+    fn chosen<'a>(&self, locals: &'a [Arc<Local>]) -> Vec<&'a (u32, u64, Ballot, String)> {
+        let mut acks: BTreeMap<_, usize> = BTreeMap::new();
+        for vote in locals.iter().flat_map(|local| &local.facts.acked) {
+            *acks.entry(vote).or_default() += 1;
         }
-        let mut chosen: BTreeMap<u64, &str> = BTreeMap::new();
-        acks.into_iter().all(|((configuration, decree, _, value), count)| {
-            let size = if configuration <= 1 { self.set.nodes.len() } else { self.next_set.len() };
-            count <= size / 2 || *chosen.entry(decree).or_insert(value) == value
-        })
+        acks.retain(|(configuration, ..), count| {
+            let size = if *configuration <= 1 { self.set.nodes.len() } else { self.next_set.len() };
+            *count > size / 2
+        });
+        acks.into_keys().collect()
+    }
+
+    fn is_chosen_once(&self, state: &State) -> bool {
+        let locals = self.locals(state);
+        let mut values = BTreeMap::new();
+        self.chosen(&locals)
+            .into_iter()
+            .all(|(_, decree, _, value)| *values.entry(decree).or_insert(value) == value)
+    }
+
+    /// A later primary never begins before a chosen decree. This shows a lost request without a second one that replaces it.
+    fn keeps_chosen(&self, state: &State) -> bool {
+        self.chosen(&self.locals(state))
+            .is_sorted_by_key(|(configuration, _, ballot, _)| (*configuration, *ballot))
     }
 
     fn agrees(&self, state: &State) -> bool {
@@ -497,6 +509,7 @@ impl Model for Cluster {
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::<Self>::always("one value is chosen", Cluster::is_chosen_once),
+            Property::<Self>::always("a primary has all chosen decrees", Cluster::keeps_chosen),
             Property::<Self>::always("one value is executed", Cluster::agrees),
             Property::<Self>::always("promises are kept", |model, state| model.broken(state).is_none()),
         ];

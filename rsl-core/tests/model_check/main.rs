@@ -186,8 +186,10 @@ fn a_forgotten_promise_is_found() {
 #[test]
 #[ignore = "long: cargo xtask nightly"]
 fn nightly_an_emptied_voter_is_found() {
-    let model = Cluster::new(3, Bounds { losses: 1, ..bounds(2, 2, 0, 0) }).syncs_at_once();
-    finds(Weakness::VotesWhenEmpty, model, "one value is chosen");
+    let model = |requests| Cluster::new(3, Bounds { losses: 1, ..bounds(2, requests, 0, 0) }).syncs_at_once();
+    // The bounds of `nightly_a_lost_disk_among_three`.
+    finds(Weakness::VotesWhenEmpty, model(1), "a primary has all chosen decrees");
+    finds(Weakness::VotesWhenEmpty, model(2), "one value is chosen");
 }
 
 /// The check can fail: one vote is a majority.
