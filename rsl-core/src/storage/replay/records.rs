@@ -23,6 +23,8 @@ pub(super) struct Current<'a> {
     pub(super) has_votes: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
+    /// The end of the last vote for a new decree. A record after it may be an old page that has landed on such a vote.
+    pub(super) advanced_to: u64,
     /// The votes so far.
     pub(super) indexed: IndexedLog,
     /// The highest ballot of its Vote and Prepare records so far.
@@ -102,25 +104,27 @@ impl Replay<'_> {
             used: false,
             has_votes: false,
             repeats: false,
+            advanced_to: 0,
             indexed,
             highest_ballot: Ballot::EMPTY,
         };
         let end = loop {
-            let offset = scanner.offset();
+            let (offset, reached) = (scanner.offset(), self.last_vote.max(Some(self.executed)));
             match self.next_record(&mut current, &mut scanner, target, save_to) {
                 Ok(None) if self.is_done() => return Ok(()),
+                Ok(None) if self.last_vote > reached => current.advanced_to = scanner.offset(),
                 Ok(None) => {}
                 Ok(Some(end)) => break end,
                 Err(error) => return self.end_history(error, current, offset, &mut scanner),
             }
         };
+        if let Err(error) = self.check_end(&current, &*file, &end, is_last, &mut scanner) {
+            return self.end_history(error, current, end.offset, &mut scanner);
+        }
         if current.repeats {
             self.repeating.push(name);
             self.notes.push(Note::RepeatingLog(path));
             return Ok(());
-        }
-        if let Err(error) = self.check_end(&path, &*file, &end, is_last, &mut scanner) {
-            return self.end_history(error, current, end.offset, &mut scanner);
         }
         if self.logs_after_gap.is_empty() {
             self.logs.push(current.scanned(end));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::records::promise_of_next_configuration;
+use super::records::{Current, promise_of_next_configuration};
 use super::{Hidden, Replay};
 use crate::format::{FileName, LogEnd, LogScanner, PAGE, ReadAt, Record, RecordId, Tail, TailRecord};
 use crate::storage::disk::OpenMode;
@@ -13,12 +13,13 @@ impl Replay<'_> {
     /// Handles what follows the last intact record of a log.
     pub(super) fn check_end<S: ReadAt + ?Sized>(
         &mut self,
-        path: &Path,
+        log: &Current<'_>,
         file: &S,
         end: &LogEnd,
         is_last: bool,
         scanner: &mut LogScanner<'_, S>,
     ) -> Result<(), RestoreError> {
+        let path = log.path;
         if let Tail::Damaged(record) = &end.tail
             && is_last
             && self.is_damage(file, end.offset, record)
@@ -26,13 +27,16 @@ impl Replay<'_> {
             let reason = RestoreReason::DamagedTail(record.header.position());
             return Err(RestoreError::at(path, end.offset, reason));
         }
+        if log.repeats {
+            return self.check_repeated_end(path, end.offset, scanner);
+        }
         self.tail(path, end, is_last)?;
         let damaged = match &end.tail {
             Tail::Torn(damaged) | Tail::Damaged(damaged) if is_last => Some(damaged),
             Tail::Headless => None,
             _ => return Ok(()),
         };
-        self.find_records_after(path, scanner, end.offset, damaged)
+        self.find_records_after(log, scanner, end.offset, damaged)
     }
 
     /// Handles the bytes after the last intact record of a log [STOR-30].
@@ -78,11 +82,12 @@ impl Replay<'_> {
     /// that is too low forgets a vote.
     fn find_records_after<S: ReadAt + ?Sized>(
         &mut self,
-        path: &Path,
+        log: &Current<'_>,
         scanner: &mut LogScanner<'_, S>,
         offset: u64,
         damaged: Option<&TailRecord>,
     ) -> Result<(), RestoreError> {
+        let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
         // The history reaches at least the last vote read and the loaded checkpoint. An unusable checkpoint may
         // extend it.
@@ -115,7 +120,7 @@ impl Replay<'_> {
             let position = record.position();
             // A record takes at least one page, which limits the decree at this place. Anything above is data of a
             // request that resembles a record.
-            let furthest = known.0.saturating_add(1 + (at - offset) / PAGE);
+            let furthest = known.0.saturating_add(1 + (at - log.advanced_to) / PAGE);
             if position.decree >= reached && position.decree.0 <= furthest {
                 found = Some(position);
                 prove(record.id(), position, &mut last, &mut promised);
@@ -177,6 +182,25 @@ impl Replay<'_> {
             let decree = tail.header.decree;
             self.hidden = Some(Hidden { path: path.to_owned(), offset, decree });
         }
+    }
+
+    /// A log only repeats others if no new record follows its damage either [HARD-374].
+    fn check_repeated_end<S: ReadAt + ?Sized>(
+        &self,
+        path: &Path,
+        offset: u64,
+        scanner: &mut LogScanner<'_, S>,
+    ) -> Result<(), RestoreError> {
+        let mut result = Ok(());
+        let check = |at, record: &Record| {
+            if result.is_ok() {
+                result = self.repeated(record).map_err(|reason| RestoreError::at(path, at, reason));
+            }
+        };
+        scanner
+            .records_from(offset, check)
+            .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
+        result
     }
 
     /// Checks a record of a log that begins with a vote of an earlier log. Like legacy, the replay skips records that

@@ -172,3 +172,46 @@ fn a_checkpoint_that_was_unusable_once_is_used_again() {
     disk.put(&path, &sound);
     assert_eq!(start(&disk).0.unwrap().recovered.executed, Decree(9));
 }
+
+/// Two pages of the last log come from elsewhere. The first makes it look like a copy of an earlier log. The second begins a long
+/// record, which hides the vote after it. That vote may have been acknowledged [HARD-374].
+#[test]
+fn a_log_that_seems_to_repeat_another_hides_no_vote() {
+    // The long record ends with the file, or after it.
+    for size in [700, 5000] {
+        let disk = disk();
+        put_log(&disk, 0, &votes(0..=3));
+        let pages = [&log(&[vote(1, 1)])[..], &log(&[big_vote(2, 1, size)])[..512], &log(&[vote(6, 1)])[..]];
+        disk.put(&log_name(4), &pages.concat());
+        let Err(error) = start(&disk.fork()).0 else { panic!("{size}: vote 6 is forgotten") };
+        assert!(error.to_string().contains("4.log"), "{error}");
+        for _ in 0..2 {
+            let restored = repair(&disk).unwrap().recovered;
+            assert_eq!((restored.accepted.decree(), restored.relearn), (Decree(3), lost()), "{size}");
+        }
+    }
+}
+
+/// A real copy of an earlier log is still ignored, wherever it ends.
+#[test]
+fn an_incomplete_copy_of_a_log_is_ignored() {
+    let copy = log(&[vote(1, 1), big_vote(2, 1, 1500)]);
+    for length in (512..=copy.len()).step_by(256) {
+        let disk = disk();
+        put_log(&disk, 0, &votes(0..=3));
+        disk.put(&log_name(4), &copy[..length]);
+        let restored = start(&disk).0.unwrap().recovered;
+        assert_eq!((restored.accepted.decree(), restored.relearn), (Decree(3), None), "{length}");
+    }
+}
+
+/// Vote 3 has landed on vote 4, and the first page of a long record on vote 5. Vote 6 counts, although it seems to come too early.
+#[test]
+fn a_repeated_vote_before_a_long_record_hides_no_vote() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=3));
+    let pages = [&log(&[vote(3, 1)])[..], &log(&[big_vote(2, 1, 5000)])[..512], &log(&[vote(6, 1)])[..]];
+    disk.put(&log_name(4), &pages.concat());
+    let relearn = repair(&disk).unwrap().recovered.relearn;
+    assert!(relearn.is_some_and(|relearn| relearn.decree >= LAST), "{relearn:?}");
+}
