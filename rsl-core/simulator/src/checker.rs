@@ -306,7 +306,16 @@ impl Checker {
         relearn: Option<Position>,
     ) -> Check {
         let facts = &mut self.facts[node];
-        let is_written = |pending: &Pending| pending.record.position() == accepted.position();
+        // An unsynced vote of a later primary may have replaced durable ones. A copied checkpoint then supplies the next vote.
+        let replaces = |written: Position| {
+            facts.kept.last().is_some_and(|(_, ballot)| *ballot < written.ballot)
+                && written.ballot <= accepted.ballot()
+                && written.decree < accepted.decree()
+        };
+        let is_written = |pending: &Pending| {
+            pending.record.position() == accepted.position()
+                || matches!(&pending.record, Record::Vote(vote) if vote.is_linked() && replaces(vote.position()))
+        };
         let may_be_newest = accepted.is_linked() && facts.pending.iter().any(is_written);
         facts.pending.clear();
         facts.entered = None;
