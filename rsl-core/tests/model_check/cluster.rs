@@ -299,7 +299,7 @@ impl Cluster {
     /// What was acknowledged and said stays in the books of the observer.
     fn lose(&self, local: &Local) -> (usize, Vec<(u64, Message)>) {
         let mut facts = local.facts.clone();
-        facts.lose_disk();
+        facts.lose_disk(local.member);
         if self.bounds.crashes > 0 {
             // Whoever asked for that promise may have crashed before it was durable there.
             facts.forget_promises();

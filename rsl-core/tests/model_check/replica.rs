@@ -137,7 +137,11 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    pub(crate) fn lose_disk(&mut self) {
+    pub(crate) fn lose_disk(&mut self, member: u64) {
+        // Only a primary itself counts its own copy of a vote. If that has not passed yet, nobody will count it.
+        self.acked.retain(|(_, decree, ballot, _)| {
+            ballot.member != id(member) || self.executed.contains_key(decree)
+        });
         (self.lost, self.return_mark) = (true, None);
         self.durable.clear();
         self.unsynced.clear();
