@@ -13,7 +13,7 @@
 //! | `a_message_twice` | 2; 1, 1, 0, 0, 1 | 849 |
 //! | `an_election_under_a_request` | 3; 1, 1, 0, 0, 0 | 29,957 |
 //! | `a_smaller_set` | 2; 1, 1, 1, 1, 0 | 10,515 |
-//! | `a_lost_disk` | 2; 2, 1, 0, 0, 0, one loses its disk | 9,176 |
+//! | `a_lost_disk` | 2; 2, 1, 0, 0, 0, one loses its disk | 7,966 |
 //! | `two_votes_in_flight` | version 7: 2; 1, 2, 0, 1, 0, synced at once | 1,348 |
 //! | `nightly_an_activation` | version 7: 2; 2, 2, 0, 1, 0 | 130,518 |
 //! | | version 7: 3; 1, 2, 0, 0, 0, synced at once | 101,090 |
@@ -27,8 +27,8 @@
 //! | | 3; 1, 1, 1, 0, 0, synced at once | 208,961 |
 //! | `nightly_two_elections` | 3; 2, 1, 0, 0, 0, synced at once | 3,180,930 |
 //! | | 3; 2, 0, 1, 0, 0, synced at once | 8,717,804 |
-//! | `nightly_a_lost_disk_and_a_crash` | 2; 3, 1, 0, 1, 0, one loses its disk | 1,524,208 |
-//! | `nightly_a_lost_disk_among_three` | 3; 2, 1, 0, 0, 0, one loses its disk, synced at once | 19,418,232 |
+//! | `nightly_a_lost_disk_and_a_crash` | 2; 3, 1, 0, 1, 0, one loses its disk | 1,290,256 |
+//! | `nightly_a_lost_disk_among_three` | 3; 2, 1, 0, 0, 0, one loses its disk, synced at once | 19,408,738 |
 //!
 //! What runs in every test run takes 4 s of one core in a debug build; the nightly tests take several minutes and
 //! gigabytes, optimised.
