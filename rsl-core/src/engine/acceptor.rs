@@ -299,7 +299,11 @@ impl Engine {
         let follows = vote.is_linked() || vote.position().is_next(&current);
         assert!(follows, "records of a log follow each other [PROTO-18]");
         let new_log = self.start_log_if_due(vote.decree(), current.decree);
-        let seq = self.append(Record::Vote(vote.clone()), new_log);
+        let mut seq = self.append(Record::Vote(vote.clone()), new_log);
+        if self.replaces_values(&vote) {
+            // Only this record says that the votes before it in the log are void, so it must outlive the loss of a page [V7-21].
+            seq = self.append(Record::Vote(vote.clone()), None);
+        }
         self.note_defunct(vote.header().configuration.saturating_sub(1), Some(seq));
         let ballot = vote.ballot();
         self.accepted = vote;

@@ -189,6 +189,13 @@ impl Engine {
         while self.flight.unpassed.pop_back_if(|vote| vote.decree() >= decree).is_some() {}
     }
 
+    /// Whether a vote of version 7 takes the place of values that this replica has accepted.
+    pub(super) fn replaces_values(&self, vote: &Vote) -> bool {
+        let (decree, newest) = (vote.decree(), self.accepted.decree());
+        vote.link().is_some()
+            && (decree < newest || (decree == newest && !vote.same_proposal(&self.accepted)))
+    }
+
     /// Passes the accepted votes before `decree`, which the newest vote follows.
     pub(super) fn pass_before(&mut self, decree: Decree) {
         while let Some(vote) = self.flight.unpassed.pop_front_if(|vote| vote.decree() < decree) {

@@ -225,6 +225,19 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// # Errors
     /// Those of the device.
     pub fn records_from(&mut self, offset: u64, mut each: impl FnMut(u64, &Record)) -> io::Result<()> {
+        let visit = |at, record: &Record| {
+            each(at, record);
+            None::<()>
+        };
+        self.find_from(offset, visit).map(drop)
+    }
+
+    /// As [`LogScanner::records_from`], until `each` returns something.
+    pub(crate) fn find_from<T>(
+        &mut self,
+        offset: u64,
+        mut each: impl FnMut(u64, &Record) -> Option<T>,
+    ) -> io::Result<Option<T>> {
         let mut at = offset;
         while self.size.saturating_sub(at) >= PAGE {
             let page = self.bytes(at, PAGE)?;
@@ -234,13 +247,15 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
                 if padded <= self.size - at
                     && let Ok(record) = Record::decode_own(&self.bytes(at, u64::from(raw.length))?)
                 {
-                    each(at, &record);
+                    if let Some(found) = each(at, &record) {
+                        return Ok(Some(found));
+                    }
                     step = padded;
                 }
             }
             at += step;
         }
-        Ok(())
+        Ok(None)
     }
 
     fn end(&self, tail: Tail) -> Step {

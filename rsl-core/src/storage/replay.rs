@@ -4,6 +4,7 @@
 mod choice;
 mod damage;
 mod gap;
+mod links;
 mod records;
 mod tail;
 

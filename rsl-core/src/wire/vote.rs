@@ -326,6 +326,11 @@ impl Vote {
         }
     }
 
+    /// Whether both votes propose the same value after the same vote, as a vote and its re-proposal do [V7-17].
+    pub(crate) fn same_proposal(&self, other: &Vote) -> bool {
+        self.link() == other.link() && self.same_value(other)
+    }
+
     fn set_cookie(&self) -> &[u8] {
         self.0.reconfiguration.as_ref().map_or(&[], |set| &set.cookie)
     }

@@ -290,3 +290,21 @@ fn a_longer_log_learns_from_a_newer_one() {
     replica.receive(2, answer);
     assert!(replica.engine.is_learning());
 }
+
+/// The loss of one record must not bring replaced votes back [V7-21].
+#[test]
+fn a_vote_that_replaces_others_is_written_twice() {
+    let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+    let first = vote(at(5, 3, 2), 9, "held");
+    let six = linked(at(6, 3, 2), &first, 5);
+    let seven = linked(at(7, 3, 2), &six, 5);
+    let goes_back = linked(at(6, 4, 2), &first, 5);
+    let same_value = linked(at(6, 5, 2), &first, 5);
+    let content = VoteContent { requests: vec![Bytes::from("other")], ..VoteContent::default() };
+    let other_value = Vote::with_link(header(at(6, 6, 2), 2), &content, six.link()).unwrap();
+    for (vote, copies) in [(six, 1), (seven, 1), (goes_back, 2), (same_value, 1), (other_value, 2)] {
+        replica.log.clear();
+        replica.receive(2, Message::Vote(vote.clone()));
+        assert_eq!(replica.log, vec![Record::Vote(vote); copies]);
+    }
+}

@@ -2,8 +2,7 @@
 
 use super::records::{Current, promise_of_next_configuration};
 use super::{Help, Replay};
-use crate::format::{FileName, Promise, Record, copy_mark};
-use crate::storage::directory::Directory;
+use crate::format::{Promise, Record};
 use crate::storage::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position};
 use crate::wire::Vote;
@@ -68,42 +67,6 @@ impl Replay<'_> {
         }
         let found = found.position();
         Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }))
-    }
-
-    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. Such a gap shows in no
-    /// decree: the log can hold votes of a deposed primary up to there, which were never chosen [V7-21].
-    pub(super) fn check_link(&self, vote: &Vote) -> Result<(), RestoreReason> {
-        let before = vote.decree().previous();
-        let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
-        let is_other = tail.find(|own| own.decree() == before).is_some_and(|own| !vote.is_linked_to(own));
-        if !is_other || before <= self.executed || !self.logs_after_gap.is_empty() {
-            return Ok(());
-        }
-        let checkpoints = &self.listing.checkpoints;
-        let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
-        let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
-        // Earlier releases left no marks: before the oldest checkpoint, one may have been deleted anywhere.
-        let oldest = checkpoints.first().copied().filter(|at| *at > before && !self.unusable.is_empty());
-        adjacent.or(oldest).map_or(Ok(()), |needed| {
-            Err(RestoreReason::Damaged(format!(
-                "without {}, nothing proves that the votes before {} were chosen; see \"A damaged checkpoint\" in docs/RECOVERY.md",
-                FileName::Checkpoint(needed),
-                vote.position()
-            )))
-        })
-    }
-
-    /// Marks the place of a loaded checkpoint of another member, so that `check_link` knows it without that file. Call it before
-    /// anything is appended.
-    pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
-        let Some(loaded) = &self.checkpoint else { return Ok(()) };
-        let decree = loaded.info.decree;
-        if !loaded.copied || !loaded.next_vote.is_linked() || self.listing.copy_marks().any(|at| at == decree)
-        {
-            return Ok(());
-        }
-        let name = copy_mark(decree);
-        directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
     }
 
     /// Reads a record after the gap. Only the promises and votes that it proves count. The records must be in the

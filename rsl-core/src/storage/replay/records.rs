@@ -155,7 +155,7 @@ impl Replay<'_> {
             && vote.is_linked()
             && vote.decree() >= self.last_chosen
         {
-            self.check_link(vote).map_err(|reason| RestoreError::at(current.path, offset, reason))?;
+            self.check_link(vote, current, offset)?;
             current.indexed.cut(vote.decree().next());
             self.last_chosen = self.last_chosen.max(vote.chosen_before());
         }

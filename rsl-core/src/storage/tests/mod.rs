@@ -26,6 +26,7 @@ mod offline_replay;
 #[cfg(feature = "runtime")]
 mod os;
 mod promises;
+mod replaced;
 mod restart;
 mod scenarios;
 mod zeroes;

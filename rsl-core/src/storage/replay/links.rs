@@ -1,0 +1,100 @@
+//! A vote whose link does not name the vote before it in the log [V7-21].
+//!
+//! Sound logs have such votes: the one before had passed, so the replica did not fetch it when a later primary proposed it again.
+//! But the votes before may also be those of a deposed primary. So the replay looks for signs of that before it executes them.
+
+use super::Replay;
+use super::records::Current;
+use crate::format::{FileName, LogScanner, Record, copy_mark};
+use crate::storage::directory::Directory;
+use crate::storage::disk::OpenMode;
+use crate::storage::outcome::{RestoreError, RestoreReason};
+use crate::types::Decree;
+use crate::wire::Vote;
+
+impl Replay<'_> {
+    /// Refuses the linked vote at `offset` if it would pass votes that may not have been chosen.
+    pub(super) fn check_link(&self, vote: &Vote, log: &Current<'_>, offset: u64) -> Result<(), RestoreError> {
+        let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));
+        if !is_other || !self.logs_after_gap.is_empty() {
+            return Ok(());
+        }
+        let fail = |reason| RestoreError::at(log.path, offset, reason);
+        self.check_copies(vote).map_err(fail)?;
+        self.replaced_before(vote, log.name, offset)?.map_or(Ok(()), |decree| {
+            Err(fail(RestoreReason::Damaged(format!(
+                "vote {} is not linked to the votes before it, and the directory holds another value for decree {decree}",
+                vote.position()
+            ))))
+        })
+    }
+
+    /// The vote that the replay holds for a decree that it has not executed.
+    fn unexecuted(&self, decree: Decree) -> Option<&Vote> {
+        let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
+        tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
+    }
+
+    /// A decree before `vote` that has another value in the checkpoint or in a later record. Then `vote` is a misplaced page, or
+    /// follows one.
+    fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
+        let before = vote.decree().previous();
+        let differs = |other: &Vote| {
+            other.decree() <= before
+                && self.unexecuted(other.decree()).is_some_and(|own| !own.same_proposal(other))
+        };
+        let saved = self.checkpoint.as_ref().map(|loaded| &loaded.next_vote);
+        if saved.is_some_and(|saved| vote.is_linked_to(saved) && differs(saved)) {
+            return Ok(Some(before));
+        }
+        for &name in self.listing.logs.iter().filter(|name| **name >= log) {
+            let path = self.path.join(FileName::Log(name).to_string());
+            let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
+            let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
+            let mut scanner = LogScanner::new(&*file).map_err(failed)?;
+            let judge = |_, record: &Record| match record {
+                Record::Vote(later) if later.position() == vote.position() => None,
+                Record::Vote(later) if differs(later) => Some(Some(later.decree())),
+                // Nothing replaces what has passed, so the search is about as long as the window.
+                Record::Vote(later) if later.is_linked() && later.chosen_before() >= before => Some(None),
+                _ => None,
+            };
+            let from = if name == log { offset } else { 0 };
+            if let Some(replaced) = scanner.find_from(from, judge).map_err(failed)? {
+                return Ok(replaced);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. Such a gap shows in no
+    /// decree: the log can hold votes of a deposed primary up to there, which were never chosen [V7-21].
+    fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
+        let before = vote.decree().previous();
+        let checkpoints = &self.listing.checkpoints;
+        let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
+        let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
+        // Earlier releases left no marks: before the oldest checkpoint, one may have been deleted anywhere.
+        let oldest = checkpoints.first().copied().filter(|at| *at > before && !self.unusable.is_empty());
+        adjacent.or(oldest).map_or(Ok(()), |needed| {
+            Err(RestoreReason::Damaged(format!(
+                "without {}, nothing proves that the votes before {} were chosen; see \"A damaged checkpoint\" in docs/RECOVERY.md",
+                FileName::Checkpoint(needed),
+                vote.position()
+            )))
+        })
+    }
+
+    /// Marks the place of a loaded checkpoint of another member, so that `check_copies` knows it without that file. Call it before
+    /// anything is appended.
+    pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
+        let Some(loaded) = &self.checkpoint else { return Ok(()) };
+        let decree = loaded.info.decree;
+        if !loaded.copied || !loaded.next_vote.is_linked() || self.listing.copy_marks().any(|at| at == decree)
+        {
+            return Ok(());
+        }
+        let name = copy_mark(decree);
+        directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
+    }
+}
