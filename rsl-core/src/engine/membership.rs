@@ -269,7 +269,9 @@ impl Engine {
         self.back_off(member, Subject::Configuration, claim);
         // A configuration ends with a decree, and nobody votes in it for a later decree [PROTO-23].
         let first = Decree(join.header.decree.0.wrapping_add(1));
-        let contradicted = first <= self.accepted.decree() && self.hears_a_primary();
+        // A deposed primary may have had linked votes in flight beyond that.
+        let reached = if self.accepted.is_linked() { self.passed } else { self.accepted.decree() };
+        let contradicted = first <= reached && self.hears_a_primary();
         if contradicted {
             self.report(Report::Contradicted { member, claim });
         }

@@ -9,7 +9,7 @@ use crate::engine::window::{Newest, Place};
 use crate::engine::{AbortReason, Apply, Effect, Input, ReadToken, Window};
 use crate::format::Record;
 use crate::types::{Decree, Position};
-use crate::wire::{Header, Link, Message, Prepare, Vote, VoteContent};
+use crate::wire::{Header, Join, Link, LogRange, Message, Prepare, Vote, VoteContent};
 
 const LONG: Duration = Duration::from_secs(120);
 
@@ -306,5 +306,19 @@ fn a_vote_that_replaces_others_is_written_twice() {
         replica.log.clear();
         replica.receive(2, Message::Vote(vote.clone()));
         assert_eq!(replica.log, vec![Record::Vote(vote); copies]);
+    }
+}
+
+/// Votes in flight may be those of a deposed primary, so they do not disprove the end of a configuration [HARD-391].
+#[test]
+fn only_passed_votes_contradict_an_invitation() {
+    for (decided, follows) in [(4, false), (6, true)] {
+        let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+        let six = linked(at(6, 3, 2), &vote(at(5, 3, 2), 9, "held"), 5);
+        let seven = linked(at(7, 3, 2), &six, 5);
+        replica.receive_all(vec![(2, Message::Vote(six)), (2, Message::Vote(seven))]);
+        let header = Header { configuration: 2, ..header(at(decided, 0, 3), 3) };
+        replica.receive(3, Message::Join(Join { header, learn_port: 7, log: LogRange::default() }));
+        assert_eq!((replica.fetches.len(), replica.reports.is_empty()), (usize::from(follows), follows));
     }
 }
