@@ -26,6 +26,14 @@ pub trait DiskFile: ReadAt + Send + Sync {
     /// When the device fails. Some of the bytes may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Like [`write_at`](Self::write_at), but past the page cache if the system allows that. The bytes still need a sync.
+    ///
+    /// # Errors
+    /// Like [`write_at`](Self::write_at).
+    fn write_uncached(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
+
     /// Truncates the file, or extends it with zeroes.
     ///
     /// # Errors

@@ -98,6 +98,8 @@ pub struct LogWriter {
     journaled_file: Option<Arc<dyn DiskFile>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
+    /// Whether the last appended record is a linked vote.
+    ends_linked: bool,
     /// Records that a journal makes durable: their votes, and the end of the log after them.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
@@ -113,6 +115,12 @@ pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
 /// it: writes are much faster into pages that were just released, and the service keeps its own files cached.
 const CACHED: u64 = 4 * 1024 * 1024;
 
+/// Over zeroes every record takes a sync. More than so many are better appended together.
+const MOST_ALONE: usize = 4;
+
+/// From this length on, a write is faster past the page cache.
+const UNCACHED: usize = 256 * 1024;
+
 /// A longer buffer is released after a flush.
 const KEPT_BUFFER: usize = 1024 * 1024;
 
@@ -124,6 +132,19 @@ struct Batch {
     bytes: Vec<u8>,
     /// The votes among the records, with their offsets from the start of the batch.
     votes: Vec<(Decree, u64)>,
+}
+
+impl Batch {
+    /// Adds the records of `next`, unless they begin another file.
+    fn take_in(&mut self, next: &Batch) -> bool {
+        if next.new_log.is_some() {
+            return false;
+        }
+        let start = self.bytes.len() as u64;
+        self.votes.extend(next.votes.iter().map(|(decree, offset)| (*decree, start + offset)));
+        self.bytes.extend_from_slice(&next.bytes);
+        true
+    }
 }
 
 impl std::fmt::Debug for LogWriter {
@@ -153,6 +174,7 @@ impl LogWriter {
             preallocation: Preallocation::new(newest.end, zeroes_ahead),
             file,
             pending: Vec::new(),
+            ends_linked: false,
             unpublished: Vec::new(),
             spare: Vec::new(),
             failed: None,
@@ -178,6 +200,11 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
+        if self.pending.len() >= MOST_ALONE && self.preallocation.is_zeroed() {
+            self.preallocation.pause();
+            self.pending.dedup_by(|next, batch| batch.take_in(next));
+        }
+        self.ends_linked = matches!(record, Record::Vote(vote) if vote.is_linked());
         if self.pending.is_empty() || new_log.is_some() || self.preallocation.is_zeroed() {
             let bytes = std::mem::take(&mut self.spare);
             self.pending.push(Batch { new_log, bytes, votes: Vec::new() });
@@ -213,6 +240,7 @@ impl LogWriter {
                 self.spare = batch.bytes;
             }
         }
+        self.preallocation.flushed(self.ends_linked);
         Ok(())
     }
 
@@ -306,7 +334,12 @@ impl LogWriter {
         self.preallocation.reserve(&**file, start, end)?;
         let mut offset = start;
         for piece in batch.bytes.chunks(MOST_UNSYNCED) {
-            if let Err(error) = file.write_at(offset, piece) {
+            let written = if piece.len() < UNCACHED {
+                file.write_at(offset, piece)
+            } else {
+                file.write_uncached(offset, piece)
+            };
+            if let Err(error) = written {
                 // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This
                 // is best effort: the next start truncates the file as well.
                 if self.can_cut || created.is_some() {

@@ -30,6 +30,8 @@ struct OsFile {
     file: File,
     /// Whether the size was changed other than by appending. If so, a sync must include the metadata.
     resized: AtomicBool,
+    /// Whether the system has refused direct I/O.
+    needs_cache: AtomicBool,
 }
 
 impl ReadAt for OsFile {
@@ -65,6 +67,14 @@ impl DiskFile for OsFile {
             }
         }
         Ok(())
+    }
+
+    fn write_uncached(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        if !self.needs_cache.load(Ordering::Relaxed) && sys::write_direct(&self.file, offset, bytes)? {
+            return Ok(());
+        }
+        self.needs_cache.store(true, Ordering::Relaxed);
+        self.write_at(offset, bytes)
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {
@@ -197,7 +207,7 @@ impl Disk for OsDisk {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        Ok(Arc::new(OsFile { file, resized: AtomicBool::new(false) }))
+        Ok(Arc::new(OsFile { file, resized: AtomicBool::new(false), needs_cache: AtomicBool::new(false) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

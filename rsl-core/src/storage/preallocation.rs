@@ -8,15 +8,28 @@ use super::disk::DiskFile;
 /// The number of bytes that are reserved at a time.
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
+/// The fewest zeroes after a linked vote. Their number grows with the file, so that quiet sets stay small.
+const FIRST_ZEROES: u64 = 16 * 1024;
+
+/// For so many flushes a log is appended to after records have piled up. Removing and writing zeroes takes several syncs' time.
+const PAUSE: u32 = 1024;
+
 /// How far the space of a log file is preallocated, and in which way.
 ///
 /// By default the file system reserves blocks, and the file still ends with its last record [STOR-10]. With zeroes a
 /// sync is faster still, because the file size does not change. Zeroes are only for clusters without legacy members
 /// [DEC-20]: if a legacy replica takes the directory over after a crash, it sends the zeroes to other replicas,
-/// which fail on them.
+/// which fail on them. It cannot read a file with a linked vote anyway, so such a file gets zeroes by default.
 #[derive(Debug)]
 pub struct Preallocation {
+    /// The end of the reserved blocks.
     until: u64,
+    /// The end of the zeroes.
+    zeroed_until: u64,
+    /// Whether the file holds a durable linked vote. That tells a restart that later records may lie over zeroes.
+    is_linked: bool,
+    /// The number of further flushes without zeroes.
+    pause: u32,
     /// The number of bytes to zero at a time; 0 means that blocks are reserved instead.
     zeroes: usize,
 }
@@ -28,18 +41,29 @@ impl Preallocation {
     /// For a file that ends at `end`.
     #[must_use]
     pub const fn new(end: u64, zeroes: usize) -> Preallocation {
-        Preallocation { until: end, zeroes }
+        Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes }
     }
 
     /// Starts a new file.
     pub(super) const fn start_file(&mut self) {
-        self.until = 0;
+        (self.until, self.zeroed_until, self.is_linked) = (0, 0, false);
+    }
+
+    /// Goes on without zeroes for a while.
+    pub(super) const fn pause(&mut self) {
+        self.pause = PAUSE;
+    }
+
+    /// All records are durable. `is_linked`: the last of them is a linked vote.
+    pub(super) const fn flushed(&mut self, is_linked: bool) {
+        self.is_linked |= is_linked;
+        self.pause = self.pause.saturating_sub(1);
     }
 
     /// Whether records are written over zeroes. After a power failure any pages of the last record may survive, not
     /// only the first ones.
     pub(super) const fn is_zeroed(&self) -> bool {
-        self.zeroes > 0
+        (self.zeroes > 0 || self.is_linked) && self.pause == 0
     }
 
     /// Preallocates space before a write from `start` to `end`.
@@ -47,15 +71,28 @@ impl Preallocation {
     /// # Errors
     /// When the device fails while it writes zeroes.
     pub fn reserve(&mut self, file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
-        if end <= self.until {
+        if self.is_zeroed() {
+            return self.zero(file, start, end);
+        }
+        if self.zeroed_until > start {
+            self.release(file, start)?;
+        }
+        if end > self.until {
+            self.until = end.next_multiple_of(BLOCKS);
+            file.reserve(self.until);
+        }
+        Ok(())
+    }
+
+    fn zero(&mut self, file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
+        if end <= self.zeroed_until {
             return Ok(());
         }
-        let ahead = self.zeroes as u64;
-        self.until = if !self.is_zeroed() {
-            let until = end.next_multiple_of(BLOCKS);
-            file.reserve(until);
-            until
-        } else if end - start > ahead / 8 {
+        let ahead = match self.zeroes {
+            0 => start.clamp(FIRST_ZEROES, Preallocation::ZEROES as u64),
+            zeroes => zeroes as u64,
+        };
+        self.zeroed_until = if end - start > ahead / 8 {
             // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
             end
         } else {
@@ -86,13 +123,14 @@ impl Preallocation {
     /// # Errors
     /// When the device fails.
     pub(super) fn release(&mut self, file: &dyn DiskFile, end: u64) -> io::Result<()> {
-        if self.until <= end {
+        let has_zeroes = self.zeroed_until > end;
+        if self.until <= end && !has_zeroes {
             return Ok(());
         }
         file.set_len(end)?;
-        self.until = end;
+        (self.until, self.zeroed_until) = (end, end);
         // Reserved blocks do not change the file size, so no sync is needed.
-        if self.is_zeroed() { file.sync() } else { Ok(()) }
+        if has_zeroes { file.sync() } else { Ok(()) }
     }
 }
 

@@ -39,6 +39,43 @@ pub(super) fn write_some_at(file: &File, offset: u64, bytes: &[u8]) -> io::Resul
     std::os::windows::fs::FileExt::seek_write(file, bytes, offset)
 }
 
+/// Writes with direct I/O. False if the file system or the device does not allow that for these bytes, such as one with sectors
+/// of 4 KiB.
+#[cfg(target_os = "linux")]
+pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result<bool> {
+    use std::cell::RefCell;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::{FileExt, OpenOptionsExt};
+    const ALIGNMENT: usize = 4096;
+    const PIECE: usize = 2 * 1024 * 1024;
+    thread_local! {
+        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; PIECE + ALIGNMENT]);
+    }
+    // Readers share `file`, so it cannot take the flag.
+    let same = format!("/proc/thread-self/fd/{}", file.as_raw_fd());
+    let Ok(direct) = File::options().write(true).custom_flags(libc::O_DIRECT).open(same) else {
+        return Ok(false);
+    };
+    let written = BUFFER.with_borrow_mut(|buffer| {
+        let start = buffer.as_ptr().align_offset(ALIGNMENT);
+        bytes.chunks(PIECE).zip((offset..).step_by(PIECE)).try_for_each(|(piece, at)| {
+            let aligned = &mut buffer[start..start + piece.len()];
+            aligned.copy_from_slice(piece);
+            direct.write_all_at(aligned, at)
+        })
+    });
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Writes nothing: direct I/O is used on Linux only.
+#[cfg(not(target_os = "linux"))]
+pub(super) const fn write_direct(_file: &File, _offset: u64, _bytes: &[u8]) -> io::Result<bool> {
+    Ok(false)
+}
+
 /// Reserves disk blocks up to `end` without changing the file size. Not every file system supports that.
 #[cfg(target_os = "linux")]
 pub(super) fn reserve(file: &File, end: u64) {

@@ -104,13 +104,19 @@ impl Replay<'_> {
     /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write
     /// leaves pages of zeroes. Over zeroes it may also end within the last page: a replica with others then learns again, to be
     /// safe, but a sole member would never start.
-    pub(super) fn is_damage<S: ReadAt + ?Sized>(&self, file: &S, offset: u64, tail: &TailRecord) -> bool {
+    pub(super) fn is_damage<S: ReadAt + ?Sized>(
+        &self,
+        log: &Current<'_>,
+        file: &S,
+        offset: u64,
+        tail: &TailRecord,
+    ) -> bool {
         let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
         let page = usize::try_from(PAGE).unwrap_or(usize::MAX);
         let is_zero = |page: &[u8]| page.iter().all(|&byte| byte == 0);
         self.help == Help::All
             && read_exact_at(file, offset, &mut record).is_ok()
             && !record.chunks(page).any(is_zero)
-            && (self.has_others() || self.settings.zeroes_ahead == 0 || record.last() != Some(&0))
+            && (self.has_others() || !log.over_zeroes || record.last() != Some(&0))
     }
 }

@@ -1,4 +1,4 @@
-//! A vote whose link does not name the vote before it in the log [V7-21].
+//! Linked votes in a replay, also those whose link does not name the vote before them [V7-21].
 //!
 //! Sound logs have such votes: the one before had passed, so the replica did not fetch it when a later primary proposed it again.
 //! But the votes before may also be those of a deposed primary. So the replay looks for signs of that before it executes them.
@@ -9,10 +9,42 @@ use crate::format::{FileName, LogScanner, Record, copy_mark};
 use crate::storage::directory::Directory;
 use crate::storage::disk::OpenMode;
 use crate::storage::outcome::{RestoreError, RestoreReason};
+use crate::storage::restore::RestoreTarget;
 use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Replay<'_> {
+    /// Takes a linked vote. It replaces those of its decree and after it, and says which ones were chosen [V7-21].
+    pub(super) fn linked_vote(
+        &mut self,
+        vote: Vote,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreReason> {
+        let (previous, found) = (self.accepted.position(), vote.position());
+        let before = found.decree.previous();
+        // The vote before may be here under another ballot than the one that was named, when it had passed.
+        let is_linked = |last: &Vote| {
+            let is_in_order = last.ballot() <= vote.ballot() || vote.chosen_before() == before;
+            vote.is_linked_to(last) || is_in_order
+        };
+        if before > self.executed && !self.unexecuted(before).is_some_and(is_linked) {
+            return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
+        }
+        while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
+        if found.decree.follows(previous.decree) && previous.decree > self.executed {
+            self.unpassed.push_back(self.accepted.clone());
+        }
+        let chosen = vote.chosen_before().min(self.limit);
+        self.accepted = vote;
+        while let Some(next) = self.unpassed.pop_front_if(|next| next.decree() <= chosen) {
+            let save = self.execute(&next, target);
+            let after = self.unpassed.front().unwrap_or(&self.accepted).clone();
+            self.save_if_asked(save, &after, target, save_to);
+        }
+        Ok(())
+    }
+
     /// Refuses the linked vote at `offset` if it would pass votes that may not have been chosen.
     pub(super) fn check_link(&self, vote: &Vote, log: &Current<'_>, offset: u64) -> Result<(), RestoreError> {
         let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));

@@ -21,6 +21,8 @@ pub(super) struct Current<'a> {
     pub(super) used: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
+    /// Whether the next record may have been written over zeroes.
+    pub(super) over_zeroes: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
     /// The end of the last vote for a new decree. A record after it may be an old page that has landed on such a vote.
@@ -94,21 +96,22 @@ impl Replay<'_> {
         let path = self.path.join(FileName::Log(name).to_string());
         let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
         let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
-        // All records of this log were durable before a newer log was started.
-        let over_zeroes = self.settings.zeroes_ahead > 0 && is_last;
-        let mut scanner = LogScanner::new(&*file).map_err(failed)?.over_zeroes(over_zeroes);
+        let mut scanner = LogScanner::new(&*file).map_err(failed)?;
         let indexed = IndexedLog::closed(name, Arc::clone(self.disk));
         let mut current = Current {
             path: &path,
             name,
             used: false,
             has_votes: false,
+            over_zeroes: self.settings.zeroes_ahead > 0,
             repeats: false,
             advanced_to: 0,
             indexed,
             highest_ballot: Ballot::EMPTY,
         };
         let end = loop {
+            // All records of this log were durable before a newer log was started.
+            scanner = scanner.over_zeroes(current.over_zeroes && is_last);
             let (offset, reached) = (scanner.offset(), self.last_vote.max(Some(self.executed)));
             match self.next_record(&mut current, &mut scanner, target, save_to) {
                 Ok(None) if self.is_done() => return Ok(()),
@@ -151,15 +154,16 @@ impl Replay<'_> {
             Record::Vote(vote) => Some(vote.position()),
             Record::Prepare(_) | Record::Decision(_) => None,
         };
+        let mut replaces = false;
         if let Record::Vote(vote) = &record
             && vote.is_linked()
             && vote.decree() >= self.last_chosen
         {
             self.check_link(vote, current, offset)?;
-            current.indexed.cut(vote.decree().next());
+            replaces = current.indexed.last() > Some(vote.decree());
             self.last_chosen = self.last_chosen.max(vote.chosen_before());
         }
-        if let Some(found) = vote.filter(|vote| !current.indexed.takes(vote.decree)) {
+        if let Some(found) = vote.filter(|vote| !replaces && !current.indexed.takes(vote.decree)) {
             let expected = self.last_vote.unwrap_or_default().next();
             return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
         }
@@ -169,8 +173,11 @@ impl Replay<'_> {
         if promises {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
-        let is_noted = vote.is_none_or(|vote| current.indexed.note(vote.decree, offset));
-        assert!(is_noted, "the decree was checked");
+        if let Some(vote) = vote {
+            // Only now: after a refused record, a repair continues the log as it was.
+            current.indexed.cut(vote.decree.next());
+            assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
+        }
         Ok(None)
     }
 
@@ -184,6 +191,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let is_first_vote = !current.has_votes;
         current.has_votes |= matches!(record, Record::Vote(_));
+        current.over_zeroes |= matches!(&record, Record::Vote(vote) if vote.is_linked());
         let fail = |reason| RestoreError::at(current.path, offset, reason);
         let position = record.position();
         if position.ballot == Ballot::EMPTY {
@@ -314,39 +322,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Takes a linked vote. It replaces those of its decree and after it, and says which ones were chosen [V7-21].
-    fn linked_vote(
-        &mut self,
-        vote: Vote,
-        target: &mut dyn RestoreTarget,
-        save_to: Option<&Directory>,
-    ) -> Result<(), RestoreReason> {
-        let (previous, found) = (self.accepted.position(), vote.position());
-        while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
-        if found.decree.follows(previous.decree) && previous.decree > self.executed {
-            self.unpassed.push_back(self.accepted.clone());
-        }
-        let before = found.decree.previous();
-        // The vote before may be here under another ballot than the one that was named, when it had passed.
-        let is_linked = |last: &Vote| {
-            let is_in_order = last.ballot() <= vote.ballot() || vote.chosen_before() == before;
-            last.decree() == before && (vote.is_linked_to(last) || is_in_order)
-        };
-        if before > self.executed && !self.unpassed.back().is_some_and(is_linked) {
-            return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
-        }
-        let chosen = vote.chosen_before().min(self.limit);
-        self.accepted = vote;
-        while let Some(next) = self.unpassed.pop_front_if(|next| next.decree() <= chosen) {
-            let save = self.execute(&next, target);
-            let after = self.unpassed.front().unwrap_or(&self.accepted).clone();
-            self.save_if_asked(save, &after, target, save_to);
-        }
-        Ok(())
-    }
-
     /// Saves the checkpoint that an executed request has asked for. `next` is the vote after it.
-    fn save_if_asked(
+    pub(super) fn save_if_asked(
         &mut self,
         is_asked: bool,
         next: &Vote,
@@ -366,7 +343,7 @@ impl Replay<'_> {
         accepted.decree() != self.executed && self.execute(&accepted, target)
     }
 
-    fn execute(&mut self, vote: &Vote, target: &mut dyn RestoreTarget) -> bool {
+    pub(super) fn execute(&mut self, vote: &Vote, target: &mut dyn RestoreTarget) -> bool {
         let decree = vote.decree();
         assert!(decree.follows(self.executed), "decrees are executed in order: {decree}");
         self.executed = decree;

@@ -22,7 +22,7 @@ impl Replay<'_> {
         let path = log.path;
         if let Tail::Damaged(record) = &end.tail
             && is_last
-            && self.is_damage(file, end.offset, record)
+            && self.is_damage(log, file, end.offset, record)
         {
             let reason = RestoreReason::DamagedTail(record.header.position());
             return Err(RestoreError::at(path, end.offset, reason));

@@ -13,7 +13,7 @@ fn linked(decree: u64, id: u32, before: &Record, chosen: u64) -> Record {
 }
 
 /// Votes 0 to 2 by the old rules, then linked ones up to decree 6. Decree 3 is the last one that is known to have passed.
-fn chain() -> Vec<Record> {
+pub(super) fn chain() -> Vec<Record> {
     let mut records = votes(0..=2);
     for decree in 3..=6 {
         records.push(linked(decree, 1, records.last().unwrap(), 2.max(decree.min(5) - 2)));

@@ -300,3 +300,23 @@ fn a_lock_ends_although_children_are_started() {
         assert_eq!(refused, 0);
     });
 }
+
+/// Writes past the cache and through it share blocks, which a reader has cached in between. Direct I/O refuses odd lengths.
+#[test]
+fn uncached_writes_are_read_back() {
+    let dir = Scratch::new();
+    let path = dir.0.join("0.log");
+    let file = OsDisk.open(&path, OpenMode::Create).unwrap();
+    file.reserve(1 << 20);
+    let mut expected = Vec::new();
+    for length in [256 << 10, (5 << 20) + 1536, 512, 1001, 4096] {
+        let bytes: Vec<u8> = (1..=251).cycle().take(512 + length).collect();
+        file.write_at(expected.len() as u64, &bytes[..512]).unwrap();
+        file.write_uncached(expected.len() as u64 + 512, &bytes[512..]).unwrap();
+        file.sync().unwrap();
+        expected.extend(bytes);
+        assert!(std::fs::read(&path).unwrap() == expected, "{length} bytes");
+    }
+    file.leave_cache();
+    assert!(std::fs::read(&path).unwrap() == expected, "from the device");
+}

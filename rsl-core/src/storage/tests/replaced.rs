@@ -35,6 +35,16 @@ fn has_diverged(app: &App) -> bool {
     String::from_utf8_lossy(&app.state).contains("<1>")
 }
 
+/// A record that was refused has replaced nothing: every vote up to the accepted one is in the index, and executed or waiting.
+fn assert_whole(restored: &Restored, app: &App, case: &str) {
+    let accepted = restored.recovered.accepted.decree();
+    let indexed = restored.log.index().files().iter().rev().find_map(|file| file.votes);
+    assert_eq!(indexed.map(|(_, last)| last), Some(accepted), "{case}");
+    let waiting = restored.unpassed_votes().unwrap().into_iter().map(|vote| vote.decree().0);
+    let before = app.executed.iter().copied().chain(waiting).filter(|decree| *decree < accepted.0);
+    assert!(before.eq(1..accepted.0), "{case}");
+}
+
 /// Every record lands on every vote of another decree. Earlier releases wrote the first replacing vote once: their logs are safe
 /// as long as that record is there.
 #[test]
@@ -52,7 +62,9 @@ fn no_misplaced_page_brings_replaced_votes_back() {
                 put_log(&disk, 0, &records[..7]);
                 put_log(&disk, 7, &records[7..]);
                 let mut app = App::default();
-                let recovered = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap().recovered;
+                let restored = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap();
+                assert_whole(&restored, &app, &case);
+                let recovered = restored.recovered;
                 assert!(!has_diverged(&app), "{case}");
                 assert!(recovered.relearn.is_some() || recovered.accepted.decree() == Decree(10), "{case}");
             }

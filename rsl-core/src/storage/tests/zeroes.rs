@@ -77,8 +77,50 @@ fn one_record_at_a_time() {
     let before = disk.changes();
     append(&mut writer, &votes(1..=3));
     assert_eq!(disk.changes(), before + 6);
-    append(&mut writer, &votes(4..=9));
+    append(&mut writer, &votes(4..=5));
+    append(&mut writer, &votes(6..=9));
     assert_eq!(disk.changes(), before + 6 + 13);
+}
+
+/// Many records share a sync. The zeroes are gone before that, durably, and return when single records follow.
+#[test]
+fn many_records_are_appended_together() {
+    let disk = disk();
+    let mut writer = running(&disk);
+    append(&mut writer, &[vote(0, 1)]);
+    let before = disk.changes();
+    append(&mut writer, &votes(1..=6));
+    assert_eq!(disk.changes(), before + 4, "a cut and a write, each with its sync");
+    assert_eq!(file(&disk, 0), log(&votes(0..=6)));
+    for decree in 1..=6 {
+        assert_eq!(writer.index().segments(Decree(decree))[0].length, 512 * (7 - decree));
+    }
+    votes(7..=1030).chunks(1).for_each(|vote| append(&mut writer, vote));
+    assert_eq!(file(&disk, 0).len(), 1031 * 512 + ZEROES);
+}
+
+/// A linked vote in a file shuts legacy replicas out, and tells the restart of the zeroes without any setting.
+#[test]
+fn zeroes_follow_a_linked_vote() {
+    let disk = disk();
+    let records = linked::chain();
+    let mut writer = start(&disk).0.unwrap().log;
+    records[..4].chunks(1).for_each(|vote| append(&mut writer, vote));
+    assert_eq!(file(&disk, 0), log(&records[..4]));
+    append(&mut writer, &records[4..5]);
+    let mut content = file(&disk, 0);
+    assert_eq!(content, [log(&records[..5]), vec![0; 16 * 1024]].concat());
+
+    // Only the second page of the next record arrives.
+    let torn = disk.after_power_failure(|_, _| 0);
+    content[6 * 512..7 * 512].fill(7);
+    torn.put(&log_name(0), &content);
+    let recovered = start(&torn).0.unwrap().recovered;
+    assert_eq!((recovered.accepted.position(), recovered.relearn), (records[4].position(), None));
+
+    writer.append(&records[5], Some(Decree(5))).unwrap();
+    writer.flush().unwrap();
+    assert_eq!((file(&disk, 0), file(&disk, 5)), (log(&records[..5]), log(&records[5..6])));
 }
 
 /// After a power failure during a write, any pages of the record may survive. An incomplete record was never
