@@ -7,7 +7,7 @@
 //!
 //! Where several votes may be in flight, requests that arrive during a vote need not wait for its end. That helps if the vote
 //! mostly waits for the network. If it mostly waits for the disk, the next one would only wait there too, and more votes cost
-//! more writes.
+//! more writes, unless they are long.
 
 use std::time::Duration;
 
@@ -28,7 +28,10 @@ const LONGEST_REST: u32 = 1024;
 /// At most this many votes begin in the time of one.
 const MOST_OVERLAPS: u32 = 128;
 /// Votes overlap if they take this many times longer than a write to the log.
-const NETWORK_BOUND: u32 = 4;
+const NETWORK_BOUND: u32 = 3;
+
+/// A vote of so many bytes takes most of its time for them. Waiting for more saves little, and leaves disk or processors idle.
+const FULL_VOTE: usize = 512 * 1024;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
@@ -36,6 +39,8 @@ pub(super) struct BatchDelay {
     phase: Phase,
     /// The number of requests in the current or last vote.
     sent: usize,
+    /// So many requests wait neither for the present vote nor for further clients.
+    full: usize,
     /// The duration of the last vote.
     vote: Duration,
     /// The number of further votes after which the wait is skipped.
@@ -46,9 +51,11 @@ pub(super) struct BatchDelay {
     is_pipelining: bool,
     /// The usual duration of a write to the log.
     write: Duration,
+    /// The duration of a vote that waits in no queue.
+    quick_vote: Duration,
     /// When the last requests were sent.
     sent_at: Instant,
-    /// The next vote may begin during the present one, as soon as there is a request.
+    /// Votes may overlap, but no request waits. The next one wakes the loop.
     is_open: bool,
     /// How many of the last votes began during another one, at most 8.
     overlaps: u8,
@@ -71,11 +78,13 @@ impl Default for BatchDelay {
         BatchDelay {
             phase: Phase::Idle,
             sent: 0,
+            full: usize::MAX,
             vote: Duration::ZERO,
             rest: 0,
             next_rest: 1,
             is_pipelining: false,
             write: Duration::ZERO,
+            quick_vote: Duration::ZERO,
             sent_at: Instant::default(),
             is_open: false,
             overlaps: 0,
@@ -93,12 +102,7 @@ impl BatchDelay {
     ) -> (Vec<Command>, Option<Duration>) {
         match self.phase {
             Phase::Voting { until } if is_leading && now < until => {
-                if !self.may_overlap() || now < self.next_at() {
-                    return (Vec::new(), None);
-                }
-                // From now on, a request wakes the loop.
-                self.is_open = admission.want(1) == 0;
-                if self.is_open {
+                if !self.begins_early(now, admission) {
                     return (Vec::new(), None);
                 }
                 self.overlaps = (self.overlaps + 2).min(8);
@@ -125,10 +129,37 @@ impl BatchDelay {
         (self.sent_at, self.is_open) = (now, false);
         if is_leading && self.sent > 0 {
             self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(PATIENCE.0, PATIENCE.1) };
-            // The loop needs no wake-up before the vote is chosen.
-            admission.want(usize::MAX);
+            self.full = self.full_after(&commands);
+            if self.begins_early(now, admission) {
+                self.phase = Phase::Due;
+            }
         }
         (commands, since)
+    }
+
+    /// Whether the waiting requests leave during the present vote. If not, the one that can change that wakes the loop.
+    fn begins_early(&mut self, now: Instant, admission: &Admission) -> bool {
+        if !self.may_overlap() {
+            return admission.want(self.full) >= self.full && self.is_pipelining;
+        }
+        let waiting = admission.want(1);
+        if waiting > 0 && now >= self.next_at() {
+            return true;
+        }
+        // Timers count whole milliseconds. Requests wake the loop more exactly, but not each one has to.
+        self.is_open = admission.want(waiting.saturating_add(1 + waiting / 2)) == 0;
+        false
+    }
+
+    /// How many requests like these are worth a vote that does not wait.
+    fn full_after(&self, commands: &[Command]) -> usize {
+        match commands {
+            [.., Command::Replicate(requests)] if self.is_pipelining => {
+                let bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
+                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1))
+            }
+            _ => usize::MAX,
+        }
     }
 
     /// Whether several votes may be in flight.
@@ -144,12 +175,13 @@ impl BatchDelay {
     /// The log has written a batch in this time.
     pub(super) fn written(&mut self, took: Duration) {
         // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
-        self.write = if self.write.is_zero() { took } else { took.min(self.write + self.write / 4) };
+        self.write =
+            if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
     }
 
     /// Whether a vote may begin during the present one.
     fn may_overlap(&self) -> bool {
-        self.is_pipelining && self.vote > NETWORK_BOUND * self.write
+        self.is_pipelining && self.quick_vote > NETWORK_BOUND * self.write
     }
 
     /// The shortest time between two votes that overlap. More votes would only wait for the disk.
@@ -179,11 +211,13 @@ impl BatchDelay {
             return;
         }
         self.vote = vote;
+        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would go on overlapping.
+        self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         self.overlaps = self.overlaps.saturating_sub(1);
         let waiting = admission.want(1);
         let all = self.sent.saturating_add(waiting);
         // Some clients may be slow or may send nothing more.
-        let wanted = all - all / 8;
+        let wanted = (all - all / 8).min(self.full);
         // If requests arrive independently of the answers, enough of them arrive within three quarters of the last
         // vote's duration. If nearly all waiting requests were in the last vote, their clients wait for answers and
         // get more time.
@@ -212,183 +246,4 @@ impl BatchDelay {
 }
 
 #[cfg(all(test, not(rsl_loom)))]
-mod tests {
-    use super::*;
-    use crate::replica::{Cookie, Grouping};
-
-    /// A loop whose votes take a millisecond, and its clients.
-    struct Fixture {
-        batch_delay: BatchDelay,
-        admission: Admission,
-        now: Instant,
-    }
-
-    impl Fixture {
-        fn new() -> Fixture {
-            let admission = Admission::new(1 << 20, 4096);
-            admission.open();
-            Fixture { batch_delay: BatchDelay::default(), admission, now: Instant(0) }
-        }
-
-        fn submit(&self, count: usize) {
-            for _ in 0..count {
-                self.admission.submit(bytes::Bytes::from_static(b"x"), Cookie(1), Grouping::Batched).unwrap();
-            }
-        }
-
-        /// The number of requests sent after that time.
-        fn take(&mut self, micros: u64) -> usize {
-            self.now = self.now + Duration::from_micros(micros);
-            let (commands, _) = self.batch_delay.take(self.now, true, &self.admission);
-            commands
-                .iter()
-                .map(|command| match command {
-                    Command::Replicate(requests) => requests.len(),
-                    other => panic!("unexpected {other:?}"),
-                })
-                .sum()
-        }
-
-        /// Completes the vote after `meanwhile` further requests were submitted.
-        fn pass(&mut self, meanwhile: usize) {
-            self.submit(meanwhile);
-            assert_eq!(self.take(1000), 0, "one decree is in flight");
-            self.batch_delay.voted(self.now, Duration::from_millis(1), &self.admission);
-        }
-    }
-
-    /// Four clients are in two votes at first, and share one vote from then on. A slow client misses a vote once.
-    #[test]
-    fn clients_share_a_vote() {
-        let mut fixture = Fixture::new();
-        fixture.submit(2);
-        assert!(fixture.admission.is_due());
-        assert_eq!(fixture.take(0), 2);
-        fixture.pass(2);
-        fixture.submit(1);
-        assert!(!fixture.admission.is_due(), "the loop can sleep on");
-        assert_eq!(fixture.take(100), 0);
-        fixture.submit(1);
-        assert!(fixture.admission.is_due());
-        assert_eq!(fixture.take(100), 4);
-        for _ in 0..10 {
-            fixture.pass(0);
-            fixture.submit(4);
-            assert_eq!(fixture.take(900), 4, "where all were in the last vote there is more time");
-        }
-        fixture.pass(0);
-        fixture.submit(3);
-        assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + Duration::from_millis(1)));
-        assert_eq!(fixture.take(1000), 3);
-        // Then the wait is skipped: the slow client is in the next vote, and the others are in the one after it.
-        fixture.pass(1);
-        assert_eq!(fixture.batch_delay.deadline(), Some(Instant(0)));
-        assert_eq!(fixture.take(0), 1);
-    }
-
-    /// Ten requests arrive at random times during each vote. Almost no vote waits for more.
-    #[test]
-    fn others_are_not_kept_waiting() {
-        let mut fixture = Fixture::new();
-        fixture.submit(10);
-        assert_eq!(fixture.take(0), 10);
-        let mut waited = 0;
-        for _ in 0..1000 {
-            fixture.pass(10);
-            let mut sent = fixture.take(0);
-            while sent == 0 {
-                waited += 1;
-                fixture.submit(1);
-                sent = fixture.take(100);
-            }
-        }
-        assert!(waited < 50, "{waited}");
-    }
-
-    /// A configuration change or a request to relinquish is sent with the requests before it, as soon as the vote is
-    /// chosen. The same holds for a last decree. After a vote that hung, the wait for clients stays short.
-    #[test]
-    fn what_is_not_a_request_is_not_kept_waiting() {
-        for last in 0..3 {
-            let mut fixture = Fixture::new();
-            fixture.submit(1);
-            assert_eq!(fixture.take(0), 1);
-            fixture.submit(1);
-            match last {
-                0 => fixture.admission.change(Default::default(), Cookie(2)).unwrap(),
-                1 => assert!(fixture.admission.relinquish()),
-                _ => {
-                    let last = bytes::Bytes::from_static(b"x");
-                    fixture.admission.submit(last, Cookie(1), Grouping::LastDecree).unwrap();
-                }
-            }
-            fixture.pass(0);
-            assert_eq!(fixture.batch_delay.deadline(), Some(Instant(0)), "{last}");
-            assert!(!fixture.batch_delay.take(fixture.now, true, &fixture.admission).0.is_empty());
-        }
-        let mut fixture = Fixture::new();
-        fixture.submit(8);
-        assert_eq!(fixture.take(0), 8);
-        fixture.batch_delay.voted(fixture.now, Duration::from_secs(60), &fixture.admission);
-        assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + LONGEST_WAIT));
-    }
-
-    /// A single request is sent at once, also after a pause.
-    #[test]
-    fn a_single_request_goes_out_at_once() {
-        let mut fixture = Fixture::new();
-        for pause in [0, 10, 5000, 1_000_000] {
-            assert_eq!(fixture.take(pause), 0);
-            assert_eq!(fixture.batch_delay.deadline(), None);
-            fixture.submit(1);
-            assert!(fixture.admission.is_due());
-            assert_eq!(fixture.take(0), 1);
-            fixture.pass(0);
-        }
-    }
-
-    /// Votes take 16 ms, and the log one. With several votes in flight, requests wait for one write at most, also after a
-    /// stall of the disk. If the disk takes most of the time, they wait for the vote.
-    #[test]
-    fn votes_overlap_where_the_network_is_slow() {
-        for (is_pipelining, write, waits) in [(true, 800, 1000), (true, 4000, 16_000), (false, 800, 16_000)] {
-            let mut fixture = Fixture::new();
-            fixture.batch_delay.set_pipelining(is_pipelining);
-            fixture.batch_delay.written(Duration::from_micros(write));
-            fixture.batch_delay.written(Duration::from_millis(15));
-            fixture.submit(1);
-            assert_eq!(fixture.take(0), 1);
-            fixture.batch_delay.voted(fixture.now, Duration::from_millis(16), &fixture.admission);
-            fixture.submit(1);
-            assert_eq!(fixture.take(0), 1);
-            fixture.submit(1);
-            assert_eq!(fixture.take(900), 0, "{write}");
-            let next = fixture.take(100);
-            assert_eq!(next, usize::from(waits == 1000), "{write}");
-            assert_eq!(fixture.batch_delay.overlaps(), next == 1);
-            if next == 1 {
-                // The next request comes later and need not wait.
-                assert_eq!(fixture.take(2000), 0);
-                fixture.submit(1);
-                assert!(fixture.admission.is_due());
-                assert_eq!(fixture.take(1), 1);
-            }
-        }
-    }
-
-    /// The engine has its own queue for votes that do not finish. A replica that is no longer primary gives all
-    /// requests to the engine, which refuses them.
-    #[test]
-    fn nothing_waits_for_ever() {
-        let mut fixture = Fixture::new();
-        fixture.submit(1);
-        assert_eq!(fixture.take(0), 1);
-        fixture.submit(5);
-        assert_eq!(fixture.take(4999), 0);
-        assert_eq!(fixture.take(1), 5);
-        fixture.submit(1);
-        let (commands, _) = fixture.batch_delay.take(fixture.now, false, &fixture.admission);
-        assert_eq!(commands.len(), 1);
-        assert_eq!(fixture.batch_delay.deadline(), None);
-    }
-}
+mod tests;

@@ -89,8 +89,6 @@ pub(super) struct Driver<C> {
     pub(super) accept_all_messages: bool,
     /// Whether this replica begins to have several votes in flight when it is primary.
     pub(super) pipelining: bool,
-    /// When the last batch was submitted to the log.
-    pub(super) submitted_at: Instant,
     /// The reason for ending the replica after its last batch is submitted.
     pub(super) ending: Option<StopReason>,
     /// The return mark that the directory contains.
@@ -349,9 +347,6 @@ impl<C: Consensus> Driver<C> {
             self.transfers.clean_up();
         }
         let batch = Some(rest.batch).filter(|batch| !batch.is_empty());
-        if batch.is_some() {
-            self.submitted_at = now;
-        }
         Turned { batch, is_urgent: self.batch_delay.overlaps(), stop: rest.stop }
     }
 
@@ -378,7 +373,7 @@ impl<C: Consensus> Driver<C> {
         }
         self.note_unlogged();
         let now = self.shared.clock.now();
-        self.batch_delay.written(now.since(self.submitted_at));
+        self.batch_delay.written(written.took);
         for (to, message) in self.outbox.appended(through) {
             self.send(now, to, &message);
         }

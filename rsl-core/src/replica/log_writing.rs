@@ -56,6 +56,8 @@ impl Batch {
 #[derive(Debug, Default)]
 pub(super) struct Written {
     pub(super) through: Option<AppendSeq>,
+    /// The time from the first append to the end of the sync.
+    pub(super) took: Duration,
     /// The first member set, and whether it was written.
     pub(super) members: Option<(SaveRequest, bool)>,
 }
@@ -261,10 +263,11 @@ impl Logging {
     }
 
     /// Does what follows when the records are durable.
-    fn finish(&self, appended: Appended) -> Written {
+    fn finish(&self, mut appended: Appended) -> Written {
         if appended.written.through.is_some() {
             let took = self.shared.clock.now().since(appended.started);
             self.shared.counters.log_written(appended.votes.into_iter(), took);
+            appended.written.took = took;
         }
         self.shared.progress.remove_unwritten(appended.len);
         if let Some(number) = appended.defunct {

@@ -237,7 +237,6 @@ fn loop_threads<C: Consensus>(
         persisting: false,
         accept_all_messages: setup.accept_all_messages,
         pipelining: setup.pipelining,
-        submitted_at: shared.clock.now(),
         ending: None,
         return_mark,
         scrub: setup.repair_interval.map(|interval| Schedule::new(interval, shared.clock.now())),
