@@ -81,6 +81,10 @@ pub(crate) struct Args {
     /// Have several votes in flight (version 7).
     #[arg(long)]
     pipelining: bool,
+    /// Let the application read only the beginning of each request. Hashing long ones takes more processor time than replicating
+    /// them. The hosts must support the option, as `rsl replica` does.
+    #[arg(long)]
+    short_hash: bool,
     /// Measure many sets instead: three processes, each with a member of this many sets, and one client per set. Then one process is
     /// killed. Linux only.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000), conflicts_with_all =
@@ -120,6 +124,9 @@ impl Args {
                 }
             };
         }
+        // Linux lets every sleep end 50 us late. In the open loop and the delaying proxy that would count as latency. The hosts
+        // inherit the setting; other systems have no such file.
+        let _ = std::fs::write("/proc/self/timerslack_ns", "1");
         let drawn = self.measure().and_then(|results| {
             report::print(&results, self.json);
             let first: Vec<Measured> = results.iter().filter(|one| one.setting.host == 0).cloned().collect();
@@ -238,6 +245,7 @@ impl Bench {
             .to_vec();
         extra.extend(args.zeroed_log.then(|| "--zeroed-log".to_owned()));
         extra.extend(args.pipelining.then(|| "--pipelining".to_owned()));
+        extra.extend(args.short_hash.then(|| "--short-hash".to_owned()));
         let delay = Duration::from_millis(args.delay_ms);
         let mut network = (!delay.is_zero()).then(Network::default);
         let mut settings = |(place, member): (usize, &Member)| {

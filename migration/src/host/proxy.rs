@@ -93,13 +93,14 @@ struct Source {
     stream: Stream,
     kind: Kind,
     buffer: BytesMut,
+    piece: Vec<u8>,
     /// What comes is no packet: it is carried as it is.
     unframed: bool,
 }
 
 impl Source {
     fn new(stream: Stream, kind: Kind) -> Source {
-        Source { stream, kind, buffer: BytesMut::new(), unframed: kind == Kind::Learn }
+        Source { stream, kind, buffer: BytesMut::new(), piece: vec![0; PIECE], unframed: kind == Kind::Learn }
     }
 
     /// Reads until the sender of the first message is known, or cannot be; nothing when the connection ends before.
@@ -132,15 +133,14 @@ impl Source {
 
     /// Reads some bytes; false at the end of the stream and of the network.
     fn read(&mut self, rules: &Rules) -> io::Result<bool> {
-        let mut piece = vec![0; PIECE];
         loop {
             if rules.is_closed() {
                 return Ok(false);
             }
-            match self.stream.read(&mut piece) {
+            match self.stream.read(&mut self.piece) {
                 Ok(0) => return Ok(false),
                 Ok(count) => {
-                    self.buffer.extend_from_slice(&piece[..count]);
+                    self.buffer.extend_from_slice(&self.piece[..count]);
                     return Ok(true);
                 }
                 Err(error) if is_pause(&error) => {}

@@ -28,6 +28,8 @@ pub(super) struct Switches {
     /// Milliseconds that executing a request, and saving, take longer.
     pub(super) exec_delay: AtomicU64,
     pub(super) save_delay: AtomicU64,
+    /// So many bytes of a request change the state.
+    pub(super) hashed: usize,
 }
 
 /// Callbacks counted for `status`.
@@ -181,7 +183,7 @@ impl StateMachine for HostMachine {
         delay(&self.switches.exec_delay);
         let seq = execution.decree().0;
         let mut work = self.work.lock();
-        if work.state.apply(seq, request) {
+        if work.state.apply(seq, &request[..request.len().min(self.switches.hashed)]) {
             execution.save_state();
         }
         let cookie = execution.cookie();

@@ -104,6 +104,9 @@ pub struct Args {
     /// Preallocate the log with zeroes. Only for sets without legacy members.
     #[arg(long)]
     zeroed_log: bool,
+    /// For measurements: only the first 64 bytes of a request change the state. Give it to all members or to none.
+    #[arg(long)]
+    short_hash: bool,
     /// Make the log durable through a journal in this directory, as processes with many replicas should.
     #[arg(long, value_name = "DIR")]
     journal: Option<PathBuf>,
@@ -222,6 +225,7 @@ impl Args {
             may_save: AtomicBool::new(true),
             loads_nothing: !self.load_null_false,
             primary_cookie: Mutex::new(cookie),
+            hashed: if self.short_hash { 64 } else { usize::MAX },
             exec_delay: 0.into(),
             save_delay: 0.into(),
         };
