@@ -29,7 +29,7 @@ const OPTIMISED_PROGRAMS: [&str; 3] = ["checked_load", "model_check", "version_7
 pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Result<bool> {
     let mut steps = Steps::only(only);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
-    for profile in ["ci", "mixed", "pipelining", "nightly"] {
+    for profile in ["ci", "mixed", "pipelining", "damage", "nightly"] {
         steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
     }
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));

@@ -8,6 +8,7 @@
 
 mod damage;
 mod deleted;
+mod describe;
 mod file;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `plan.rs` | what a seed means: cluster, settings, faults |
+//! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
 //! | `perform.rs`, `apply.rs` | a replica's turn and its effects; its application's side |
 //! | `faults.rs`, `loss.rs` | faults, clients, the liveness phase; lost disks and lost log files |

@@ -1,15 +1,17 @@
 //! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
 
+mod fault;
+
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::disk::{Crash, Harm};
 use super::loss::losses;
-use super::misreport::Misreport;
 use super::rng::Rng;
+pub(super) use fault::{Fault, Stop};
+use fault::{errands, faults, harmful, lie};
 use rsl_core::engine::{Settings, Window};
 use rsl_core::storage::Retention;
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
@@ -34,70 +36,9 @@ pub enum Profile {
     /// Short runs with many votes in flight. Configurations change and logs are deleted often, so that deposed primaries with
     /// a long tail of votes have to copy checkpoints.
     Pipelining,
-}
-
-/// What happens to messages that a partition stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// They are lost.
-    Lose,
-    /// They arrive when it is over, as with a TCP connection that survives.
-    Hold,
-}
-
-/// Something that goes wrong, or that an operator does.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    /// A replica dies after `fuse` more effect boundaries (`None` = now, whatever is under way).
-    Crash { node: usize, crash: Crash, fuse: Option<u32>, down: Duration },
-    /// All replicas lose power at once.
-    Blackout { down: Duration },
-    /// Messages of one direction are stopped.
-    Block { from: usize, to: usize, stop: Stop, lasts: Duration },
-    /// A replica is cut off in one or both directions.
-    Isolate { node: usize, inbound: bool, outbound: bool, stop: Stop, lasts: Duration },
-    /// Losses, duplicates and delays for everyone.
-    Storm { lasts: Duration },
-    /// The connections between two replicas break; what is in flight is lost, or arrives late.
-    Reset { a: usize, b: usize, late: bool },
-    /// Syncs take long.
-    SlowDisk { node: usize, lasts: Duration },
-    /// The next sync fails.
-    BrokenSync { node: usize, down: Duration },
-    /// Writes fail for a while.
-    FullDisk { node: usize, lasts: Duration },
-    /// Decrees take long to execute.
-    SlowExecution { node: usize, lasts: Duration },
-    /// The application declines to save.
-    RefuseSaves { node: usize, lasts: Duration },
-    /// The application declines to lead.
-    Unelectable { node: usize, lasts: Duration },
-    /// The accept gate is closed.
-    CloseGate { node: usize, lasts: Duration },
-    /// The operator asks the primary to give up.
-    Relinquish,
-    /// The operator wants this replica as primary.
-    Promote { node: usize },
-    /// The operator changes the member set.
-    Reconfigure,
-    /// The application asks for a checkpoint with a request.
-    SaveState,
-    /// Checkpoints get longer or shorter.
-    Pad { length: u64 },
-    /// The primary replicates its last decree, and is ended later [PROTO-99].
-    Drain { lasts: Duration },
-    /// The replica dies, and what it had stored is damaged.
-    Harm { node: usize, harm: Harm, down: Duration },
-    /// Power fails, and of what was not synced later pages are there and earlier ones are not.
-    Holes { node: usize, down: Duration },
-    /// The replica dies, and comes back with an empty disk, or without its log files alone.
-    LoseDisk { node: usize, down: Duration, logs_only: bool },
-    /// The operator ends the replica in good order, and starts it again.
-    Unload { node: usize },
-    /// The application has another replica's checkpoint copied [XFER-26].
-    CopyState { node: usize, source: usize },
-    /// From now on, and after everything else is healed, the replica says something wrong [HARD-391].
-    Misreport { node: usize, says: Misreport },
+    /// Short runs of three members, one of them with a disk that often damages what it has stored. Even seeds are otherwise like
+    /// [`Pipelining`](Self::Pipelining).
+    Damage,
 }
 
 /// Delays and losses of messages.
@@ -174,7 +115,9 @@ impl Plan {
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
         let initial = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
         let initial = mixture.map_or(initial, |mixture| mixture.members);
-        let pipelines = profile == Profile::Pipelining;
+        let damages = profile == Profile::Damage;
+        let initial = if damages { 3 } else { initial };
+        let pipelines = profile == Profile::Pipelining || (damages && seed.is_multiple_of(2));
         // New members need string ids, which a mixture of version 4 or higher has.
         let reconfigures = rng.chance(if pipelines { 600 } else { 300 })
             && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
@@ -195,14 +138,18 @@ impl Plan {
             None => versions(&mut rng, members, lowest),
         };
         let safety = match profile {
-            Profile::Ci | Profile::Mixed | Profile::Pipelining => rng.millis(20_000, 60_000),
+            Profile::Ci | Profile::Mixed | Profile::Pipelining | Profile::Damage => {
+                rng.millis(20_000, 60_000)
+            }
             Profile::Nightly => rng.millis(60_000, 300_000),
         };
         let settings = settings(&mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
-        let frail = (initial >= 3 && mixture.is_none() && rng.chance(300)).then(|| rng.index(members));
+        let frail =
+            (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
         if let Some(node) = frail {
-            let harmful = (0..1 + rng.below(6)).map(|_| harmful(&mut rng, node, safety));
+            let harmful =
+                (0..1 + rng.below(if damages { 16 } else { 6 })).map(|_| harmful(&mut rng, node, safety));
             faults.extend(harmful);
         }
         let mut dice_for_logs = Rng::new(seed, 4);
@@ -416,110 +363,5 @@ fn weather(rng: &mut Rng) -> Weather {
         doubled: rate(rng, 100),
         damaged: rate(rng, 10),
         late: rate(rng, 50),
-    }
-}
-
-/// Draws the kinds of faults this seed knows, then faults of these kinds at random times.
-fn faults(rng: &mut Rng, members: usize, safety: Duration, reconfigures: bool) -> Vec<(Duration, Fault)> {
-    const KINDS: u64 = 18;
-    if rng.chance(30) {
-        return Vec::new();
-    }
-    let mut kinds: Vec<u64> = (0..KINDS).filter(|_| rng.chance(550)).collect();
-    if reconfigures {
-        kinds.extend([KINDS, KINDS]);
-    }
-    let pause = rng.millis(300, 4_000);
-    let mut faults = Vec::new();
-    let mut at = rng.between(Duration::ZERO, pause * 2);
-    while at < safety && !kinds.is_empty() {
-        let kind = rng.pick(&kinds);
-        faults.push((at, fault(rng, kind, members)));
-        at += rng.between(Duration::ZERO, pause * 2);
-    }
-    faults
-}
-
-/// Something that the disk of the frail node does.
-fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration, Fault) {
-    let (at, down) = (rng.between(Duration::ZERO, safety), rng.millis(10, 3_000));
-    let fault = match rng.below(4) {
-        0 => Fault::Holes { node, down },
-        _ => Fault::Harm { node, harm: rng.pick(&[Harm::Flip, Harm::Zero, Harm::Misdirected]), down },
-    };
-    (at, fault)
-}
-
-/// Which of the first members says what from when on, if those left are a majority of ours. Old replicas believe every
-/// member, so that another one of them would not be sound for long.
-fn lie(
-    rng: &mut Rng,
-    models: &[bool],
-    frail: Option<usize>,
-    safety: Duration,
-) -> Option<(usize, Duration, Misreport)> {
-    let old: Vec<usize> = (0..models.len()).filter(|node| models[*node]).collect();
-    let node = frail.or(old.first().copied()).unwrap_or_else(|| rng.index(models.len()));
-    let sound = models.len() >= 3 && node < models.len() && old.iter().all(|old| *old == node);
-    let (at, says) = (rng.between(Duration::ZERO, safety), Misreport::draw(rng));
-    (rng.chance(200) && sound).then_some((node, at, says))
-}
-
-/// What operators and applications ask of replicas now and then.
-fn errands(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
-    let count = if rng.chance(400) { 1 + rng.below(8) } else { 0 };
-    let mut errand = || {
-        let (at, node, source) =
-            (rng.between(Duration::ZERO, safety), rng.index(members), rng.index(members));
-        let unloads = rng.chance(500);
-        (at, if unloads { Fault::Unload { node } } else { Fault::CopyState { node, source } })
-    };
-    (0..count).map(|_| errand()).collect()
-}
-
-fn fault(rng: &mut Rng, kind: u64, members: usize) -> Fault {
-    let node = rng.index(members);
-    let other = (node + 1 + rng.index(members.saturating_sub(1))) % members;
-    let lasts = rng.millis(200, 8_000);
-    let down = if rng.chance(800) { rng.millis(10, 3_000) } else { rng.millis(3_000, 20_000) };
-    let crash = if rng.chance(600) { Crash::Power } else { Crash::Kill };
-    let stop = if rng.chance(500) { Stop::Lose } else { Stop::Hold };
-    match kind {
-        0 => {
-            Fault::Crash { node, crash, fuse: Some(rng.pick(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11])), down }
-        }
-        1 => Fault::Crash { node, crash, fuse: u32::try_from(rng.below(60)).ok(), down },
-        2 => Fault::Crash { node, crash, fuse: None, down },
-        3 => Fault::Blackout { down },
-        4 => Fault::Block { from: node, to: other, stop, lasts },
-        5 => {
-            let inbound = rng.chance(500);
-            Fault::Isolate { node, inbound, outbound: !inbound || rng.chance(600), stop, lasts }
-        }
-        6 => Fault::Storm { lasts },
-        7 => Fault::Reset { a: node, b: other, late: rng.chance(500) },
-        8 => Fault::SlowDisk { node, lasts },
-        9 => {
-            if rng.chance(500) {
-                Fault::BrokenSync { node, down }
-            } else {
-                Fault::FullDisk { node, lasts }
-            }
-        }
-        10 => Fault::SlowExecution { node, lasts },
-        11 => Fault::RefuseSaves { node, lasts },
-        12 => Fault::Unelectable { node, lasts },
-        13 => Fault::CloseGate { node, lasts },
-        14 => Fault::Relinquish,
-        15 => Fault::Promote { node },
-        18 => Fault::Reconfigure,
-        17 => Fault::Drain { lasts },
-        _ => {
-            if rng.chance(600) {
-                Fault::SaveState
-            } else {
-                Fault::Pad { length: rng.pick(&[0, 100, 3_000, 40_000]) }
-            }
-        }
     }
 }

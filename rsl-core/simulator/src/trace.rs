@@ -31,6 +31,13 @@ impl<'a> Trace<'a> {
         }
     }
 
+    /// Adds details to the log. They do not change the hash.
+    pub(super) fn explain(&mut self, lines: impl FnOnce() -> Vec<String>) {
+        if let Some(print) = &mut self.print {
+            lines().iter().for_each(|line| print(&format!("{:12} {line}", "")));
+        }
+    }
+
     fn mix(&mut self, number: u64) {
         self.hash = (self.hash ^ number).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
     }

@@ -409,6 +409,9 @@ impl<'a> World<'a> {
             known.disk.arm(self.rng.below(12));
         }
         let fails_to_load = !healed && can_spare && self.rng.chance(150);
+        self.trace.explain(|| {
+            known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
+        });
         let start = Start {
             node,
             plan: &self.plan,
