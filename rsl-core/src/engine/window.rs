@@ -193,6 +193,7 @@ impl Engine {
     pub(super) fn replaces_values(&self, vote: &Vote) -> bool {
         let (decree, newest) = (vote.decree(), self.accepted.decree());
         vote.link().is_some()
+            && self.accepted.ballot() != Ballot::EMPTY
             && (decree < newest || (decree == newest && !vote.same_proposal(&self.accepted)))
     }
 

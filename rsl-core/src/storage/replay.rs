@@ -110,6 +110,8 @@ pub(super) struct Replay<'a> {
     last_vote: Option<Decree>,
     /// The last decree that a linked vote record names as chosen. No later record replaces an earlier one.
     last_chosen: Decree,
+    /// The configuration that the votes and decisions so far have reached.
+    last_configuration: u32,
     hidden: Option<Hidden>,
 }
 
@@ -157,6 +159,7 @@ impl<'a> Replay<'a> {
             lost_in: None,
             last_vote: None,
             last_chosen: Decree::ZERO,
+            last_configuration: 0,
             hidden: None,
         })
     }

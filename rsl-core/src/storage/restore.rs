@@ -1,5 +1,6 @@
 //! Restart: restores the engine's initial state from a working directory and opens the log for appending [STOR-59].
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -389,7 +390,9 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>) -> Result<(), Resto
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
     directory.remember(promise).map_err(failed)?;
-    for log in replay.logs_after_gap.iter().chain(&replay.repeating) {
+    let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.repeating).collect();
+    // The newest first: an interruption must not leave logs without those before them.
+    for log in logs.into_iter().rev() {
         let path = directory.file(FileName::Log(*log));
         let aside = with_suffix(&path, ".unreachable");
         directory.disk().rename(&path, &aside).map_err(|error| RestoreError::new(path, error))?;

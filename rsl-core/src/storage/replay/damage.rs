@@ -117,6 +117,6 @@ impl Replay<'_> {
         self.help == Help::All
             && read_exact_at(file, offset, &mut record).is_ok()
             && !record.chunks(page).any(is_zero)
-            && (self.has_others() || !log.over_zeroes || record.last() != Some(&0))
+            && (self.has_others() || !self.is_over_zeroes(log) || record.last() != Some(&0))
     }
 }

@@ -21,8 +21,8 @@ pub(super) struct Current<'a> {
     pub(super) used: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
-    /// Whether the next record may have been written over zeroes.
-    pub(super) over_zeroes: bool,
+    /// Whether it contained a linked vote so far.
+    pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats: bool,
     /// The end of the last vote for a new decree. A record after it may be an old page that has landed on such a vote.
@@ -81,6 +81,11 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Whether the next record of the log may have been written over zeroes.
+    pub(super) const fn is_over_zeroes(&self, log: &Current<'_>) -> bool {
+        self.settings.zeroes_ahead > 0 || log.has_links
+    }
+
     /// Whether replay mode has reached its last decree. The replay ignores the rest of the logs.
     fn is_done(&self) -> bool {
         self.executed >= self.limit
@@ -103,7 +108,7 @@ impl Replay<'_> {
             name,
             used: false,
             has_votes: false,
-            over_zeroes: self.settings.zeroes_ahead > 0,
+            has_links: false,
             repeats: false,
             advanced_to: 0,
             indexed,
@@ -111,7 +116,7 @@ impl Replay<'_> {
         };
         let end = loop {
             // All records of this log were durable before a newer log was started.
-            scanner = scanner.over_zeroes(current.over_zeroes && is_last);
+            scanner = scanner.over_zeroes(self.is_over_zeroes(&current) && is_last);
             let (offset, reached) = (scanner.offset(), self.last_vote.max(Some(self.executed)));
             match self.next_record(&mut current, &mut scanner, target, save_to) {
                 Ok(None) if self.is_done() => return Ok(()),
@@ -191,7 +196,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let is_first_vote = !current.has_votes;
         current.has_votes |= matches!(record, Record::Vote(_));
-        current.over_zeroes |= matches!(&record, Record::Vote(vote) if vote.is_linked());
+        current.has_links |= matches!(&record, Record::Vote(vote) if vote.is_linked());
         let fail = |reason| RestoreError::at(current.path, offset, reason);
         let position = record.position();
         if position.ballot == Ballot::EMPTY {
@@ -222,8 +227,16 @@ impl Replay<'_> {
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         // The vote was in flight when its configuration ended. The loaded checkpoint is of a later one.
         if is_linked && record.header().configuration < self.state_configuration.number {
+            if self.last_configuration > record.header().configuration {
+                let previous = Box::new(self.accepted.position());
+                return Err(fail(RestoreReason::NotNext { previous, found: position }));
+            }
             self.has_replaced |= position.decree > self.executed;
             return Ok(());
+        }
+        if !matches!(record, Record::Prepare(_)) {
+            self.last_configuration =
+                record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
         }
         // This vote may replace all that the log has after the executed state. It may also be the last executed one, proposed
         // again.
@@ -231,10 +244,12 @@ impl Replay<'_> {
             is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
         let is_again =
             is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
-        // The votes that it replaces may be in an earlier log, which a start from a copied checkpoint does not read.
-        let is_copied = self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied);
+        // The votes that it replaces may be in an earlier log, which a start from a copied checkpoint does not read. After a
+        // repair, an own checkpoint can be ahead of the log as well.
+        let may_be_ahead =
+            self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
         self.has_replaced |=
-            is_linked && is_copied && position.decree < self.executed && self.executed < current.name;
+            is_linked && may_be_ahead && position.decree < self.executed && self.executed < current.name;
         if replaces {
             self.replace_accepted().map_err(|error| fail(error.into()))?;
         }

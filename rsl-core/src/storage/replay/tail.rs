@@ -32,11 +32,11 @@ impl Replay<'_> {
         }
         self.tail(path, end, is_last)?;
         let damaged = match &end.tail {
-            Tail::Torn(damaged) | Tail::Damaged(damaged) if is_last => Some(damaged),
+            Tail::Torn(damaged) | Tail::Damaged(damaged) => Some(damaged),
             Tail::Headless => None,
             _ => return Ok(()),
         };
-        self.find_records_after(log, scanner, end.offset, damaged)
+        self.find_records_after(log, scanner, end.offset, damaged, is_last)
     }
 
     /// Handles the bytes after the last intact record of a log [STOR-30].
@@ -86,6 +86,7 @@ impl Replay<'_> {
         scanner: &mut LogScanner<'_, S>,
         offset: u64,
         damaged: Option<&TailRecord>,
+        is_last: bool,
     ) -> Result<(), RestoreError> {
         let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
@@ -121,7 +122,9 @@ impl Replay<'_> {
             // A record takes at least one page, which limits the decree at this place. Anything above is data of a
             // request that resembles a record.
             let furthest = known.0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            if position.decree >= reached && position.decree.0 <= furthest {
+            // A promise has the decree of the candidate, however far that is ahead. Linked votes may go back.
+            let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
+            if is_near && (position.decree >= reached || is_linked || log.has_links) {
                 found = Some(position);
                 prove(record.id(), position, &mut last, &mut promised);
             }
@@ -130,11 +133,14 @@ impl Replay<'_> {
             .records_from(offset + PAGE, beyond)
             .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
         let Some(found) = found else { return Ok(()) };
-        if damaged.is_none() {
+        let Some(damaged) = damaged else {
             // Nothing limits what the damaged record contained. It may have been a promise above all records that
             // follow [PROTO-14].
             let text = format!("a page is missing, but complete records follow it, the last of them {found}");
             return Err(RestoreError::at(path, offset, RestoreReason::Damaged(text)));
+        };
+        if !is_last {
+            return Err(RestoreError::at(path, offset, RestoreReason::TornInside(damaged.header.decree)));
         }
         if self.settings.refuse_damaged_tail {
             return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(found)));

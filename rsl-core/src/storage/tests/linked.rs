@@ -4,7 +4,7 @@ use super::*;
 use crate::wire::Link;
 
 /// A vote with a request of its decree, linked to `before`, when decree `chosen` had passed.
-fn linked(decree: u64, id: u32, before: &Record, chosen: u64) -> Record {
+pub(super) fn linked(decree: u64, id: u32, before: &Record, chosen: u64) -> Record {
     let Record::Vote(before) = before else { panic!("a vote") };
     let header = Header { payload: chosen, ..header(ProtocolVersion::V6, decree, ballot(id)) };
     let requests = vec![Bytes::from(format!("request of {decree}"))];
@@ -132,7 +132,7 @@ fn votes_below_an_unusable_copied_checkpoint_are_not_executed() {
 }
 
 /// Saves the checkpoint of another member, which is in configuration `number` since that decree or earlier.
-fn copy_checkpoint(disk: &MemDisk, next: Vote, number: u32) {
+pub(super) fn copy_checkpoint(disk: &MemDisk, next: Vote, number: u32) {
     let mut new = new_checkpoint(next.decree().0 - 1, next, ballot(2));
     new.member = member("2");
     new.configuration.number = number;

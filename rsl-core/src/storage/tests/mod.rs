@@ -12,6 +12,7 @@ use crate::format::{FileName, Record};
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node, ProtocolVersion};
 use crate::wire::{Header, Prepare, PrimaryCookie, Vote, VoteContent};
 
+mod after_damage;
 mod checkpoints;
 mod damage;
 mod header_bits;

@@ -267,9 +267,10 @@ fn a_damaged_length_before_whole_records() {
         // A promise follows: the damaged vote was acknowledged before it. Then a single vote follows.
         (&[prepare(3, 7)][..], 7, Some(Position::new(Decree(3), ballot(1)))),
         (&[vote(4, 1)][..], 1, Some(Position::new(Decree(4), ballot(1)))),
+        // A candidate may be far ahead [PROTO-89].
+        (&[prepare(6, 9)][..], 9, Some(Position::new(Decree(3), ballot(1)))),
         // The decree is beyond the possible history, so these are bytes of a request.
         (&[vote(5, 9)][..], 1, None),
-        (&[prepare(6, 9)][..], 1, None),
         // The decree is older than the history, so these are bytes of a request too.
         (&[vote(1, 9)][..], 1, None),
     ] {
