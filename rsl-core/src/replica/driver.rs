@@ -194,6 +194,9 @@ impl<C: Consensus> Driver<C> {
         }
         let mut effects = Vec::new();
         self.engine.turn(now, std::mem::take(&mut self.inputs), &mut effects);
+        if self.accept_all_messages {
+            self.accept_messages(now, &mut effects);
+        }
         if let Some((last, decree)) = self.engine.take_reads() {
             self.shared.reads.found(last, decree);
         }
@@ -218,6 +221,26 @@ impl<C: Consensus> Driver<C> {
         // A learn query is answered in the same turn or never [WIRE-34].
         self.learn_queries.clear();
         turned
+    }
+
+    /// Answers for an application that accepts all messages. The acknowledgement is then ready when its record is durable.
+    fn accept_messages(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        loop {
+            let mut answers = Vec::new();
+            effects.retain(|effect| {
+                let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
+                    return true;
+                };
+                answers.push(Input::Answered { question: *question, answer: Answer::Accept(true) });
+                false
+            });
+            if answers.is_empty() {
+                return;
+            }
+            let mut more = Vec::new();
+            self.engine.turn(now, answers, &mut more);
+            effects.append(&mut more);
+        }
     }
 
     /// Stores in the directory that this replica returns without its history. This must happen before it writes what
@@ -430,10 +453,6 @@ impl<C: Consensus> Driver<C> {
                         BootstrapResult::Failed => Err(Refused::BootstrapFailed),
                     });
                 }
-            }
-            Effect::Ask { question, ask: Question::AcceptMessage { .. } } if self.accept_all_messages => {
-                // The next turn follows immediately and handles this input.
-                self.inputs.push(Input::Answered { question, answer: Answer::Accept(true) });
             }
             Effect::Ask { question, ask } => {
                 let from = match &ask {
