@@ -33,8 +33,8 @@ pub(super) struct Loaded {
     /// The highest ballot in its header.
     pub(super) promised: Ballot,
     pub(super) next_vote: Vote,
-    /// Whether another replica saved the checkpoint. In that case only older logs may contain the earlier promises of
-    /// this replica.
+    /// Whether another replica saved the checkpoint, or the history was cut back below it. In that case only older logs
+    /// may contain some promises of this replica.
     copied: bool,
 }
 
@@ -203,7 +203,7 @@ impl<'a> Replay<'a> {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
         });
-        Ok(())
+        save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
     }
 
     /// The difference in age between the newest replayed log and the checkpoint, or the first replayed log [XFER-32].

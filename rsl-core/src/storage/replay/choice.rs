@@ -206,7 +206,8 @@ impl Replay<'_> {
             promised: header.promised,
             next_vote: header.next_vote.clone(),
             // A tool does not know the member id of the directory.
-            copied: header.member != self.settings.member && self.settings.member != MemberId::EMPTY,
+            copied: self.is_marked(decree)
+                || (header.member != self.settings.member && self.settings.member != MemberId::EMPTY),
         });
     }
 }

@@ -2,7 +2,8 @@
 
 use super::records::{Current, promise_of_next_configuration};
 use super::{Help, Replay};
-use crate::format::{Promise, Record};
+use crate::format::{Promise, Record, copy_mark};
+use crate::storage::directory::Directory;
 use crate::storage::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position};
 use crate::wire::Vote;
@@ -31,6 +32,30 @@ impl Replay<'_> {
             self.repeating.push(newest.indexed.name);
             self.logs.pop();
         }
+    }
+
+    /// Marks the unusable checkpoints that the shortened history does not reach. A later start may load one of them. Like a copied
+    /// one, it then lacks promises that the logs before it hold [HARD-368].
+    pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
+        let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
+        self.unusable
+            .iter()
+            .map(|(decree, _)| *decree)
+            .filter(is_unreached)
+            .try_for_each(|decree| self.mark(directory, decree))
+    }
+
+    /// Notes in the directory that the checkpoint of `decree` does not come from the logs before it.
+    pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
+        if self.is_marked(decree) {
+            return Ok(());
+        }
+        let name = copy_mark(decree);
+        directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
+    }
+
+    pub(super) fn is_marked(&self, decree: Decree) -> bool {
+        self.listing.copy_marks().any(|at| at == decree)
     }
 
     /// Handles missing votes before `found`. If an unusable checkpoint covers the gap, the history ends here;

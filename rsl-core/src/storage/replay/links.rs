@@ -5,7 +5,7 @@
 
 use super::Replay;
 use super::records::Current;
-use crate::format::{FileName, LogScanner, Record, copy_mark};
+use crate::format::{FileName, LogScanner, Record};
 use crate::storage::directory::Directory;
 use crate::storage::disk::OpenMode;
 use crate::storage::outcome::{RestoreError, RestoreReason};
@@ -121,12 +121,9 @@ impl Replay<'_> {
     /// anything is appended.
     pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
         let Some(loaded) = &self.checkpoint else { return Ok(()) };
-        let decree = loaded.info.decree;
-        if !loaded.copied || !loaded.next_vote.is_linked() || self.listing.copy_marks().any(|at| at == decree)
-        {
-            return Ok(());
+        if loaded.copied && loaded.next_vote.is_linked() {
+            self.mark(directory, loaded.info.decree)?;
         }
-        let name = copy_mark(decree);
-        directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
+        Ok(())
     }
 }

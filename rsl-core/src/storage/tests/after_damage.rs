@@ -112,3 +112,22 @@ fn a_repaired_log_may_end_before_the_own_checkpoint() {
         assert_eq!(accepted, is_repaired.then_some(Decree(7)));
     }
 }
+
+/// One start cannot load the checkpoint, and cuts the history back below it. The next one loads it. It lacks the promises that
+/// were made in between [PROTO-14] [HARD-368].
+#[test]
+fn promises_below_a_skipped_checkpoint_stay() {
+    let disk = disk();
+    let Record::Vote(next) = vote(5, 1) else { panic!("a vote") };
+    save(&open(&disk), new_checkpoint(4, next, ballot(1)), b"state").unwrap();
+    disk.put(&log_name(0), &[log(&votes(0..=2)), vec![7; 512], log(&[vote(4, 1)])].concat());
+    put_log(&disk, 5, &[vote(5, 1)]);
+    let mut app = App { refuse_loads: 1, ..App::default() };
+    let mut log = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap().log;
+    for record in [vote(3, 1), vote(4, 1), prepare(5, 9)] {
+        log.append(&record, None).unwrap();
+    }
+    log.append(&vote(5, 1), Some(Decree(5))).unwrap();
+    log.flush().unwrap();
+    assert_eq!(repair(&disk).recovered.promised, ballot(9));
+}
