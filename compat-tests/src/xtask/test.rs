@@ -55,6 +55,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps.run("simulator", || simulate("0..800", "ci"));
         steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
         steps.run("simulator, with many votes in flight", || simulate("0..400", "pipelining"));
+        steps.run("simulator, with damaged disks", || simulate("0..400", "damage"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     steps.run("managed bindings", dotnet::step);

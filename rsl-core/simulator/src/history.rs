@@ -57,6 +57,11 @@ struct Proposal {
 }
 
 impl Proposal {
+    /// Whether a member has acknowledged the vote and not lost it since.
+    fn is_held_by(&self, member: MemberId) -> bool {
+        self.acks.contains(&member) && !self.forgotten.contains(&member)
+    }
+
     /// A vote that is not chosen cannot become so by an acknowledgement that neither its giver nor its owner knows of.
     fn drop_forgotten(&mut self, majority: usize) {
         if self.abandoned && self.acks.len() < majority {
@@ -110,9 +115,7 @@ impl History {
 
     /// Whether a member has acknowledged a vote above `decree` and not lost it since.
     pub(super) fn has_voted(&self, member: MemberId, decree: Decree) -> bool {
-        let voted =
-            |proposal: &Proposal| proposal.acks.contains(&member) && !proposal.forgotten.contains(&member);
-        self.proposals.iter().any(|(key, proposal)| key.decree > decree && voted(proposal))
+        self.proposals.iter().any(|(key, proposal)| key.decree > decree && proposal.is_held_by(member))
     }
 
     /// A replica works in a configuration: it must have been decided.
@@ -236,9 +239,10 @@ impl History {
     fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {
         let configurations = &self.configurations;
         for (key, proposal) in &mut self.proposals {
-            let members = configurations.get(&key.configuration);
             change(key, proposal);
-            proposal.drop_forgotten(majority_of(members));
+            if !proposal.forgotten.is_empty() {
+                proposal.drop_forgotten(majority_of(configurations.get(&key.configuration)));
+            }
         }
     }
 
@@ -265,12 +269,14 @@ impl History {
     /// A member has acknowledged a vote, or its owner holds it durably. That counts for all that the vote is linked to.
     pub(super) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
         self.acked_alone(member, key, value)?;
-        let before = |history: &History, key: &Key| history.proposals.get(key).and_then(|known| known.before);
-        let mut next = before(self, &key);
+        let mut next = self.proposals.get(&key).and_then(|known| known.before);
         while let Some(key) = next.filter(|key| !self.chosen.contains_key(&key.decree)) {
-            let value = self.proposals.get(&key).map_or(0, |proposal| proposal.value);
-            self.acked_alone(member, key, value)?;
-            next = before(self, &key);
+            // An earlier acknowledgement has counted for the rest. Without this, a window costs the square of its length.
+            let Some(proposal) = self.proposals.get(&key).filter(|known| !known.is_held_by(member)) else {
+                break;
+            };
+            next = proposal.before;
+            self.acked_alone(member, key, proposal.value)?;
         }
         Ok(())
     }
