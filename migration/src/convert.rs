@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use rsl_core::format::{FileName, JOURNAL_FILE, LogScanner, Record, Step, Tail};
 use rsl_core::storage::{
-    CheckpointReader, Disk, Listing, OpenMode, OsDisk, change_checkpoint, change_set, changed_header,
-    cut_log, log_end, missing_from_logs, recover_from_journal, update_log,
+    CheckpointReader, Disk, Listing, LogUpdateError, OpenMode, OsDisk, change_checkpoint, change_set,
+    changed_header, cut_log, log_end, missing_from_logs, recover_from_journal, update_log,
 };
 use rsl_core::types::{Decree, MemberSet, Node, ProtocolVersion};
 use serde_json::json;
@@ -261,7 +261,8 @@ impl Args {
     ) -> io::Result<()> {
         let mut missing: Vec<&Reconfiguration> = self.log_members.iter().collect();
         for log in logs {
-            let file = OsDisk.open(&self.path(FileName::Log(*log)), OpenMode::Read)?;
+            let path = self.path(FileName::Log(*log));
+            let file = OsDisk.open(&path, OpenMode::Read)?;
             let mut scanner = LogScanner::new(&*file)?;
             let mut votes = 0;
             loop {
@@ -295,6 +296,10 @@ impl Args {
             }
             if votes > 0 {
                 plan.changes.push(Change::Log { log: *log, votes });
+                // Known now, it prevents a conversion that stops halfway.
+                if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&OsDisk, &path) {
+                    plan.problems.push(error.to_string());
+                }
             }
         }
         let missing =

@@ -110,7 +110,9 @@ fn a_directory_with_several_votes_in_flight_opens() {
     let after = inspected(&dir);
     let files = after["files"].as_object().expect("files by name");
     let messages = files.values().rev().find_map(|file| file["messages"].as_array()).expect("a log");
-    assert_eq!(messages.last().unwrap()["msg"]["version"], 7, "{after}");
+    // Zeroes may follow the last record.
+    let last = messages.iter().rev().find_map(|entry| entry.get("msg")).expect("a record");
+    assert_eq!(last["version"], 7, "{after}");
 }
 
 /// [V7-21] The log continues after the checkpoint of another member.

@@ -130,8 +130,8 @@ pub struct LogScanner<'a, S: ?Sized> {
     window: Vec<u8>,
     /// Their offset in the log.
     window_at: u64,
-    /// The log was written over zeroes.
-    over_zeroes: bool,
+    /// Whether the log was written over zeroes. `None`: not so far, but it is after a linked vote.
+    over_zeroes: Option<bool>,
 }
 
 impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
@@ -141,20 +141,27 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// If the device does not return the size.
     pub fn new(source: &'a S) -> io::Result<LogScanner<'a, S>> {
         let size = source.size()?;
-        Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: false })
+        Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: None })
     }
 
     /// Starts at `offset`, which must be the start of a record, and stops at `end`.
     #[must_use]
     pub const fn within(source: &'a S, offset: u64, end: u64) -> LogScanner<'a, S> {
-        LogScanner { source, size: end, at: offset, window: Vec::new(), window_at: 0, over_zeroes: false }
+        LogScanner {
+            source,
+            size: end,
+            at: offset,
+            window: Vec::new(),
+            window_at: 0,
+            over_zeroes: Some(false),
+        }
     }
 
-    /// The log was written over zeroes [DEC-20]. After an interrupted write, any pages of the last record
-    /// may be missing, even the first.
+    /// Says whether the log was written over zeroes [DEC-20]. After an interrupted write, any pages of the last record
+    /// may then be missing, even the first. Without this call, a whole log counts as such after its first linked vote.
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
-        self.over_zeroes = yes;
+        self.over_zeroes = Some(yes);
         self
     }
 
@@ -185,7 +192,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             Err(error @ RecordError::Header(_)) => {
                 return if self.is_zero_from(offset).map_err(|error| fault(FaultReason::Io(error)))? {
                     Ok(self.end(Tail::Zeros))
-                } else if self.over_zeroes && is_zero(&page) {
+                } else if self.over_zeroes == Some(true) && is_zero(&page) {
                     Ok(self.end(Tail::Headless))
                 } else {
                     Err(fault(FaultReason::Record(error)))
@@ -204,11 +211,14 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
         match Record::decode_own(&bytes) {
             Ok(record) => {
                 self.at = offset + padded;
+                if matches!(&record, Record::Vote(vote) if vote.is_linked()) {
+                    self.over_zeroes.get_or_insert(true);
+                }
                 Ok(Step::Record { offset, record })
             }
             Err(error @ RecordError::BadChecksum { .. }) => {
                 if self.is_zero_from(offset + padded).map_err(|error| fault(FaultReason::Io(error)))? {
-                    let torn = self.over_zeroes && bytes.chunks(page.len()).any(is_zero);
+                    let torn = self.over_zeroes == Some(true) && bytes.chunks(page.len()).any(is_zero);
                     Ok(self.end(if torn { Tail::Torn(tail) } else { Tail::Damaged(tail) }))
                 } else {
                     Err(fault(FaultReason::Record(error)))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::rewrite::{publish, with_suffix};
-use crate::format::{FileName, LogEnd, LogFault, LogScanner, Record, Step, Tail};
+use crate::format::{FileName, LogEnd, LogFault, LogScanner, PAGE, Record, Step, Tail};
 use crate::types::{Decree, MemberSet, MemberSetError};
 use crate::wire::{EncodeError, Header, Vote, VoteContent};
 
@@ -33,6 +33,18 @@ pub enum LogUpdateError {
         /// The file.
         path: PathBuf,
         /// The offset of the record.
+        offset: u64,
+    },
+    /// A record looks torn, but complete records follow it. They may have been acknowledged [HARD-374].
+    #[error(
+        "{}: the record at offset {offset} is damaged, and complete records follow it; they may have been acknowledged. \
+         See \"A damaged log\" in docs/RECOVERY.md",
+        path.display()
+    )]
+    RecordsFollow {
+        /// The file.
+        path: PathBuf,
+        /// The offset of the damaged record.
         offset: u64,
     },
     /// A record cannot be encoded in its version.
@@ -63,13 +75,18 @@ fn scan(
     each: &mut dyn FnMut(Record) -> Result<(), LogUpdateError>,
 ) -> Result<LogEnd, LogUpdateError> {
     let mut scanner = LogScanner::new(file)?;
-    loop {
+    let end = loop {
         match scanner.step() {
             Ok(Step::Record { record, .. }) => each(record)?,
-            Ok(Step::End(end)) => return Ok(end),
+            Ok(Step::End(end)) => break end,
             Err(fault) => return Err(LogUpdateError::Damaged { path: path.to_owned(), fault }),
         }
+    };
+    // A start learns such records again before it votes. Without them it would not know that it has to.
+    if end.tail != Tail::Zeros && scanner.find_from(end.offset + PAGE, |_, _| Some(()))?.is_some() {
+        return Err(LogUpdateError::RecordsFollow { path: path.to_owned(), offset: end.offset });
     }
+    Ok(end)
 }
 
 /// Truncates a log durably after its last record [DEC-20]. This removes zeroes, an incomplete page or a torn

@@ -44,6 +44,34 @@ fn logs_are_cut_behind_their_last_record() {
     }
 }
 
+/// A wrong length, or a lost page after a linked vote, makes a record look torn. The votes after it may have been acknowledged
+/// [HARD-374].
+#[test]
+fn complete_records_are_never_cut_off() {
+    let mut too_long = log(&votes(0..=3));
+    too_long[512 + 4] ^= 0x10;
+    let mut lost_page = log(&linked::chain()[..6]);
+    lost_page[4 * 512..5 * 512].fill(0);
+    for bytes in [too_long, lost_page] {
+        let disk = disk();
+        disk.put(&log_name(0), &bytes);
+        let error = cut_log(&disk, &log_name(0)).unwrap_err();
+        assert!(matches!(error, LogUpdateError::RecordsFollow { .. }), "{error}");
+        assert_eq!(disk.get(&log_name(0)), Some(bytes));
+    }
+}
+
+/// After a linked vote, a power failure may leave any pages of the last record [V7-21].
+#[test]
+fn a_record_without_its_first_page_is_cut_after_a_linked_vote() {
+    let torn = [vec![0; 512], vec![7; 512], vec![0; 4096]].concat();
+    for (records, is_cut) in [(linked::chain(), true), (votes(0..=3), false)] {
+        let disk = disk();
+        disk.put(&log_name(0), &[log(&records), torn.clone()].concat());
+        assert_eq!(cut_log(&disk, &log_name(0)).ok(), is_cut.then_some(torn.len() as u64));
+    }
+}
+
 /// The reconfiguration votes of the named decrees get the new members and keep their cookie and all other fields,
 /// with payload 0 and a correct checksum. Other records stay, and a torn tail is removed. The new file has a
 /// temporary name until it is complete. If a step fails, the log stays unchanged [STOR-74] [HARD-58].
