@@ -211,7 +211,10 @@ fn an_unusable_checkpoint_over_a_gap() {
         assert_eq!(restored.recovered.promised, ballot(7));
         assert_eq!(restored.recovered.relearn, Some(highest));
         assert_eq!(restored.recovered.logs.len(), 1);
-        assert_eq!(names(&disk), ["0.log", "1.codex", "10.log.unreachable", "9.codex", "promise.dat"]);
+        assert_eq!(
+            names(&disk),
+            ["0.log", "1.codex", "10.log.unreachable", "9.codex", "9.copied", "promise.dat"]
+        );
     }
     // After the decree is logged again with the same or a higher ballot, nothing is left to learn.
     put_log(&disk, 0, &(0..=11).map(|decree| vote(decree, 6)).collect::<Vec<_>>());
