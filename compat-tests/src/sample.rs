@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 /// How long a program may take for a line: an election with the library's defaults takes 10 s.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -86,29 +86,55 @@ impl Drop for Sample {
 
 /// Three counters of one set: the primary is asked to add 5 and 7, all of them come to 12, all end with code 0.
 ///
+/// Replicas that start together may outbid the first primary, and nobody knows then which of its numbers count. So the next one
+/// gets numbers that are a hundred times as large.
+///
 /// # Errors
 /// When not.
 pub fn counters_agree(mut counters: Vec<Sample>) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
-    let is_primary = |line: &str| matches!(line, "primary" | "primary: true" | "primary: 1");
-    let moment = Duration::from_millis(50);
-    let primary = loop {
-        if let Some(place) =
-            counters.iter_mut().position(|counter| counter.line(moment, is_primary).is_some())
-        {
-            break place;
+    const MOST_PRIMARIES: u32 = 4;
+    let end = Instant::now() + 2 * PATIENCE;
+    let (mut primaries, mut unit) = (0, 1);
+    let mut sums = vec![0; counters.len()];
+    let mut said = Vec::new();
+    while !sums.iter().all(|sum| *sum == sums[0] && sum / unit == 12) {
+        ensure!(Instant::now() < end, "the counters do not come to {}: {said:#?}", 12 * unit);
+        for (place, counter) in counters.iter_mut().enumerate() {
+            let Some(line) = counter.line(Duration::from_millis(20), |_| true) else { continue };
+            if matches!(line.as_str(), "primary" | "primary: true" | "primary: 1") {
+                ensure!(primaries < MOST_PRIMARIES, "no primary lasts: {said:#?}");
+                unit = 100_u64.pow(primaries);
+                primaries += 1;
+                counter.say(&format!("{}\n{}", 5 * unit, 7 * unit))?;
+            } else if let Some(sum) = sum_in(&line) {
+                sums[place] = sum;
+            }
+            said.push(format!("counter {place}: {line}"));
         }
-        if Instant::now() > end {
-            bail!("no counter says that it is primary");
-        }
-    };
-    counters[primary].say("5")?;
-    counters[primary].say("7")?;
-    for counter in &mut counters {
-        // `decree 3: 12`, or `3: 12 (asked here)`.
-        let is_sum =
-            |line: &str| line.split_once(": ").is_some_and(|(_, sum)| sum.split(' ').next() == Some("12"));
-        ensure!(counter.line(PATIENCE, is_sum).is_some(), "{}: does not come to 12", counter.name);
     }
     counters.into_iter().try_for_each(Sample::end)
+}
+
+/// The sum in `decree 3: 12`, or in `3: 12 (asked here)`.
+fn sum_in(line: &str) -> Option<u64> {
+    let (decree, rest) = line.split_once(": ")?;
+    decree.trim_start_matches("decree ").parse::<u64>().ok()?;
+    rest.split(' ').next()?.parse().ok()
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    fn counter(script: &str) -> Sample {
+        Sample::start(Command::new("sh").args(["-c", &format!("{script}; cat >/dev/null")])).unwrap()
+    }
+
+    /// The first primary executes one of its two numbers, and loses its role.
+    #[test]
+    fn a_later_primary_is_asked_again() {
+        let script = "echo primary; read a; read b; echo \"1: $a\"; echo 'not primary'; \
+                      echo primary; read c; read d; echo \"2: $((a + c + d)) (asked here)\"";
+        counters_agree(vec![counter(script), counter("echo 'decree 2: 1205'")]).unwrap();
+    }
 }
