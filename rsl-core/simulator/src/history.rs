@@ -266,56 +266,59 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.acks.len() >= majority)
     }
 
-    /// A member has acknowledged a vote, or its owner holds it durably. That counts for all that the vote is linked to.
+    /// A member has acknowledged a vote, or its owner holds it durably. That counts for the votes of the same ballot that it is
+    /// linked to. It does not count for those of earlier ballots: a later primary may replace them although a majority holds them
+    /// [V7-14].
     pub(super) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
-        self.acked_alone(member, key, value)?;
-        let mut next = self.proposals.get(&key).and_then(|known| known.before);
-        while let Some(key) = next.filter(|key| !self.chosen.contains_key(&key.decree)) {
-            // An earlier acknowledgement has counted for the rest. Without this, a window costs the square of its length.
-            let Some(proposal) = self.proposals.get(&key).filter(|known| !known.is_held_by(member)) else {
-                break;
-            };
-            next = proposal.before;
-            self.acked_alone(member, key, proposal.value)?;
-        }
-        Ok(())
-    }
-
-    fn acked_alone(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
-        let majority = self.majority(key.configuration);
-        let Some(proposal) = self.proposals.get_mut(&key) else {
+        let Some(proposal) = self.proposals.get(&key) else {
             return Err(Violation::new("PROTO-16", format!("{member} acknowledges {key:?}, never proposed")));
         };
         if proposal.value != value {
             let text = format!("{member} acknowledges another value than proposed for {key:?}");
             return Err(Violation::new("PROTO-13", text));
         }
-        proposal.acks.insert(member);
-        proposal.forgotten.remove(&member);
-        if proposal.acks.len() < majority {
-            return Ok(());
-        }
-        if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
-            return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
-        }
-        if let Some(members) = &proposal.reconfigures {
-            self.ends.insert(key.configuration, key.decree);
-            self.configurations.insert(key.configuration + 1, Arc::clone(members));
-        }
-        match self.chosen.get(&key.decree) {
-            None => {
-                self.chosen.insert(key.decree, Chosen { value, under: key });
-                Ok(())
+        let majority = self.majority(key.configuration);
+        let mut next = Some(key);
+        while let Some(at) = next.filter(|at| at.ballot == key.ballot)
+            && let Some(proposal) = self.proposals.get_mut(&at)
+            // An earlier acknowledgement has counted for the rest. Without this, a window costs the square of its length.
+            && (at == key || !proposal.is_held_by(member))
+        {
+            proposal.acks.insert(member);
+            proposal.forgotten.remove(&member);
+            next = proposal.before;
+            if proposal.acks.len() >= majority {
+                self.choose(at)?;
             }
-            Some(chosen) if chosen.value == value => Ok(()),
-            Some(chosen) => Err(Violation::new(
-                "PROTO-11",
-                format!(
-                    "two values are chosen for {}: under {:?} and under {key:?}",
-                    key.decree, chosen.under
-                ),
-            )),
         }
+        Ok(())
+    }
+
+    /// A majority has acknowledged a vote. All that it is linked to are chosen with it.
+    fn choose(&mut self, key: Key) -> Result<(), Violation> {
+        let mut next = Some(key);
+        while let Some((&key, proposal)) = next.and_then(|key| self.proposals.get_key_value(&key)) {
+            if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
+                return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
+            }
+            if let Some(members) = &proposal.reconfigures {
+                self.ends.insert(key.configuration, key.decree);
+                self.configurations.insert(key.configuration + 1, Arc::clone(members));
+            }
+            match self.chosen.get(&key.decree) {
+                None => self.chosen.insert(key.decree, Chosen { value: proposal.value, under: key }),
+                Some(chosen) if chosen.value == proposal.value => break,
+                Some(Chosen { under, .. }) => {
+                    let text = format!(
+                        "two values are chosen for {}: under {under:?} and under {key:?}",
+                        key.decree
+                    );
+                    return Err(Violation::new("PROTO-11", text));
+                }
+            };
+            next = proposal.before;
+        }
+        Ok(())
     }
 
     /// A replica executes a decree; `digest` is its state after it.

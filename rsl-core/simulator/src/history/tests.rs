@@ -77,3 +77,26 @@ fn only_a_vote_past_the_chosen_end_of_its_configuration_is_void() {
     history.acked(member(0), Key::of(&third), value_of(&third)).unwrap();
     assert!(history.acked(member(2), Key::of(&third), value_of(&third)).is_err());
 }
+
+/// A new primary holds the tail of its predecessor, so a majority does. That tail is chosen only with the new primary's own vote
+/// [V7-14].
+#[test]
+fn votes_of_an_earlier_ballot_are_chosen_only_with_a_later_one() {
+    let (old, new) = (Ballot::new(1, member(0)), Ballot::new(3, member(1)));
+    let mut history = History::default();
+    history.first_configuration(1, member_set(0..3));
+    let mut propose = |decree, ballot: Ballot, before: Option<&Vote>| {
+        let header = Header::new(ProtocolVersion::V6, ballot.member, Decree(decree), 1, ballot);
+        let vote = Vote::with_link(header, &VoteContent::default(), before.map(Link::to)).unwrap();
+        history.proposed(&vote).unwrap();
+        vote
+    };
+    let first = propose(1, old, None);
+    let second = propose(2, old, Some(&first));
+    let (third, again) = (propose(3, old, Some(&second)), propose(3, new, Some(&second)));
+    for (voter, vote, chosen) in [(2, &first, 0), (0, &third, 1), (1, &again, 1), (2, &again, 3)] {
+        history.acked(member(voter), Key::of(vote), value_of(vote)).unwrap();
+        assert_eq!(history.last_chosen(), Decree(chosen));
+    }
+    assert!(history.chosen.contains_key(&Decree(2)));
+}
