@@ -349,7 +349,7 @@ impl Listing {
         logs.chain(checkpoints).map(|name| name.to_string()).chain(self.copy_marks().map(copy_mark))
     }
 
-    /// The decrees at which a checkpoint of another member has continued a log with linked votes.
+    /// The decrees of checkpoints that the logs before them do not lead to, such as those of another member.
     pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
         self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
     }

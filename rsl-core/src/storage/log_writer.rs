@@ -80,8 +80,8 @@ impl AppendLog for LogWriter {
 
 /// Appends records to the newest log file. One thread owns it.
 ///
-/// A log file ends with its last record [STOR-10], unless the records are written over preallocated zeroes (decision
-/// 20). In that case each record is written and synced alone. Complete records that follow a damaged one were
+/// A log file ends with its last record [STOR-10], unless the records are written over preallocated zeroes
+/// [DEC-20]. In that case each record is written and synced alone. Complete records that follow a damaged one were
 /// therefore durable earlier, as in a log without zeroes.
 pub struct LogWriter {
     disk: Arc<dyn Disk>,

@@ -108,6 +108,8 @@ pub(super) struct Replay<'a> {
     pub(super) lost_in: Option<u32>,
     /// The decree of the last vote record.
     last_vote: Option<Decree>,
+    /// The highest decree of a vote record, also after a gap. Linked votes may go back.
+    highest_vote: Decree,
     /// The last decree that a linked vote record names as chosen. No later record replaces an earlier one.
     last_chosen: Decree,
     /// The configuration that the votes and decisions so far have reached.
@@ -158,6 +160,7 @@ impl<'a> Replay<'a> {
             help: Help::None,
             lost_in: None,
             last_vote: None,
+            highest_vote: Decree::ZERO,
             last_chosen: Decree::ZERO,
             last_configuration: 0,
             hidden: None,

@@ -182,6 +182,7 @@ impl Replay<'_> {
             // Only now: after a refused record, a repair continues the log as it was.
             current.indexed.cut(vote.decree.next());
             assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
+            self.highest_vote = self.highest_vote.max(vote.decree);
         }
         Ok(None)
     }

@@ -121,7 +121,7 @@ impl Replay<'_> {
             let position = record.position();
             // A record takes at least one page, which limits the decree at this place. Anything above is data of a
             // request that resembles a record.
-            let furthest = known.0.saturating_add(1 + (at - log.advanced_to) / PAGE);
+            let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
             // A promise has the decree of the candidate, however far that is ahead. Linked votes may go back.
             let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
             if is_near && (position.decree >= reached || is_linked || log.has_links) {

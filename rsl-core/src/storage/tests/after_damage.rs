@@ -36,6 +36,23 @@ fn records_of_far_decrees_count() {
     }
 }
 
+/// An old vote has landed on the first page of the newest log, after a gap. It does not lower the decrees that can follow [V7-21].
+#[test]
+fn a_misplaced_vote_hides_no_later_one() {
+    let mut records = chain();
+    for decree in 7..=19 {
+        records.push(linked(decree, 1, records.last().unwrap(), decree - 1));
+    }
+    for damage in [vec![0; 512], torn_head(18)] {
+        let disk = disk();
+        disk.put(&path("13.codex"), b"damaged");
+        put_log(&disk, 11, &records[11..=16]);
+        disk.put(&log_name(17), &[log(&records[12..=12]), damage, log(&records[19..])].concat());
+        let relearn = repair(&disk).recovered.relearn.expect("votes are missing");
+        assert!(relearn.decree >= Decree(19), "{relearn}");
+    }
+}
+
 /// The newest log has no whole vote that would show the gap [HARD-35].
 #[test]
 fn records_after_damage_in_an_earlier_log_count() {
