@@ -141,6 +141,9 @@ impl Set {
     /// Waits until one host is the recovered primary, all others that run follow it, and so nobody is about to outbid it;
     /// gives its place.
     pub(crate) fn wait_primary(&mut self) -> Result<usize, Failure> {
+        // A member that has just started can look like a follower while its election timer is due [PROTO-117].
+        const IN_A_ROW: u32 = 15;
+        let (mut last, mut rounds) = (None, 0);
         let deadline = Instant::now() + LATER;
         while Instant::now() < deadline {
             let mut all = Vec::with_capacity(self.hosts.len());
@@ -152,8 +155,11 @@ impl Set {
             let leads = |lead: &Value| {
                 is_recovered_primary(lead) && all.iter().all(|(_, status)| follows(status, lead))
             };
-            if let Some((place, _)) = all.iter().find(|(_, status)| leads(status)) {
-                return Ok(*place);
+            let primary = all.iter().find(|(_, status)| leads(status)).map(|(place, _)| *place);
+            rounds = if primary == last { rounds + 1 } else { 1 };
+            last = primary;
+            if let Some(place) = primary.filter(|_| rounds >= IN_A_ROW) {
+                return Ok(place);
             }
             pause();
         }
