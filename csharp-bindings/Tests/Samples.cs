@@ -51,6 +51,15 @@ namespace ManagedRSLib.Tests
                 }
             }
 
+            /// <summary>Whether it has printed this word since it last lost the role of the primary.</summary>
+            public bool Leads(string word)
+            {
+                lock (printed)
+                {
+                    return printed.LastIndexOf(word) > printed.LastIndexOf("not primary");
+                }
+            }
+
             public string All()
             {
                 lock (printed)
@@ -105,10 +114,21 @@ namespace ManagedRSLib.Tests
             return string.Join(" ", Enumerable.Range(0, 3).Select(number => TestMachine.NewNode().RslPort.ToString()).ToArray());
         }
 
+        /// <summary>The primary, once it has lasted for a second: replicas that start together may outbid the first one.</summary>
         private static Replica Primary(List<Replica> replicas, string word)
         {
-            Expect.Soon(() => replicas.Any(replica => replica.Printed(word)), "a primary: " + string.Join(" | ", replicas.Select(replica => replica.All()).ToArray()));
-            return replicas.First(replica => replica.Printed(word));
+            Replica primary = null;
+            Expect.Soon(() =>
+            {
+                primary = replicas.FirstOrDefault(replica => replica.Leads(word));
+                if (primary == null)
+                {
+                    return false;
+                }
+                Thread.Sleep(1000);
+                return primary.Leads(word);
+            }, "a primary: " + string.Join(" | ", replicas.Select(replica => replica.All()).ToArray()));
+            return primary;
         }
 
         // The counter adds on all replicas.
