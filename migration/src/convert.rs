@@ -296,7 +296,7 @@ impl Args {
             }
             if votes > 0 {
                 plan.changes.push(Change::Log { log: *log, votes });
-                // Known now, it prevents a conversion that stops halfway.
+                // The rewrite would refuse this log. Refuse now, before other files are changed.
                 if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&OsDisk, &path) {
                     plan.problems.push(error.to_string());
                 }

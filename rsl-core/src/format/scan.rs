@@ -130,7 +130,7 @@ pub struct LogScanner<'a, S: ?Sized> {
     window: Vec<u8>,
     /// Their offset in the log.
     window_at: u64,
-    /// Whether the log was written over zeroes. `None`: not so far, but it is after a linked vote.
+    /// Whether the log was written over zeroes. `None` counts as no, until the scanner reads a linked vote.
     over_zeroes: Option<bool>,
 }
 
