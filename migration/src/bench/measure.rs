@@ -24,7 +24,7 @@ pub(crate) struct Setting {
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
     pub(crate) setting: Setting,
-    /// Sorted by throughput.
+    /// In the order of [`sort`](Self::sort).
     pub(crate) samples: Vec<Sample>,
     pub(crate) raw: Raw,
     /// With `--checkpoint-mb`.
@@ -72,6 +72,15 @@ pub(crate) struct Stages {
 const ENVELOPE: u64 = 178;
 
 impl Measured {
+    /// Orders the rounds by throughput. Those of an open loop all have the same, and are ordered by latency.
+    pub(crate) fn sort(&mut self) {
+        if self.setting.rate.is_some() {
+            self.samples.sort_by_key(|sample| sample.p50_us);
+        } else {
+            self.samples.sort_by(|a, b| a.ops_per_s.total_cmp(&b.ops_per_s));
+        }
+    }
+
     /// The round in the middle.
     pub(crate) fn median(&self) -> &Sample {
         &self.samples[self.samples.len() / 2]
@@ -79,8 +88,8 @@ impl Measured {
 
     /// The distance of the best and the worst throughput, as a part of the median.
     pub(crate) fn spread(&self) -> f64 {
-        let of = |sample: Option<&Sample>| sample.map_or(0.0, |sample| sample.ops_per_s);
-        let spread = (of(self.samples.last()) - of(self.samples.first())) / self.median().ops_per_s.max(1.0);
+        let all = || self.samples.iter().map(|sample| sample.ops_per_s);
+        let spread = (all().fold(0.0, f64::max) - all().fold(f64::MAX, f64::min)) / self.median().ops_per_s.max(1.0);
         (spread * 100.0).round() / 100.0
     }
 

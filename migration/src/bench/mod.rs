@@ -176,7 +176,7 @@ impl Args {
                 }
             }
             for mut result in measured {
-                result.samples.sort_by(|a, b| a.ops_per_s.total_cmp(&b.ops_per_s));
+                result.sort();
                 if let Some(mib) = self.checkpoint_mb {
                     let set = &mut sets[result.setting.host];
                     result.checkpoint = Some(set.checkpoint(result.setting, mib, self.seconds)?);

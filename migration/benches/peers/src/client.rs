@@ -61,7 +61,7 @@ pub fn payload(number: u64, size: usize) -> Vec<u8> {
 }
 
 /// The part of an open loop that is not measured: leaders are elected, and rsl begins to have several votes in flight.
-const WARM_UP: Duration = Duration::from_secs(1);
+const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Submits requests when they are due, however many are not acknowledged.
 fn open_loop(

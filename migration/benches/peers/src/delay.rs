@@ -1,10 +1,13 @@
 //! A network between the nodes that delays everything.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::mpsc::channel;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
 
 /// The delay in each direction, for all connections of this process.
 pub static DELAY: OnceLock<Duration> = OnceLock::new();
@@ -32,34 +35,34 @@ pub fn forward(from: u16, to: u16, delay: Duration) -> io::Result<u16> {
             let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, to)) else { continue };
             let ends = [(client.try_clone(), server.try_clone()), (Ok(server), Ok(client))];
             for (from, to) in ends {
-                if let (Ok(from), Ok(to)) = (from, to) {
-                    pass_on(from, to, delay);
-                }
+                let (Ok(from), Ok(to)) = (from, to) else { continue };
+                std::thread::spawn(move || {
+                    // The nodes see an error as the end of their connection.
+                    let _ = pass_on(&from, &to, delay);
+                    let _ = to.shutdown(Shutdown::Both);
+                });
             }
         }
     });
     Ok(port)
 }
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream, delay: Duration) {
-    let (send, receive) = channel::<(Instant, Vec<u8>)>();
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; 256 << 10];
-        while let Ok(count @ 1..) = from.read(&mut buffer) {
-            if send.send((Instant::now() + delay, buffer[..count].to_vec())).is_err() {
-                return;
+/// Carries one direction of a connection. It is one thread, because every wake-up takes processor time from the nodes.
+fn pass_on(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) -> io::Result<()> {
+    to.set_nodelay(true)?;
+    let mut buffer = vec![0; 256 << 10];
+    let mut under_way = VecDeque::<(Instant, Vec<u8>)>::new();
+    loop {
+        let left = under_way.front().map(|(at, _)| at.saturating_duration_since(Instant::now()));
+        let timeout = left.map(Timespec::try_from).transpose().map_err(io::Error::other)?;
+        if retry_on_intr(|| poll(&mut [PollFd::new(&from, PollFlags::IN)], timeout.as_ref()))? > 0 {
+            match from.read(&mut buffer)? {
+                0 => return Ok(()),
+                count => under_way.push_back((Instant::now() + delay, buffer[..count].to_vec())),
             }
         }
-    });
-    std::thread::spawn(move || {
-        // It matters little when this fails.
-        let _ = to.set_nodelay(true);
-        for (at, bytes) in receive {
-            std::thread::sleep(at.saturating_duration_since(Instant::now()));
-            if to.write_all(&bytes).is_err() {
-                break;
-            }
+        while let Some((_, bytes)) = under_way.pop_front_if(|(at, _)| *at <= Instant::now()) {
+            to.write_all(&bytes)?;
         }
-        let _ = to.shutdown(Shutdown::Both);
-    });
+    }
 }

@@ -9,6 +9,7 @@
 //! | `raft`, 0.7 | one thread | the same | entries and hard state on a majority, one fdatasync per `Ready` |
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
 //! | `openraft-memory`, 0.9 | tasks | calls between three tasks | nothing: its in-memory store |
+//! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
 //!
 //! Linearizable reads at the leader, which persist nothing. Each read in flight is a task that awaits the value.
 //!
@@ -23,10 +24,12 @@
 mod async_peer;
 mod client;
 mod delay;
+mod floor;
 mod mesh;
 mod omnipaxos_peer;
 mod openraft_peer;
 mod raft_peer;
+mod report;
 mod rsl_peer;
 mod tasks;
 mod wal;
@@ -40,17 +43,18 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum as _};
 use client::{STUCK, Sample, closed_loop};
 use mesh::{Mesh, Submit};
+use report::Row;
 use rsl_peer::Kind;
 use wal::Wal;
 
 /// Measure rsl beside other replication libraries.
 #[derive(Debug, Parser)]
 struct Args {
-    /// Requests in flight.
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024,4096")]
+    /// Requests in flight. Without this and `--rate`: 1,16,64,256,1024,4096.
+    #[arg(long, value_delimiter = ',')]
     inflight: Vec<usize>,
-    /// Requests per second of an open loop, instead of a number in flight. Latencies count from the time at which a request was due.
-    #[arg(long, value_delimiter = ',', conflicts_with = "inflight")]
+    /// Requests per second of an open loop. Latencies count from the time at which a request was due.
+    #[arg(long, value_delimiter = ',')]
     rate: Vec<u32>,
     /// Delay everything between the nodes by this many milliseconds in each direction. Not for openraft.
     #[arg(long, default_value_t = 0)]
@@ -61,9 +65,9 @@ struct Args {
     /// Seconds per measurement.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Interleaved rounds.
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    /// Rounds. Each one measures all loads and libraries once, so that a slow minute of the machine hits all alike.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
     /// What is measured. Writes are compared with the first that writes, reads with the first that reads.
     #[arg(long, value_delimiter = ',', default_values_t = Library::value_variants().to_vec())]
     who: Vec<Library>,
@@ -109,6 +113,7 @@ enum Library {
     Omnipaxos,
     OpenraftMemory,
     OpenraftMemoryReads,
+    Floor,
 }
 
 impl Display for Library {
@@ -133,6 +138,8 @@ fn main() -> ExitCode {
         );
     }
     let args = Args::parse();
+    // Linux lets every sleep end 50 us late, which would count as latency. The nodes inherit the setting; other systems have no such file.
+    let _ = std::fs::write("/proc/self/timerslack_ns", "1");
     delay::DELAY.get_or_init(|| Duration::from_millis(args.delay_ms));
     match run(&args) {
         Ok(table) => {
@@ -146,56 +153,32 @@ fn main() -> ExitCode {
     }
 }
 
+impl Args {
+    fn loads(&self) -> Vec<Load> {
+        let is_default = self.inflight.is_empty() && self.rate.is_empty();
+        let windows = if is_default { &[1, 16, 64, 256, 1024, 4096] } else { &self.inflight[..] };
+        let duration = Duration::from_secs(self.seconds);
+        let of_size = |&size| {
+            let closed = windows.iter().map(|&inflight| (inflight, None));
+            let open = self.rate.iter().map(|&rate| (0, Some(rate)));
+            closed.chain(open).map(move |(inflight, rate)| Load { inflight, rate, size, duration })
+        };
+        self.size.iter().flat_map(of_size).collect()
+    }
+}
+
 fn run(args: &Args) -> Result<comfy_table::Table, String> {
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let place = tempfile::tempdir_in(parent).map_err(|error| error.to_string())?;
-    let mut table = comfy_table::Table::new();
-    table.set_header([
-        if args.rate.is_empty() { "in flight" } else { "requests/s" },
-        "bytes",
-        "who",
-        "ops/s",
-        "spread",
-        "p50 us",
-        "p99 us",
-        "first is x times",
-    ]);
-    for &size in &args.size {
-        let closed = args.inflight.iter().map(|&inflight| (inflight, None));
-        let open = args.rate.iter().map(|&rate| (rate as usize, Some(rate)));
-        for (inflight, rate) in if args.rate.is_empty() { closed.collect() } else { open.collect::<Vec<_>>() }
-        {
-            let load = Load { inflight, rate, size, duration: Duration::from_secs(args.seconds) };
-            let mut measured = args.who.iter().map(|who| (who, Vec::new())).collect::<Vec<_>>();
-            for round in 0..args.rounds {
-                for (place_in_round, (who, samples)) in measured.iter_mut().enumerate() {
-                    let dir = place.path().join(format!("{size}-{inflight}-{round}-{place_in_round}"));
-                    std::fs::create_dir(&dir).map_err(|error| error.to_string())?;
-                    samples.push(who.measure(load, &dir)?);
-                    std::fs::remove_dir_all(&dir).map_err(|error| error.to_string())?;
-                }
-            }
-            let mut firsts = [None; 2];
-            for (who, samples) in &mut measured {
-                samples.sort_by(|a, b| a.ops_per_s.total_cmp(&b.ops_per_s));
-                let [lowest, .., highest] = samples[..] else { return Err("two rounds at least".into()) };
-                let median = samples[samples.len() / 2];
-                let first = *firsts[usize::from(who.reads())].get_or_insert(median.ops_per_s);
-                table.add_row([
-                    inflight.to_string(),
-                    size.to_string(),
-                    who.to_string(),
-                    format!("{:.0}", median.ops_per_s),
-                    format!("{:.0}..{:.0}", lowest.ops_per_s, highest.ops_per_s),
-                    median.p50_us.to_string(),
-                    median.p99_us.to_string(),
-                    format!("{:.2}", first / median.ops_per_s.max(1.0)),
-                ]);
-            }
-            eprintln!("{inflight} in flight, {size} bytes: done");
+    let of_load = |load| args.who.iter().map(move |&who| Row { load, who, samples: Vec::new() });
+    let mut rows: Vec<Row> = args.loads().into_iter().flat_map(of_load).collect();
+    for round in 1..=args.rounds {
+        for row in &mut rows {
+            let dir = tempfile::tempdir_in(&parent).map_err(|error| error.to_string())?;
+            row.samples.push(row.who.measure(row.load, dir.path())?);
         }
+        eprintln!("round {round} of {}: done", args.rounds);
     }
-    Ok(table)
+    Ok(report::table(rows.chunks(args.who.len())))
 }
 
 impl Library {
@@ -221,6 +204,7 @@ impl Library {
         let ran = match self {
             Library::Raft | Library::RaftReads => raft_peer::run(mesh, wal, acknowledged),
             Library::Omnipaxos => omnipaxos_peer::run(mesh, wal, &acknowledged),
+            Library::Floor => floor::run(mesh, wal, &acknowledged),
             _ => Err(format!("{self} has connections of its own").into()),
         };
         ran.map_err(|error| error.to_string())
@@ -238,7 +222,7 @@ impl Library {
             Library::OpenraftMemory | Library::OpenraftMemoryReads => {
                 return openraft_peer::measure(load, self.reads());
             }
-            Library::Raft | Library::RaftReads | Library::Omnipaxos => {}
+            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {}
         }
         let (mesh, submit, others) =
             Mesh::found(&self.to_string(), dir).map_err(|error| error.to_string())?;

@@ -1,0 +1,49 @@
+//! The table of results.
+
+use crate::client::Sample;
+use crate::{Library, Load};
+
+/// All rounds of one library under one load; there is at least one.
+pub struct Row {
+    pub load: Load,
+    pub who: Library,
+    pub samples: Vec<Sample>,
+}
+
+impl Row {
+    /// The lowest, median and highest value of the rounds. Each figure has its own median: in an open loop, the round with the
+    /// median throughput is an arbitrary one.
+    fn range(&self, figure: fn(&Sample) -> f64) -> [f64; 3] {
+        let mut values: Vec<f64> = self.samples.iter().map(figure).collect();
+        values.sort_by(f64::total_cmp);
+        [0, values.len() / 2, values.len() - 1].map(|place| values[place])
+    }
+}
+
+/// A table of the rows of each load.
+pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+    table.set_header(["load", "bytes", "who", "ops/s", "spread", "p50 us", "spread", "p99 us", "first is x times"]);
+    for rows in loads {
+        let mut firsts = [None; 2];
+        for row in rows {
+            let [fewest, ops, most] = row.range(|sample| sample.ops_per_s);
+            let [quickest, p50, slowest] = row.range(|sample| sample.p50_us as f64);
+            let [_, p99, _] = row.range(|sample| sample.p99_us as f64);
+            let first = *firsts[usize::from(row.who.reads())].get_or_insert(ops);
+            table.add_row([
+                row.load.rate.map_or(format!("{} in flight", row.load.inflight), |rate| format!("{rate}/s")),
+                row.load.size.to_string(),
+                row.who.to_string(),
+                format!("{ops:.0}"),
+                format!("{fewest:.0}..{most:.0}"),
+                p50.to_string(),
+                format!("{quickest}..{slowest}"),
+                p99.to_string(),
+                format!("{:.2}", first / ops.max(1.0)),
+            ]);
+        }
+    }
+    table
+}
