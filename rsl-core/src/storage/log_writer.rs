@@ -98,6 +98,8 @@ pub struct LogWriter {
     journaled_file: Option<Arc<dyn DiskFile>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
+    /// The number of records in `pending`.
+    waiting: usize,
     /// Whether the last appended record is a linked vote.
     ends_linked: bool,
     /// Records that a journal makes durable: their votes, and the end of the log after them.
@@ -116,10 +118,10 @@ pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
 const CACHED: u64 = 4 * 1024 * 1024;
 
 /// Over zeroes every record takes a sync. More than so many are better appended together.
-const MOST_ALONE: usize = 4;
+const MOST_ALONE: usize = 8;
 
 /// From this length on, a write is faster past the page cache.
-const UNCACHED: usize = 256 * 1024;
+const UNCACHED: usize = 128 * 1024;
 
 /// A longer buffer is released after a flush.
 const KEPT_BUFFER: usize = 1024 * 1024;
@@ -174,6 +176,7 @@ impl LogWriter {
             preallocation: Preallocation::new(newest.end, zeroes_ahead),
             file,
             pending: Vec::new(),
+            waiting: 0,
             ends_linked: false,
             unpublished: Vec::new(),
             spare: Vec::new(),
@@ -200,7 +203,8 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        if self.pending.len() >= MOST_ALONE && self.preallocation.is_zeroed() {
+        self.waiting += 1;
+        if self.waiting > MOST_ALONE {
             self.preallocation.pause();
             self.pending.dedup_by(|next, batch| batch.take_in(next));
         }
@@ -230,7 +234,7 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        for mut batch in std::mem::take(&mut self.pending) {
+        for mut batch in self.take_pending() {
             let name = batch.new_log.unwrap_or(self.name);
             if let Err(error) = self.write(&mut batch) {
                 return Err(self.fail(name, &error));
@@ -242,6 +246,11 @@ impl LogWriter {
         }
         self.preallocation.flushed(self.ends_linked);
         Ok(())
+    }
+
+    fn take_pending(&mut self) -> Vec<Batch> {
+        self.waiting = 0;
+        std::mem::take(&mut self.pending)
     }
 
     /// Releases the preallocated space after the records, so that the newest file also has the form that a legacy
@@ -270,7 +279,7 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        for mut batch in std::mem::take(&mut self.pending) {
+        for mut batch in self.take_pending() {
             let name = batch.new_log.unwrap_or(self.name);
             let written = if batch.new_log.is_some() {
                 // A log must not become durable before the one that it follows.

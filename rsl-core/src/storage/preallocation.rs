@@ -11,8 +11,9 @@ const BLOCKS: u64 = 4 * 1024 * 1024;
 /// The fewest zeroes after a linked vote. Their number grows with the file, so that quiet sets stay small.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
-/// For so many flushes a log is appended to after records have piled up. Removing and writing zeroes takes several syncs' time.
-const PAUSE: u32 = 1024;
+/// For so many flushes a log is appended to after records have last piled up. Removing and writing zeroes takes several syncs'
+/// time. A long pause would keep a busy log slow, because each stall of the disk piles up records.
+const PAUSE: u32 = 16;
 
 /// How far the space of a log file is preallocated, and in which way.
 ///
@@ -35,8 +36,8 @@ pub struct Preallocation {
 }
 
 impl Preallocation {
-    /// The number of bytes that a replica zeroes at a time. Writing them takes about as long as a sync.
-    pub const ZEROES: usize = 512 * 1024;
+    /// The number of bytes that a replica zeroes at a time. One vote waits for them, so more would show in the slowest requests.
+    pub const ZEROES: usize = 128 * 1024;
 
     /// For a file that ends at `end`.
     #[must_use]
@@ -77,11 +78,15 @@ impl Preallocation {
         if self.zeroed_until > start {
             self.release(file, start)?;
         }
+        self.reserve_blocks(file, end);
+        Ok(())
+    }
+
+    fn reserve_blocks(&mut self, file: &dyn DiskFile, end: u64) {
         if end > self.until {
             self.until = end.next_multiple_of(BLOCKS);
             file.reserve(self.until);
         }
-        Ok(())
     }
 
     fn zero(&mut self, file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
@@ -92,8 +97,9 @@ impl Preallocation {
             0 => start.clamp(FIRST_ZEROES, Preallocation::ZEROES as u64),
             zeroes => zeroes as u64,
         };
-        self.zeroed_until = if end - start > ahead / 8 {
+        self.zeroed_until = if end - start > ahead / 4 {
             // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
+            self.reserve_blocks(file, end);
             end
         } else {
             match write_zeroes(file, end, ahead) {

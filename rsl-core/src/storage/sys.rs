@@ -46,10 +46,17 @@ pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result
     use std::cell::RefCell;
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::{FileExt, OpenOptionsExt};
-    const ALIGNMENT: usize = 4096;
+
+    use memmap2::{Advice, MmapMut};
+
+    /// The size of a huge page. A device takes one such page up to twice as fast as the same bytes in scattered small ones.
     const PIECE: usize = 2 * 1024 * 1024;
     thread_local! {
-        static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; PIECE + ALIGNMENT]);
+        /// Contains one aligned piece. The rest is never touched, and takes no memory.
+        static BUFFER: RefCell<Option<MmapMut>> = RefCell::new(MmapMut::map_anon(2 * PIECE).ok().inspect(|buffer| {
+            // This is a hint: small pages work too.
+            let _ = buffer.advise(Advice::HugePage);
+        }));
     }
     // Readers share `file`, so it cannot take the flag.
     let same = format!("/proc/thread-self/fd/{}", file.as_raw_fd());
@@ -57,16 +64,18 @@ pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result
         return Ok(false);
     };
     let written = BUFFER.with_borrow_mut(|buffer| {
-        let start = buffer.as_ptr().align_offset(ALIGNMENT);
-        bytes.chunks(PIECE).zip((offset..).step_by(PIECE)).try_for_each(|(piece, at)| {
+        let Some(buffer) = buffer else { return Ok(false) };
+        let start = buffer.as_ptr().align_offset(PIECE);
+        for (piece, at) in bytes.chunks(PIECE).zip((offset..).step_by(PIECE)) {
             let aligned = &mut buffer[start..start + piece.len()];
             aligned.copy_from_slice(piece);
-            direct.write_all_at(aligned, at)
-        })
+            direct.write_all_at(aligned, at)?;
+        }
+        Ok::<_, io::Error>(true)
     });
     match written {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(false),
-        result => result.map(|()| true),
+        result => result,
     }
 }
 

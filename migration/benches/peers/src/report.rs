@@ -24,7 +24,17 @@ impl Row {
 pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
-    table.set_header(["load", "bytes", "who", "ops/s", "spread", "p50 us", "spread", "p99 us", "first is x times"]);
+    table.set_header([
+        "load",
+        "bytes",
+        "who",
+        "ops/s",
+        "spread",
+        "p50 us",
+        "spread",
+        "p99 us",
+        "first is x times",
+    ]);
     for rows in loads {
         let mut firsts = [None; 2];
         for row in rows {

@@ -89,14 +89,19 @@ fn many_records_are_appended_together() {
     let mut writer = running(&disk);
     append(&mut writer, &[vote(0, 1)]);
     let before = disk.changes();
-    append(&mut writer, &votes(1..=6));
+    append(&mut writer, &votes(1..=9));
     assert_eq!(disk.changes(), before + 4, "a cut and a write, each with its sync");
-    assert_eq!(file(&disk, 0), log(&votes(0..=6)));
-    for decree in 1..=6 {
-        assert_eq!(writer.index().segments(Decree(decree))[0].length, 512 * (7 - decree));
+    assert_eq!(file(&disk, 0), log(&votes(0..=9)));
+    for decree in 1..=9 {
+        assert_eq!(writer.index().segments(Decree(decree))[0].length, 512 * (10 - decree));
     }
-    votes(7..=1030).chunks(1).for_each(|vote| append(&mut writer, vote));
-    assert_eq!(file(&disk, 0).len(), 1031 * 512 + ZEROES);
+    // A log that stays busy does not go back and forth.
+    votes(10..=279).chunks(9).for_each(|votes| append(&mut writer, votes));
+    assert_eq!(disk.changes(), before + 4 + 2 * 30);
+    votes(280..=294).chunks(1).for_each(|vote| append(&mut writer, vote));
+    assert_eq!(file(&disk, 0), log(&votes(0..=294)));
+    append(&mut writer, &[vote(295, 1)]);
+    assert_eq!(file(&disk, 0).len(), 296 * 512 + ZEROES);
 }
 
 /// A linked vote in a file shuts legacy replicas out, and tells the restart of the zeroes without any setting.
