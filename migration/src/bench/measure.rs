@@ -89,7 +89,8 @@ impl Measured {
     /// The distance of the best and the worst throughput, as a part of the median.
     pub(crate) fn spread(&self) -> f64 {
         let all = || self.samples.iter().map(|sample| sample.ops_per_s);
-        let spread = (all().fold(0.0, f64::max) - all().fold(f64::MAX, f64::min)) / self.median().ops_per_s.max(1.0);
+        let spread =
+            (all().fold(0.0, f64::max) - all().fold(f64::MAX, f64::min)) / self.median().ops_per_s.max(1.0);
         (spread * 100.0).round() / 100.0
     }
 

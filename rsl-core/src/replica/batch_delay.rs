@@ -9,8 +9,11 @@
 //! mostly waits for the network. If it mostly waits for the disk, the next one would only wait there too, and more votes cost
 //! more writes, unless they are long.
 
+mod pace;
+
 use std::time::Duration;
 
+use self::pace::Pace;
 use super::admission::Admission;
 use crate::engine::Command;
 use crate::types::Instant;
@@ -25,13 +28,10 @@ const LONGEST_WAIT: Duration = Duration::from_millis(50);
 /// The maximum number of consecutive votes after which the wait is skipped.
 const LONGEST_REST: u32 = 1024;
 
-/// At most this many votes begin in the time of one.
-const MOST_OVERLAPS: u32 = 128;
-/// Votes overlap if they take this many times longer than a write to the log.
-const NETWORK_BOUND: u32 = 3;
-
 /// A vote of so many bytes takes most of its time for them. Waiting for more saves little, and leaves disk or processors idle.
 const FULL_VOTE: usize = 512 * 1024;
+/// The same for a number of requests, each of which takes processor time.
+const FULL_COUNT: usize = 2048;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
@@ -49,14 +49,9 @@ pub(super) struct BatchDelay {
     next_rest: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
-    /// The usual duration of a write to the log.
-    write: Duration,
-    /// The duration of a vote that waits in no queue.
-    quick_vote: Duration,
-    /// When the last requests were sent.
-    sent_at: Instant,
-    /// Votes may overlap, but no request waits. The next one wakes the loop.
-    is_open: bool,
+    pace: Pace,
+    /// When requests that wait may leave during the present vote.
+    leaves_at: Option<Instant>,
     /// How many of the last votes began during another one, at most 8.
     overlaps: u8,
 }
@@ -83,10 +78,8 @@ impl Default for BatchDelay {
             rest: 0,
             next_rest: 1,
             is_pipelining: false,
-            write: Duration::ZERO,
-            quick_vote: Duration::ZERO,
-            sent_at: Instant::default(),
-            is_open: false,
+            pace: Pace::default(),
+            leaves_at: None,
             overlaps: 0,
         }
     }
@@ -126,8 +119,10 @@ impl BatchDelay {
             _ => 1,
         };
         self.sent = commands.iter().map(count).sum();
-        (self.sent_at, self.is_open) = (now, false);
-        if is_leading && self.sent > 0 {
+        if !is_leading {
+            self.pace.forget_votes();
+        } else if self.sent > 0 {
+            self.pace.sent(now);
             self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(PATIENCE.0, PATIENCE.1) };
             self.full = self.full_after(&commands);
             if self.begins_early(now, admission) {
@@ -139,15 +134,18 @@ impl BatchDelay {
 
     /// Whether the waiting requests leave during the present vote. If not, the one that can change that wakes the loop.
     fn begins_early(&mut self, now: Instant, admission: &Admission) -> bool {
-        if !self.may_overlap() {
+        self.leaves_at = None;
+        let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
             return admission.want(self.full) >= self.full && self.is_pipelining;
-        }
+        };
         let waiting = admission.want(1);
-        if waiting > 0 && now >= self.next_at() {
+        if waiting > 0 && now >= next_at {
             return true;
         }
         // Timers count whole milliseconds. Requests wake the loop more exactly, but not each one has to.
-        self.is_open = admission.want(waiting.saturating_add(1 + waiting / 2)) == 0;
+        if admission.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
+            self.leaves_at = Some(next_at);
+        }
         false
     }
 
@@ -156,7 +154,7 @@ impl BatchDelay {
         match commands {
             [.., Command::Replicate(requests)] if self.is_pipelining => {
                 let bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
-                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1))
+                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1)).min(FULL_COUNT)
             }
             _ => usize::MAX,
         }
@@ -174,24 +172,12 @@ impl BatchDelay {
 
     /// The log has written a batch in this time.
     pub(super) fn written(&mut self, took: Duration) {
-        // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
-        self.write =
-            if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
+        self.pace.written(took);
     }
 
     /// Whether a vote may begin during the present one.
     fn may_overlap(&self) -> bool {
-        self.is_pipelining && self.quick_vote > NETWORK_BOUND * self.write
-    }
-
-    /// The shortest time between two votes that overlap. More votes would only wait for the disk.
-    fn interval(&self) -> Duration {
-        (self.vote / MOST_OVERLAPS).max(self.write)
-    }
-
-    /// When the next vote may begin during the present one.
-    fn next_at(&self) -> Instant {
-        self.sent_at + self.interval()
+        self.is_pipelining && self.pace.is_network_bound()
     }
 
     /// Records whether the clients returned in time. A failed wait costs more than a successful one gains, so it must
@@ -207,13 +193,19 @@ impl BatchDelay {
 
     /// Reports that the engine's vote was chosen after the duration `vote`.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
+        self.pace.voted(now, vote);
         if !matches!(self.phase, Phase::Voting { .. }) {
             return;
         }
         self.vote = vote;
-        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would go on overlapping.
-        self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         self.overlaps = self.overlaps.saturating_sub(1);
+        if self.may_overlap() && self.pace.is_busy() {
+            // The pace decides about the next vote, whenever earlier ones end.
+            if self.begins_early(now, admission) {
+                self.leaves_at = Some(now);
+            }
+            return;
+        }
         let waiting = admission.want(1);
         let all = self.sent.saturating_add(waiting);
         // Some clients may be slow or may send nothing more.
@@ -222,7 +214,7 @@ impl BatchDelay {
         // vote's duration. If nearly all waiting requests were in the last vote, their clients wait for answers and
         // get more time.
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
-        let patience = if self.may_overlap() { patience.min(self.interval()) } else { patience };
+        let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
         let waits = self.rest == 0 && waiting < wanted && all > 1;
         self.phase = if waits && admission.want(wanted) < wanted {
             Phase::Returning { wanted, until: now + patience }
@@ -239,8 +231,8 @@ impl BatchDelay {
         match self.phase {
             Phase::Idle => None,
             Phase::Due => Some(Instant(0)),
-            Phase::Voting { until } if self.may_overlap() && !self.is_open => Some(until.min(self.next_at())),
-            Phase::Voting { until } | Phase::Returning { until, .. } => Some(until),
+            Phase::Voting { until } => Some(self.leaves_at.map_or(until, |at| at.min(until))),
+            Phase::Returning { until, .. } => Some(until),
         }
     }
 }

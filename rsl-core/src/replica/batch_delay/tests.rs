@@ -36,6 +36,12 @@ impl Fixture {
             .sum()
     }
 
+    /// Completes the vote that has just begun.
+    fn chosen_after(&mut self, millis: u64) {
+        self.now = self.now + Duration::from_millis(millis);
+        self.batch_delay.voted(self.now, Duration::from_millis(millis), &self.admission);
+    }
+
     /// Completes the vote after `meanwhile` further requests were submitted.
     fn pass(&mut self, meanwhile: usize) {
         self.submit(meanwhile);
@@ -134,18 +140,18 @@ fn a_single_request_goes_out_at_once() {
     }
 }
 
-/// Votes take 16 ms, and the log one. With several votes in flight, requests wait for one write at most, also after a
+/// Votes take 16 ms, and the log half of one. With several votes in flight, requests wait for two writes at most, also after a
 /// stall of the disk. If the disk takes most of the time, they wait for the vote.
 #[test]
 fn votes_overlap_where_the_network_is_slow() {
-    for (is_pipelining, write, waits) in [(true, 850, 1000), (true, 5000, 16_000), (false, 850, 16_000)] {
+    for (is_pipelining, write, waits) in [(true, 425, 1000), (true, 5000, 16_000), (false, 425, 16_000)] {
         let mut fixture = Fixture::new();
         fixture.batch_delay.set_pipelining(is_pipelining);
         fixture.batch_delay.written(Duration::from_micros(write));
         fixture.batch_delay.written(Duration::from_millis(15));
         fixture.submit(1);
         assert_eq!(fixture.take(0), 1);
-        fixture.batch_delay.voted(fixture.now, Duration::from_millis(16), &fixture.admission);
+        fixture.chosen_after(16);
         fixture.submit(1);
         assert_eq!(fixture.take(0), 1);
         fixture.submit(1);
@@ -189,12 +195,12 @@ fn a_stall_is_not_a_slow_network() {
         for millis in [1].into_iter().chain(vec![20; slow_votes]) {
             fixture.submit(1);
             assert_eq!(fixture.take(0), 1);
-            fixture.batch_delay.voted(fixture.now, Duration::from_millis(millis), &fixture.admission);
+            fixture.chosen_after(millis);
         }
         fixture.submit(1);
         assert_eq!(fixture.take(0), 1);
         fixture.submit(1);
-        assert_eq!(fixture.take(900), overlapping);
+        assert_eq!(fixture.take(1500), overlapping);
     }
 }
 
@@ -210,5 +216,76 @@ fn long_votes_overlap() {
             assert_eq!(fixture.admission.is_due(), leaving > 0);
             assert_eq!(fixture.take(10), leaving);
         }
+    }
+}
+
+/// With several votes in flight, thousands of short requests are worth a vote too.
+#[test]
+fn many_requests_overlap() {
+    for is_pipelining in [true, false] {
+        let mut fixture = Fixture::new();
+        fixture.batch_delay.set_pipelining(is_pipelining);
+        for (count, leaving) in [(1, 1), (FULL_COUNT - 1, 0), (1, if is_pipelining { FULL_COUNT } else { 0 })]
+        {
+            fixture.submit(count);
+            assert_eq!(fixture.take(10), leaving);
+        }
+    }
+}
+
+/// A primary whose votes take 8 ms, and may follow each other after 1 ms.
+fn far_primary() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.batch_delay.set_pipelining(true);
+    fixture.batch_delay.written(Duration::from_micros(500));
+    fixture.submit(1);
+    assert_eq!(fixture.take(0), 1);
+    fixture.chosen_after(8);
+    fixture
+}
+
+/// While the other members stall, requests gather for one vote. Otherwise each of many votes would cost them a sync.
+#[test]
+fn an_overdue_vote_holds_the_next_ones_back() {
+    let mut fixture = far_primary();
+    let mut each_millisecond = || {
+        fixture.submit(1);
+        fixture.take(1000)
+    };
+    let sent: Vec<usize> = (0..20).map(|_| each_millisecond()).collect();
+    assert_eq!(sent, [vec![1; 11], vec![0; 9]].concat(), "the usual 8 ms, and a quarter more");
+    fixture.submit(1);
+    assert!(!fixture.admission.is_due(), "the loop can sleep on");
+    assert!(fixture.batch_delay.deadline() > Some(fixture.now + Duration::from_millis(10)));
+    // The vote that began 9 ms ago is the newest.
+    fixture.batch_delay.voted(fixture.now, Duration::from_millis(9), &fixture.admission);
+    assert_eq!(fixture.take(0), 10);
+}
+
+/// The end of a vote does not start another one ahead of its time, and does not delay it either.
+#[test]
+fn overlapping_votes_keep_their_pace() {
+    let mut fixture = far_primary();
+    for _ in 0..8 {
+        fixture.submit(1);
+        assert_eq!(fixture.take(1100), 1);
+    }
+    fixture.submit(3);
+    assert_eq!(fixture.take(300), 0);
+    fixture.batch_delay.voted(fixture.now, Duration::from_millis(8), &fixture.admission);
+    assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + Duration::from_micros(700)));
+    assert_eq!((fixture.take(699), fixture.take(1)), (0, 3));
+}
+
+/// The votes of a lost term hold nothing back in the next one.
+#[test]
+fn votes_of_an_earlier_term_are_not_overdue() {
+    let mut fixture = far_primary();
+    fixture.submit(1);
+    assert_eq!(fixture.take(0), 1);
+    fixture.batch_delay.take(fixture.now, false, &fixture.admission);
+    for pause in [1_000_000, 1000] {
+        fixture.submit(1);
+        assert_eq!(fixture.take(pause), 1);
     }
 }

@@ -1,0 +1,79 @@
+//! How closely votes follow each other where several may be in flight.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::types::Instant;
+
+/// At most this many votes begin in the time of one.
+const MOST_OVERLAPS: u32 = 128;
+
+/// Votes overlap if they take this many times longer than a write to the log.
+const NETWORK_BOUND: u32 = 3;
+
+/// Votes are at least this many writes apart. Each one takes a sync on every member, and a disk that is never idle does not
+/// catch up after a stall.
+const WRITES_APART: u32 = 2;
+
+/// What a primary has observed of its log and its votes.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// The usual duration of a write to the log.
+    write: Duration,
+    /// The duration of a vote that waits in no queue.
+    quick_vote: Duration,
+    /// When the votes in flight began, the oldest first.
+    in_flight: VecDeque<Instant>,
+}
+
+impl Pace {
+    /// The log has written a batch in this time.
+    pub(super) fn written(&mut self, took: Duration) {
+        // Every disk stalls now and then. One stall must not make requests wait for a whole vote.
+        self.write =
+            if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
+    }
+
+    /// A vote begins.
+    pub(super) fn sent(&mut self, now: Instant) {
+        self.in_flight.push_back(now);
+    }
+
+    /// A vote was chosen after the duration `vote`, and so were all before it.
+    pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
+        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would go on overlapping.
+        self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
+        while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
+    }
+
+    /// The votes in flight will not be reported.
+    pub(super) fn forget_votes(&mut self) {
+        self.in_flight.clear();
+    }
+
+    /// Whether a vote mostly waits for the network.
+    pub(super) fn is_network_bound(&self) -> bool {
+        self.quick_vote > NETWORK_BOUND * self.write
+    }
+
+    /// Whether a vote is in flight.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
+    /// The shortest time between two votes that overlap.
+    pub(super) fn interval(&self) -> Duration {
+        (self.quick_vote / MOST_OVERLAPS).max(WRITES_APART * self.write)
+    }
+
+    /// When the next vote may begin. `None` while the oldest one is overdue: it waits in some queue, and further votes would
+    /// only make that longer.
+    pub(super) fn next_at(&self, now: Instant) -> Option<Instant> {
+        let (Some(oldest), Some(newest)) = (self.in_flight.front(), self.in_flight.back()) else {
+            return Some(now);
+        };
+        // A long path varies more than a short one.
+        let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
+        (now <= *oldest + usual).then(|| *newest + self.interval())
+    }
+}
