@@ -133,6 +133,13 @@ fn with_environment(mut setup: Setup, ip: Ipv4Addr) -> Setup {
     if let Some(directory) = value("RSL_JOURNAL") {
         setup = setup.journal(directory);
     }
+    if let Some(switch) = value("RSL_TRUNKS") {
+        match switch.to_string_lossy().trim().to_ascii_lowercase().as_str() {
+            "on" | "1" => {}
+            "off" | "0" => setup = setup.trunks(false),
+            other => tracing::error!(value = other, "RSL_TRUNKS is ignored: it is on or off"),
+        }
+    }
     if let Some(device) = value("RSL_RDMA") {
         let device = device.to_string_lossy().into_owned();
         match Rdma::open(ip, (device != "auto").then_some(&device)) {

@@ -93,6 +93,9 @@ pub(crate) struct Args {
     /// With --sets: the replicas of a process share a journal.
     #[arg(long, requires = "sets")]
     journal: bool,
+    /// With --sets: the packets of each set take its own connections.
+    #[arg(long, requires = "sets")]
+    no_trunks: bool,
     /// With --sets: be this member.
     #[arg(long, hide = true, requires = "sets")]
     member: Option<u8>,

@@ -49,6 +49,7 @@ impl Member {
         command.args(["bench", "--sets", &sets.to_string(), "--member", &number.to_string()]);
         command.args(["--seconds", &args.seconds.to_string(), "--dir"]).arg(dir);
         command.args(args.journal.then_some("--journal"));
+        command.args(args.no_trunks.then_some("--no-trunks"));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let input = process.stdin.take().ok_or("no input")?;
         let output = BufReader::new(process.stdout.take().ok_or("no output")?).lines();
@@ -200,7 +201,7 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
             setup = setup.journal(dir.join(format!("journal-{number}")));
         }
         let setup = setup.members(MemberSet { nodes, cookie: Bytes::new() }).accept_all_messages(true);
-        Replica::start(setup, Arc::clone(&machine) as _)?;
+        Replica::start(setup.trunks(!args.no_trunks), Arc::clone(&machine) as _)?;
         machines.push(machine);
     }
     let has = |machine: &Arc<Machine>, is: fn(&Replica) -> bool| machine.replica.get().is_some_and(is);

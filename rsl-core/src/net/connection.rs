@@ -10,8 +10,9 @@ use mio::{Interest, Registry, Token};
 use super::NetSettings;
 use super::lane::{Attached, Failed};
 use super::queue::{Packet, SendQueue};
-use super::socket::Quiet;
+use super::socket::{self, Quiet};
 use super::tls::{Mode, Session, Tls};
+use super::trunk::{self, NoLane};
 use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::Instant;
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
@@ -20,12 +21,6 @@ use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
 const READ_BUDGET: usize = 1024 * 1024;
 /// The number of bytes written to one connection before the next connection is served.
 const WRITE_BUDGET: usize = 4 * 1024 * 1024;
-
-/// A connection is closed if the peer acknowledges no bytes for this time. Linux itself would retry for a quarter of
-/// an hour, with growing pauses. After a network failure, packets could then be delayed for up to two minutes.
-/// Windows gives up after about 20 s by itself.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Why a connection is closed [WIRE-17].
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +44,9 @@ pub(super) enum Closed {
     /// Only one end uses TLS, or one of them does not accept the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
+    /// The connection is no longer one of this replica. It has begun with these bytes.
+    #[error("it is a trunk")]
+    Trunk(Vec<u8>),
 }
 
 /// A connection in either direction.
@@ -102,12 +100,7 @@ impl Connection {
             Direction::Inbound | Direction::Learn => Session::server(tls)?,
         };
         // The timeout must not be shorter than the send timeout of a packet [WIRE-23].
-        #[cfg(target_os = "linux")]
-        if let Err(error) = socket2::SockRef::from(&socket)
-            .set_tcp_user_timeout(Some(UNACKNOWLEDGED.max(settings.send_timeout)))
-        {
-            tracing::debug!(%error, "cannot set TCP_USER_TIMEOUT: the system's default applies");
-        }
+        socket::give_up_unacknowledged(&socket, settings.send_timeout);
         registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE)?;
         let connecting = direction == Direction::Outbound;
         Ok(Connection {
@@ -162,7 +155,7 @@ impl Connection {
     fn leave_lane(&mut self, error: &io::Error) {
         let Some(lane) = &mut self.lane else { return };
         self.lost.extend(lane.take_unconfirmed());
-        if lane.fail() {
+        if lane.fail() && NoLane::of(error).is_none() {
             tracing::warn!(remote = %self.remote, %error, "a lane has failed: its packets go over TCP");
         } else {
             tracing::debug!(remote = %self.remote, %error, "no lane");
@@ -173,6 +166,12 @@ impl Connection {
     pub(super) fn end_lane(&mut self, error: &io::Error) {
         self.leave_lane(error);
         self.lane = None;
+    }
+
+    /// Gives up the socket, for another use.
+    pub(super) fn into_socket(mut self, registry: &Registry) -> io::Result<TcpStream> {
+        registry.deregister(&mut self.socket)?;
+        Ok(self.socket)
     }
 
     /// Raises the size limit of packets.
@@ -283,6 +282,9 @@ impl Connection {
                     }
                     if !std::mem::replace(&mut self.has_heard, true) && self.tls.is_none() {
                         refuse_client_hello(&buffer[..count]).map_err(Closed::Tls)?;
+                        if trunk::is_hello(&buffer[..count]) {
+                            return Err(Closed::Trunk(buffer[..count].to_vec()));
+                        }
                     }
                     self.decoder.feed(&buffer[..count]);
                     while let Some(payload) = self.decoder.poll()? {
@@ -420,7 +422,7 @@ mod tests {
                 .unwrap();
         assert_eq!(
             socket2::SockRef::from(&connection.socket).tcp_user_timeout().unwrap(),
-            Some(UNACKNOWLEDGED)
+            Some(socket::UNACKNOWLEDGED)
         );
     }
 

@@ -247,6 +247,9 @@ impl PacketService {
             self.stats.malformed_packets += 1;
         }
         tracing::debug!(%remote, connection = token, %reason, "inbound connection closed");
+        if let Closed::Trunk(received) = reason {
+            self.accept_trunk(inbound.connection, received);
+        }
     }
 }
 

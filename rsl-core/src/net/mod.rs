@@ -13,6 +13,7 @@
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
 //! | [`lane`] | a faster second path, such as RDMA |
+//! | `trunk` | one connection for the lanes of many replicas between two processes |
 //! | [`tls`], `tls_peers.rs` | TLS, and what happens to refused peers |
 //! | [`learn`] | server and clients of the learn port |
 //!
@@ -33,6 +34,7 @@ mod socket;
 mod stats;
 pub mod tls;
 mod tls_peers;
+pub(crate) mod trunk;
 
 pub use deliver::NetEvent;
 pub use peer::PeerHealth;

@@ -15,12 +15,13 @@ use super::connection::{Closed, Connection, ipv4};
 use super::connection_limits::ClosedConnections;
 use super::deliver::{Announced, NetEvent};
 use super::inbound::Inbound;
-use super::lane::{Attached, Lanes};
+use super::lane::{Attached, LaneKind, Lanes};
 use super::outbound::Outbound;
 use super::peer::{Peer, PeerKey, Skip, is_peer};
 use super::queue::{Frame, Packet, SendQueue};
 use super::socket::{self, Service};
 use super::tls::{Mode, Tls};
+use super::trunk::{Access, Trunks};
 use super::{NetSettings, NetStats, PeerHealth};
 use crate::engine::{ConnectionId, Destination, PeerLink};
 use crate::limits;
@@ -112,7 +113,7 @@ pub struct PacketService {
     pub(super) tls_errors: LogLimit<Ipv4Addr>,
     /// Whether waiting takes a whole processor.
     polls: bool,
-    pub(super) lanes: Option<Arc<dyn Lanes>>,
+    pub(super) lanes: Option<LaneKind>,
     pub(super) lane_errors: LogLimit,
     pub(super) stats: NetStats,
 }
@@ -202,7 +203,13 @@ impl PacketService {
 
     /// Offers and accepts lanes of this kind from now on.
     pub fn set_lanes(&mut self, lanes: Arc<dyn Lanes>) {
-        self.lanes = Some(lanes);
+        self.lanes = Some(LaneKind::Given(lanes));
+    }
+
+    /// Offers and accepts lanes on these trunks from now on. The client at `place` must pass its notifications to
+    /// [`lane_ready`](Self::lane_ready).
+    pub(crate) fn set_trunks(&mut self, trunks: Arc<Trunks>, place: Place) {
+        self.lanes = Some(LaneKind::Trunks(Access::new(trunks, place)));
     }
 
     /// The address of the listener. It contains the actual port if the settings say 0.
@@ -256,9 +263,7 @@ impl PacketService {
         mut announcement: Announcement,
         greeting: &Message,
     ) -> Result<(), EncodeError> {
-        if self.lanes.is_some() {
-            announcement.features |= Announcement::LANES;
-        }
+        announcement.features |= self.lanes.as_ref().map_or(0, LaneKind::feature);
         self.greeting = Some((greeting.clone(), Frame::new(greeting, Some(&announcement))?));
         self.announcement = Some(announcement);
         Ok(())
@@ -385,15 +390,22 @@ impl PacketService {
             self.accept_ready = true;
             return;
         }
-        let is_lane = !token.0.is_multiple_of(TOKENS);
-        if let Some(connection) = self.connection(token.0 - usize::from(is_lane)) {
-            if is_lane {
-                return connection.lane.iter_mut().for_each(Attached::notified);
-            }
+        if !token.0.is_multiple_of(TOKENS) {
+            return self.lane_ready(token);
+        }
+        if let Some(connection) = self.connection(token.0) {
             connection.ending |= event.is_read_closed() || event.is_error();
             connection.readable |= event.is_readable() || connection.ending;
             connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
         }
+    }
+
+    /// Notes that the lane with this token is ready. The next turn handles it.
+    pub(crate) fn lane_ready(&mut self, token: Token) {
+        self.connection(token.0 - 1)
+            .and_then(|connection| connection.lane.as_mut())
+            .into_iter()
+            .for_each(Attached::notified);
     }
 
     /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The events of

@@ -15,6 +15,12 @@ const BACKLOG: i32 = 1024;
 /// The interval at which a pause checks the stop flag.
 const PAUSE_SLICE: Duration = Duration::from_millis(50);
 
+/// A connection is closed if the peer acknowledges no bytes for this time. Linux itself would retry for a quarter of
+/// an hour, with growing pauses. After a network failure, packets could then be delayed for up to two minutes.
+/// Windows gives up after about 20 s by itself.
+#[cfg(target_os = "linux")]
+pub(super) const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
+
 /// This flag prevents SIGPIPE, which would end a C or C++ program. Rust's `write_vectored` does not set it.
 #[cfg(unix)]
 const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
@@ -150,6 +156,18 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     }
     Ok(socket.into())
 }
+
+/// Lets a connection fail when the peer acknowledges nothing for long, but not before `at_least`.
+#[cfg(target_os = "linux")]
+pub(super) fn give_up_unacknowledged(socket: &mio::net::TcpStream, at_least: Duration) {
+    if let Err(error) = SockRef::from(socket).set_tcp_user_timeout(Some(UNACKNOWLEDGED.max(at_least))) {
+        tracing::debug!(%error, "cannot set TCP_USER_TIMEOUT: the system's default applies");
+    }
+}
+
+/// Leaves it to the system when a connection fails.
+#[cfg(not(target_os = "linux"))]
+pub(super) const fn give_up_unacknowledged(_socket: &mio::net::TcpStream, _at_least: Duration) {}
 
 fn is_in_progress(error: &io::Error) -> bool {
     #[cfg(unix)]

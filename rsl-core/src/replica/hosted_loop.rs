@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mio::Token;
 use mio::event::Event;
 
 use super::driver::Turned;
@@ -56,6 +57,12 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
     fn ready(&mut self, event: &Event) {
         if let Some(threads) = &self.threads {
             threads.driver.lock().net.ready(event);
+        }
+    }
+
+    fn notified(&mut self, token: Token) {
+        if let Some(threads) = &self.threads {
+            threads.driver.lock().net.lane_ready(token);
         }
     }
 

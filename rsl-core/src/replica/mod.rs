@@ -37,7 +37,7 @@
 //! | `reports.rs` | logs the engine's reports for the operator |
 //! | `identity.rs` | the identity file, and the recognition of non-members |
 //! | `admission.rs`, `admission/explored.rs` | accepts or refuses requests; its model tests |
-//! | `batch_delay.rs` | decides when waiting requests go to the engine |
+//! | `batch_delay.rs`, `batch_delay/pace.rs` | decides when waiting requests go to the engine |
 //! | `executor.rs` | the execution thread and its queue |
 //! | `reads.rs` | fast and consistent reads, and their threads |
 //! | `callback_thread.rs` | the callback thread |

@@ -11,6 +11,7 @@ use super::polling::Polling;
 use super::{ByteSize, Config, ConfigError, ThreadSpawner};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
+use crate::net::trunk::Trunks;
 use crate::storage::{DirectoryError, Disk, OsDisk, RestoreError, SaveReplayError};
 use crate::types::{MemberId, MemberSet, MemberSetError, Node, ProtocolVersion};
 
@@ -43,6 +44,7 @@ pub struct Setup {
     /// A journal of this replica alone, and the disk that holds it.
     pub(super) own_journal: Option<(FileSystem, PathBuf)>,
     pub(super) lanes: Option<Arc<dyn Lanes>>,
+    pub(super) trunks: Option<Arc<Trunks>>,
     pub(super) polling: Option<Polling>,
     pub(super) disk: FileSystem,
 }
@@ -87,6 +89,7 @@ impl Setup {
             journal: None,
             own_journal: None,
             lanes: None,
+            trunks: Trunks::of_process(),
             polling: None,
             disk: FileSystem(Arc::clone(&OS_DISK)),
         }
@@ -265,6 +268,15 @@ impl Setup {
     #[must_use]
     pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
         self.lanes = Some(lanes);
+        self
+    }
+
+    /// Sets whether the packets of this replica may take a connection that all replicas of two processes share. Such a trunk saves
+    /// most system calls. It is used from eight replicas with shared threads on, unless they have TLS or other
+    /// [lanes](Self::lanes). Turn it off where the network treats the ports of the sets differently. Default: on.
+    #[must_use]
+    pub fn trunks(mut self, yes: bool) -> Setup {
+        self.trunks = Trunks::of_process().filter(|_| yes);
         self
     }
 

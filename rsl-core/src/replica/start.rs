@@ -294,7 +294,11 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
     let mut net = PacketService::start_at(settings, place, &AtomicBool::new(false))
         .map_err(|error| StartError::Listen(limits::explain(error)))?;
     net.set_tls(setup.tls.clone());
-    setup.lanes.clone().into_iter().for_each(|lanes| net.set_lanes(lanes));
+    if let Some(lanes) = &setup.lanes {
+        net.set_lanes(Arc::clone(lanes));
+    } else if let (Some(trunks), Some(place)) = (&setup.trunks, place) {
+        net.set_trunks(Arc::clone(trunks), place);
+    }
     net.set_polling(setup.polling.is_some());
     Ok(net)
 }

@@ -34,6 +34,11 @@ pub(crate) trait Client: Send {
     /// Notes that a socket is ready. A turn follows.
     fn ready(&mut self, event: &Event);
 
+    /// Notes a call of [`Place::notify`]. A turn follows.
+    fn notified(&mut self, token: Token) {
+        let _ = token;
+    }
+
     /// Handles everything that has happened.
     fn turn(&mut self) -> Turn;
 
@@ -58,7 +63,7 @@ static LOOPS: Mutex<Vec<&'static EventLoop>> = Mutex::new(Vec::new());
 /// One thread and its clients.
 struct EventLoop {
     inbox: Mutex<Inbox>,
-    /// Whether the thread has been woken and has not looked into the inbox since.
+    /// Whether the thread will look into the inbox before it sleeps. Others then save the system call that wakes it.
     signalled: AtomicBool,
     waker: mio::Waker,
     registry: Registry,
@@ -70,6 +75,7 @@ struct EventLoop {
 struct Inbox {
     new: Vec<(usize, Box<dyn Client>)>,
     woken: Vec<usize>,
+    notified: Vec<(usize, Token)>,
 }
 
 /// The place of a client on an event loop.
@@ -100,9 +106,17 @@ impl Place {
         }
         let fewest = loops.iter().min_by_key(|one| one.clients.load(Ordering::Relaxed));
         let event_loop = *fewest.ok_or_else(|| io::Error::other("no event loop"))?;
+        Ok(Place::on(event_loop))
+    }
+
+    /// Another place on the same loop.
+    pub(crate) fn beside(&self) -> Place {
+        Place::on(self.event_loop)
+    }
+
+    fn on(event_loop: &'static EventLoop) -> Place {
         event_loop.clients.fetch_add(1, Ordering::Relaxed);
-        let number = event_loop.next.fetch_add(1, Ordering::Relaxed);
-        Ok(Place { event_loop, number })
+        Place { event_loop, number: event_loop.next.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Registers the client's sockets.
@@ -125,6 +139,18 @@ impl Place {
     pub(crate) fn wake(&self) {
         self.event_loop.inbox.lock().woken.push(self.number);
         wake(self.event_loop);
+    }
+
+    /// Reports an event to the client that comes from no socket.
+    pub(crate) fn notify(&self, token: Token) {
+        self.event_loop.inbox.lock().notified.push((self.number, token));
+        wake(self.event_loop);
+    }
+}
+
+impl Inbox {
+    fn is_empty(&self) -> bool {
+        self.new.is_empty() && self.woken.is_empty() && self.notified.is_empty()
     }
 }
 
@@ -166,7 +192,11 @@ impl EventLoop {
         let mut events = Events::with_capacity(EVENTS);
         let mut clients = Clients::default();
         loop {
-            match poll.poll(&mut events, clients.timeout()) {
+            self.signalled.store(false, Ordering::SeqCst);
+            let timeout = if self.inbox.lock().is_empty() { clients.timeout() } else { Some(Duration::ZERO) };
+            let polled = poll.poll(&mut events, timeout);
+            self.signalled.store(true, Ordering::SeqCst);
+            match polled {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
@@ -182,13 +212,18 @@ impl EventLoop {
                 }
             }
             events.clear();
-            self.signalled.store(false, Ordering::Release);
             let inbox = std::mem::take(&mut *self.inbox.lock());
             for (number, client) in inbox.new {
                 clients.all.insert(number, Hosted { client, wakes_at: None });
                 clients.due.push(number);
             }
             clients.due.extend(inbox.woken);
+            for (number, token) in inbox.notified {
+                if let Some(hosted) = clients.all.get_mut(&number) {
+                    hosted.client.notified(token);
+                    clients.due.push(number);
+                }
+            }
             wake_together(|| {
                 let ended = clients.run();
                 self.clients.fetch_sub(ended, Ordering::Relaxed);
@@ -199,7 +234,7 @@ impl EventLoop {
 
 impl Sleeper for EventLoop {
     fn wake_now(&'static self) {
-        if !self.signalled.swap(true, Ordering::AcqRel)
+        if !self.signalled.swap(true, Ordering::SeqCst)
             && let Err(error) = self.waker.wake()
         {
             tracing::error!(%error, "cannot wake an event loop");
@@ -268,6 +303,33 @@ fn round(age: Duration, timeout: Duration) -> Duration {
     let at = (age + timeout).as_micros();
     let rest = at.next_multiple_of(step.as_micros()) - at;
     timeout + Duration::from_micros(u64::try_from(rest).unwrap_or_default())
+}
+
+#[cfg(test)]
+impl Place {
+    /// A place whose client passes its notifications on.
+    pub(crate) fn forwarding() -> (Place, std::sync::mpsc::Receiver<Token>) {
+        struct Forwards(std::sync::mpsc::Sender<Token>);
+        impl Client for Forwards {
+            fn ready(&mut self, _: &Event) {}
+
+            fn notified(&mut self, token: Token) {
+                // The test may have ended.
+                let _ = self.0.send(token);
+            }
+
+            fn turn(&mut self) -> Turn {
+                Turn::Within(None)
+            }
+
+            fn panicked(&mut self, text: String) {
+                panic!("{text}");
+            }
+        }
+        let (place, (sender, receiver)) = (Place::new().unwrap(), std::sync::mpsc::channel());
+        place.start(Box::new(Forwards(sender)));
+        (place, receiver)
+    }
 }
 
 #[cfg(test)]

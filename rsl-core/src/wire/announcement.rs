@@ -61,6 +61,8 @@ impl Announcement {
     pub const LINKS: u64 = 1;
     /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress).
     pub const LANES: u64 = 2;
+    /// The feature bit of replicas that accept lanes on a trunk, which the replicas of two processes share [V7-28].
+    pub const TRUNKS: u64 = 4;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]

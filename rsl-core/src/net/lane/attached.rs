@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mio::{Interest, Registry, Token};
 
-use super::{Lane, Lanes};
+use super::Lane;
 use crate::net::connection::Closed;
 use crate::net::queue::{Frame, Packet, SendQueue};
 use crate::types::Instant;
@@ -53,9 +53,9 @@ pub(in crate::net) struct Attached {
 }
 
 impl Attached {
-    /// Creates an end for a connection. `peer` is the other end, if it exists.
+    /// Attaches a new end to a connection. `peer` is the other end, if it exists.
     pub(in crate::net) fn new(
-        lanes: &dyn Lanes,
+        mut lane: Box<dyn Lane>,
         peer: Option<&LaneAddress>,
         greeting: Frame,
         registry: &Registry,
@@ -63,7 +63,6 @@ impl Attached {
         packet_limit: u64,
         now: Instant,
     ) -> io::Result<Attached> {
-        let mut lane = lanes.open()?;
         let mut state = State::Offered;
         if let Some(peer) = peer {
             lane.connect(peer)?;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use mio::Token;
 
-use super::{Attached, Lanes};
+use super::{Attached, LaneKind, Lanes};
 use crate::engine::{ConnectionId, Destination};
 use crate::net::connection::Connection;
 use crate::net::queue::{Frame, Packet};
 use crate::net::service::PacketService;
+use crate::net::trunk::NoLane;
 use crate::types::Instant;
 use crate::wire::{Announcement, LaneAddress, Message};
 
@@ -24,20 +25,21 @@ impl PacketService {
     /// Handles the offers and answers of this turn, and offers lanes to peers that know them.
     pub(in crate::net) fn exchange_lanes(&mut self, now: Instant) {
         let named = std::mem::take(&mut self.announced.lanes);
-        let Some(lanes) = self.lanes.clone() else { return };
         for (id, peer) in named {
             let Ok(token) = usize::try_from(id.0) else { continue };
             if self.outbound_tokens.contains_key(&token) {
                 self.lane_answered(now, token, &peer);
             } else {
-                self.accept_lane(now, token, &peer, &lanes);
+                self.accept_lane(now, token, &peer);
             }
         }
-        self.offer_lanes(now, &lanes);
+        self.offer_lanes(now);
     }
 
-    fn offer_lanes(&mut self, now: Instant, lanes: &Arc<dyn Lanes>) {
-        let (Some((greeting, first)), Some(announcement)) = (&self.greeting, self.announcement) else {
+    fn offer_lanes(&mut self, now: Instant) {
+        let (Some(lanes), Some((greeting, first)), Some(announcement)) =
+            (&self.lanes, &self.greeting, &self.announcement)
+        else {
             return;
         };
         let mut failed = None;
@@ -49,19 +51,23 @@ impl PacketService {
             if connection.lane.as_ref().is_some_and(|lane| lane.is_late(now)) {
                 connection.end_lane(&io::ErrorKind::TimedOut.into());
             }
-            let features = self.announced.peers.get(address).copied().unwrap_or_default();
-            if features & Announcement::LANES == 0
-                || connection.lane.is_some()
-                || !allows_lane(connection, &**lanes, now)
+            let accepts =
+                || self.announced.peers.get(address).is_some_and(|features| features & lanes.feature() != 0);
+            if connection.lane.is_some()
+                || !allows_lane(connection, lanes, now)
+                || !lanes.offers()
+                || !accepts()
             {
                 continue;
             }
             connection.next_lane = now + PAUSE;
             let limit = self.settings.packet_limit;
-            match Attached::new(&**lanes, None, first.clone(), &self.registry, token(connection), limit, now)
-            {
+            let attach = |lane| {
+                Attached::new(lane, None, first.clone(), &self.registry, token(connection), limit, now)
+            };
+            match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
-                    let offer = Announcement { lane: Some(lane.address()), ..announcement };
+                    let offer = Announcement { lane: Some(lane.address()), ..*announcement };
                     // The greeting was encoded before.
                     if let Ok(frame) = Frame::new(greeting, Some(&offer)) {
                         outbound.queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
@@ -81,16 +87,19 @@ impl PacketService {
         let Some(connection) = self.connection(token) else { return };
         let answered = connection.lane.as_mut().map_or(Ok(()), |lane| lane.answered(now, peer));
         if let Err(error) = answered {
+            if matches!(NoLane::of(&error), Some(NoLane::SameProcess)) {
+                connection.next_lane = Instant(u64::MAX);
+            }
             connection.end_lane(&error);
         }
     }
 
     /// Creates the other end of a lane that a member offers. It replaces an earlier one.
-    fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress, lanes: &Arc<dyn Lanes>) {
-        let Some((_, greeting)) = self.greeting.clone() else { return };
+    fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
+        let (Some(lanes), Some((_, greeting))) = (&self.lanes, self.greeting.clone()) else { return };
         let Some(inbound) = self.inbound.get_mut(&token).filter(|inbound| inbound.is_member) else { return };
         let connection = &mut inbound.connection;
-        if !allows_lane(connection, &**lanes, now) {
+        if !allows_lane(connection, lanes, now) {
             return;
         }
         connection.next_lane = now + ACCEPT_PAUSE;
@@ -98,7 +107,8 @@ impl PacketService {
         let token = self::token(connection);
         // The peer has closed its end of an earlier lane.
         connection.end_lane(&io::ErrorKind::ConnectionReset.into());
-        match Attached::new(&**lanes, Some(peer), greeting, &self.registry, token, limit, now) {
+        let attach = |lane| Attached::new(lane, Some(peer), greeting, &self.registry, token, limit, now);
+        match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
             Ok(lane) => {
                 connection.lane_answer = Some(lane.address());
                 connection.lane = Some(lane);
@@ -107,6 +117,21 @@ impl PacketService {
                 let address = connection.remote;
                 self.tell_no_lane(now, address, &error);
             }
+        }
+    }
+
+    /// Hands a connection that has begun with `received` to the trunks of the process, or closes it.
+    pub(in crate::net) fn accept_trunk(&mut self, connection: Connection, received: &[u8]) {
+        let remote = connection.remote;
+        let accepted = match &self.lanes {
+            Some(LaneKind::Trunks(access)) => connection
+                .into_socket(&self.registry)
+                .and_then(|socket| access.accept(socket, remote, received)),
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        };
+        if let Err(error) = accepted {
+            self.stats.refused += 1;
+            tracing::debug!(%remote, %error, "trunk refused");
         }
     }
 
@@ -134,7 +159,8 @@ impl PacketService {
     pub(crate) fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
         let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
         let connection = self.outbound.get(&peer.address()?)?.connection.as_ref()?;
-        self.lanes.clone().filter(|_| connection.lane.is_some())
+        let Some(LaneKind::Given(lanes)) = &self.lanes else { return None };
+        connection.lane.is_some().then(|| Arc::clone(lanes))
     }
 
     /// The connections whose packets take a lane.
@@ -146,8 +172,8 @@ impl PacketService {
     }
 }
 
-fn allows_lane(connection: &Connection, lanes: &dyn Lanes, now: Instant) -> bool {
-    connection.next_lane <= now && (!connection.has_tls() || lanes.is_trusted())
+fn allows_lane(connection: &Connection, lanes: &LaneKind, now: Instant) -> bool {
+    connection.next_lane <= now && lanes.suits(connection)
 }
 
 fn token(connection: &Connection) -> Token {

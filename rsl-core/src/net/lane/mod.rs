@@ -6,11 +6,13 @@
 //! | file | job |
 //! |---|---|
 //! | `exchange.rs` | offers and answers |
+//! | `kind.rs` | where the lanes of a replica come from |
 //! | `attached.rs` | the packets of a connection on its lane |
 //! | `stream.rs` | the copy of a log or checkpoint on a lane of its own |
 
 mod attached;
 mod exchange;
+mod kind;
 mod stream;
 
 use std::fmt::Debug;
@@ -19,6 +21,7 @@ use std::io::{self, IoSlice};
 use mio::event::Source;
 
 pub(super) use attached::{Attached, Failed};
+pub(super) use kind::LaneKind;
 pub(super) use stream::LaneStream;
 
 use crate::wire::LaneAddress;

@@ -9,11 +9,11 @@ use mio::event::Source;
 use mio::net::UnixDatagram;
 use parking_lot::Mutex;
 
+use super::pair::Pair;
 use super::*;
 use crate::net::lane::{Lane, Lanes};
 use crate::net::tls::fixture::{Authority, pinned};
-use crate::types::DirectoryId;
-use crate::wire::{Announcement, LaneAddress};
+use crate::wire::LaneAddress;
 
 /// The most bytes in a datagram.
 const CHUNK: usize = 4096;
@@ -112,76 +112,12 @@ impl Lane for End {
     }
 }
 
-/// Two hosts that know each other and have asked each other once, with these lanes.
-struct Pair {
-    host: Host,
-    other: Host,
-    next: u64,
-}
-
-impl Pair {
-    fn new(last: u8, lanes: [Option<Sockets>; 2], tls: Option<[crate::net::tls::Tls; 2]>) -> Pair {
-        let mut hosts = [Host::start(ip(last)), Host::start(ip(last))];
-        for (host, tls) in hosts.iter_mut().zip(tls.into_iter().flatten()) {
-            host.net.set_tls(tls);
-        }
-        let addresses = [hosts[0].address(), hosts[1].address()];
-        for (index, lanes) in lanes.into_iter().enumerate() {
-            let net = &mut hosts[index].net;
-            lanes.into_iter().for_each(|lanes| net.set_lanes(Arc::new(lanes)));
-            let (own, peer) = if index == 0 { (1, 2) } else { (2, 1) };
-            net.set_peers(1, &[node(peer, addresses[1 - index])]);
-            let directory = DirectoryId::from_bytes([7; 16]).unwrap();
-            let announcement = Announcement::new(own, directory, ip(last), addresses[index].port(), 0);
-            net.announce(announcement, &Message::StatusQuery(Header { member: member(own), ..header(0) }))
-                .unwrap();
-        }
-        let [host, other] = hosts;
-        Pair { host, other, next: 1 }
-    }
-
-    /// Runs a turn of both. Status queries are answered, as the engine does.
-    fn turn(&mut self) {
-        for host in [&mut self.host, &mut self.other] {
-            host.turn();
-            let (queries, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut host.messages)
-                .into_iter()
-                .partition(|(_, message)| matches!(message, Message::StatusQuery(_)));
-            host.messages = rest;
-            for (from, _) in queries {
-                host.send(Destination::Connection(from.connection), &status());
-            }
-        }
-    }
-
-    fn run(&mut self, turns: usize) {
-        (0..turns).for_each(|_| self.turn());
-    }
-
-    /// Sends a vote of this size from the first host to the second one, and waits until it is there.
-    fn send(&mut self, size: usize) {
-        let decree = self.next;
-        self.next += 1;
-        let vote = vote(decree, size);
-        self.host.send(Destination::Peer(member(2)), &vote);
-        let end = std::time::Instant::now() + PATIENCE;
-        while !self.other.messages.iter().any(|(_, message)| *message == vote) {
-            assert!(std::time::Instant::now() < end, "vote {decree}");
-            self.turn();
-        }
-    }
-
-    fn open_lanes(&self) -> (usize, usize) {
-        (self.host.net.open_lanes(), self.other.net.open_lanes())
-    }
-}
-
-/// The answer of a primary.
-fn status() -> Message {
-    crate::wire::tests::smallest_messages(ProtocolVersion::V6)
-        .into_iter()
-        .find(|message| matches!(message, Message::StatusResponse(_)))
-        .unwrap()
+/// A pair with these lanes.
+fn pair_with(last: u8, lanes: [Option<Sockets>; 2], tls: Option<[crate::net::tls::Tls; 2]>) -> Pair {
+    let mut lanes = lanes.into_iter();
+    Pair::new(last, tls, |host| {
+        lanes.next().flatten().into_iter().for_each(|lanes| host.net.set_lanes(Arc::new(lanes)));
+    })
 }
 
 /// After the first packets, a connection uses its lane. Packets of all sizes arrive whole, and answers come back on it.
@@ -189,7 +125,7 @@ fn status() -> Message {
 fn packets_take_the_lane() {
     let lanes = Sockets::default();
     let sent = lanes.sent.clone();
-    let mut pair = Pair::new(120, [Some(lanes), Some(Sockets::default())], None);
+    let mut pair = pair_with(120, [Some(lanes), Some(Sockets::default())], None);
     pair.host.send(Destination::Peer(member(2)), &query(1));
     pair.run(20);
     pair.send(1);
@@ -207,7 +143,7 @@ fn packets_take_the_lane() {
 fn a_failed_lane_is_left() {
     let lanes = Sockets::default();
     let behaviour = lanes.behaviour.clone();
-    let mut pair = Pair::new(121, [Some(lanes), Some(Sockets::default())], None);
+    let mut pair = pair_with(121, [Some(lanes), Some(Sockets::default())], None);
     pair.host.send(Destination::Peer(member(2)), &query(1));
     pair.run(20);
     assert_eq!(pair.open_lanes().0, 1);
@@ -231,7 +167,7 @@ fn a_lane_must_work_both_ways() {
     for (last, deaf) in [(122, 0), (127, 1)] {
         let lanes = [Sockets::default(), Sockets::default()];
         lanes[deaf].behaviour.store(SWALLOW, Ordering::Relaxed);
-        let mut pair = Pair::new(last, lanes.map(Some), None);
+        let mut pair = pair_with(last, lanes.map(Some), None);
         pair.host.send(Destination::Peer(member(2)), &query(1));
         pair.run(20);
         pair.send(1000);
@@ -253,7 +189,7 @@ fn lanes_need_consent() {
         (126, [trusted(), trusted()], true, 1),
     ] {
         let ((first, _kept), (second, _also)) = (pinned(&a, &b), pinned(&b, &a));
-        let mut pair = Pair::new(last, lanes, encrypted.then_some([first, second]));
+        let mut pair = pair_with(last, lanes, encrypted.then_some([first, second]));
         pair.host.send(Destination::Peer(member(2)), &query(1));
         pair.run(30);
         pair.send(1000);

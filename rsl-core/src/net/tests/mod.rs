@@ -8,9 +8,11 @@ pub(crate) mod lanes;
 #[cfg(unix)]
 mod openssl;
 mod outbound;
+mod pair;
 mod peers;
 mod streams;
 mod tls;
+mod trunks;
 
 use std::cell::Cell;
 use std::io::{Read, Write};
@@ -47,6 +49,8 @@ struct Host {
     skew: Duration,
     messages: Vec<(Origin, Message)>,
     unreachable: Vec<MemberId>,
+    /// The events of lanes on trunks.
+    notified: Option<std::sync::mpsc::Receiver<mio::Token>>,
 }
 
 impl Host {
@@ -62,6 +66,7 @@ impl Host {
             skew: Duration::from_secs(1),
             messages: Vec::new(),
             unreachable: Vec::new(),
+            notified: None,
         }
     }
 
@@ -80,6 +85,10 @@ impl Host {
     /// Runs one turn of the driver's loop.
     fn turn(&mut self) {
         self.net.wait(Some(Duration::from_millis(2))).unwrap();
+        self.notified
+            .iter()
+            .flat_map(|tokens| tokens.try_iter())
+            .for_each(|token| self.net.lane_ready(token));
         let mut events = Vec::new();
         self.net.turn(self.now(), &mut events);
         self.take(events);

@@ -14,3 +14,4 @@ mod shared_threads;
 mod start;
 mod three;
 mod tls;
+mod trunks;
