@@ -30,8 +30,6 @@ const LONGEST_REST: u32 = 1024;
 
 /// A vote of so many bytes takes most of its time for them. Waiting for more saves little, and leaves disk or processors idle.
 const FULL_VOTE: usize = 512 * 1024;
-/// The same for a number of requests, each of which takes processor time.
-const FULL_COUNT: usize = 2048;
 
 /// The state for the loop of one replica.
 #[derive(Debug)]
@@ -154,7 +152,7 @@ impl BatchDelay {
         match commands {
             [.., Command::Replicate(requests)] if self.is_pipelining => {
                 let bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
-                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1)).min(FULL_COUNT)
+                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1))
             }
             _ => usize::MAX,
         }

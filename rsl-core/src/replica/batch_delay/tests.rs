@@ -219,20 +219,6 @@ fn long_votes_overlap() {
     }
 }
 
-/// With several votes in flight, thousands of short requests are worth a vote too.
-#[test]
-fn many_requests_overlap() {
-    for is_pipelining in [true, false] {
-        let mut fixture = Fixture::new();
-        fixture.batch_delay.set_pipelining(is_pipelining);
-        for (count, leaving) in [(1, 1), (FULL_COUNT - 1, 0), (1, if is_pipelining { FULL_COUNT } else { 0 })]
-        {
-            fixture.submit(count);
-            assert_eq!(fixture.take(10), leaving);
-        }
-    }
-}
-
 /// A primary whose votes take 8 ms, and may follow each other after 1 ms.
 fn far_primary() -> Fixture {
     let mut fixture = Fixture::new();
