@@ -1,5 +1,7 @@
 //! The loop: handles network, engine and log in turns.
 
+mod effects;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use super::callback_thread::{CallbackTask, CallbackTasks};
 use super::copier::Sources;
 use super::files::Files;
 use super::identity::IdentityState;
-use super::log_writing::{Batch, Written};
+use super::log_writing::Batch;
 use super::mailbox::LoopMessage;
 use super::reading::LoopReading;
 use super::reports::Reports;
@@ -24,14 +26,12 @@ use super::scrub::Schedule;
 use super::shared::Shared;
 use super::transfers::Transfers;
 use crate::engine::{
-    Answer, AppendSeq, Apply, BootstrapResult, BootstrapToken, Command, ConnectionId, Consensus, Destination,
-    Effect, FetchOutcome, Input, Outbox, Question, Role, SaveOutcome, Status, StopReason,
+    Answer, AppendSeq, BootstrapToken, Command, ConnectionId, Consensus, Effect, FetchOutcome, Input, Outbox,
+    Question, Role, SaveOutcome, Status, StopReason,
 };
-use crate::format::Record;
 use crate::net::{NetEvent, PacketService};
-use crate::storage::{LogIndex, LogWriteError};
-use crate::types::{Configuration, Decree, Instant, MemberId, Node, Position};
-use crate::wire::Message;
+use crate::storage::LogIndex;
+use crate::types::{Configuration, Decree, Instant, Position};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -95,17 +95,6 @@ pub(super) struct Driver<C> {
     pub(super) return_mark: Option<Position>,
     /// When the files are checked for damage, if they are.
     pub(super) scrub: Option<Schedule>,
-}
-
-/// The remaining work of a turn after its messages are sent.
-#[derive(Default)]
-struct Rest {
-    applies: Vec<Apply>,
-    batch: Batch,
-    /// The lowest decree of a vote in the batch.
-    first_vote: Option<Decree>,
-    clean_up: bool,
-    stop: Option<StopReason>,
 }
 
 /// The work that a turn leaves to the thread that runs it.
@@ -350,194 +339,6 @@ impl<C: Consensus> Driver<C> {
                 }
             }
         }
-    }
-
-    /// Performs the effects of one turn.
-    fn perform(&mut self, now: Instant, effects: Vec<Effect>) -> Turned {
-        let mut rest = Rest::default();
-        for effect in effects {
-            self.perform_one(now, effect, &mut rest);
-        }
-        self.net.flush(now, &mut self.events);
-        if let (Some(through), Some(first)) = (rest.batch.through, rest.first_vote) {
-            self.unlogged.push_back((through, first));
-            self.note_unlogged();
-        }
-        if !rest.applies.is_empty() {
-            self.shared.execution.submit(&self.shared, rest.applies);
-        }
-        if rest.clean_up {
-            self.transfers.clean_up();
-        }
-        let batch = Some(rest.batch).filter(|batch| !batch.is_empty());
-        Turned { batch, is_urgent: self.batch_delay.overlaps(), stop: rest.stop }
-    }
-
-    /// Handles batches that have become durable: sends the messages that waited for them, and tells the engine in the
-    /// next turn.
-    pub(super) fn logged(&mut self, result: Result<Written, LogWriteError>) -> Result<(), StopReason> {
-        let written = result.map_err(|error| {
-            tracing::error!(%error, "the log cannot be written: the replica stops");
-            StopReason::LogFailed(error.to_string())
-        })?;
-        if let Some((request, written)) = written.members {
-            self.persisting = false;
-            if written {
-                self.files.set_checkpoint(request.at);
-                *self.shared.configuration.lock() = request.configuration.clone();
-            }
-            self.inputs.push(Input::MembersPersisted { members: request.configuration.members, written });
-        }
-        // The log is written in order, so a later write that is reported first covers the earlier one.
-        let Some(through) = written.through.filter(|through| *through > self.durable) else { return Ok(()) };
-        self.durable = through;
-        while self.unlogged.front().is_some_and(|(last, _)| *last <= through) {
-            self.unlogged.pop_front();
-        }
-        self.note_unlogged();
-        let now = self.shared.clock.now();
-        self.batch_delay.written(written.took);
-        for (to, message) in self.outbox.appended(through) {
-            self.send(now, to, &message);
-        }
-        self.net.flush(now, &mut self.events);
-        self.inputs.push(Input::Appended { through });
-        Ok(())
-    }
-
-    /// Whether records are on their way to the disk.
-    pub(super) fn is_logging(&self) -> bool {
-        self.durable < self.appended
-    }
-
-    /// Publishes the first decree whose vote cannot be read from the log yet.
-    fn note_unlogged(&self) {
-        self.shared.progress.set_unlogged(self.unlogged.iter().map(|(_, first)| *first).min());
-    }
-
-    fn perform_one(&mut self, now: Instant, effect: Effect, rest: &mut Rest) {
-        match effect {
-            Effect::Send { to, message, after } => {
-                if let Some((to, message)) = self.outbox.submit(to, message, after) {
-                    self.send(now, to, &message);
-                }
-            }
-            Effect::Append { seq, record, new_log } => {
-                match &record {
-                    Record::Vote(vote) => {
-                        // A linked vote may replace earlier ones.
-                        let decree = vote.decree();
-                        rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
-                        self.set_primary(vote.ballot().member);
-                    }
-                    // The next configuration starts without a primary [PROTO-126].
-                    Record::Decision(_) => self.set_primary(MemberId::EMPTY),
-                    Record::Prepare(_) => {}
-                }
-                self.appended = seq;
-                rest.batch.through = Some(seq);
-                rest.batch.records.push((record, new_log));
-            }
-            Effect::Disconnect(connection) => self.net.disconnect(connection),
-            Effect::Peers(configuration) => self.set_peers(configuration),
-            Effect::PersistMembers(request) => {
-                self.persisting = true;
-                rest.batch.members = Some(request);
-            }
-            Effect::BootstrapEnded { token, result } => {
-                if let Some(done) = self.bootstraps.remove(&token.0) {
-                    let _ = done.send(match result {
-                        BootstrapResult::Success => Ok(()),
-                        BootstrapResult::InvalidParameter => Err(Refused::InvalidParameter),
-                        BootstrapResult::AlreadyBootstrapped => Err(Refused::AlreadyBootstrapped),
-                        BootstrapResult::Failed => Err(Refused::BootstrapFailed),
-                    });
-                }
-            }
-            Effect::Ask { question, ask } => {
-                let from = match &ask {
-                    Question::AcceptMessage { from, .. } => self.members.members.get(*from).cloned(),
-                    Question::CanBecomePrimary => None,
-                };
-                self.callback_task(CallbackTask::Ask { question, ask, from });
-            }
-            Effect::Apply(apply) => {
-                if let Apply::Execute { vote, .. } = &apply {
-                    self.shared.progress.set_passed(vote.decree());
-                }
-                rest.applies.push(apply);
-            }
-            Effect::Fetch { fetch, from, request, kind } => {
-                let source = (from, self.net.member_at(from), self.net.lanes_to(from));
-                self.transfers.start(fetch, source, request, kind);
-            }
-            Effect::CancelFetch(fetch) => self.transfers.cancel(fetch),
-            Effect::CleanUp { serve_from } => {
-                self.index.trim(serve_from);
-                rest.clean_up = true;
-            }
-            // Batches are written in order, and this number is written after the records of its batch. Therefore
-            // `after` needs no check.
-            Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
-            Effect::Voted { decree: _, took } => {
-                self.shared.counters.voted(took);
-                self.batch_delay.voted(now, took, &self.shared.admission);
-            }
-            Effect::Report(report) => self.reports.tell(now, &report),
-            Effect::Stop(reason) => rest.stop = Some(reason),
-        }
-    }
-
-    pub(super) fn send(&mut self, now: Instant, to: Destination, message: &Message) {
-        if let Destination::Connection(connection) = to
-            && let Some(asker) = self.learn_queries.remove(&connection)
-        {
-            match message.encode_announcing(self.identity.as_ref().map(IdentityState::announcement)) {
-                // The caller may have given up.
-                Ok(bytes) => drop(asker.send(bytes)),
-                Err(error) => tracing::error!(%error, "a status cannot be encoded"),
-            }
-            return;
-        }
-        self.shared.counters.sent(match to {
-            Destination::AllPeers => self.members.members.nodes.len().saturating_sub(1) as u64,
-            Destination::Peer(_) | Destination::Connection(_) => 1,
-        });
-        if let Err(error) = self.net.send(now, to, message) {
-            tracing::error!(?to, id = ?message.id(), %error, "a message cannot be encoded");
-        }
-    }
-
-    fn callback_task(&self, callback_task: CallbackTask) {
-        // Only a panic ends the callback thread before the loop, and a panic also ends the loop.
-        let _ = self.callback_tasks.send(callback_task);
-    }
-
-    fn set_primary(&self, owner: MemberId) {
-        // Its own vote of the turn in which it stepped down does not make it the primary again.
-        let is_primary = owner != self.shared.node.id || self.engine.role() == Role::Primary;
-        let owner = if is_primary { owner } else { MemberId::EMPTY };
-        let mut primary = self.shared.current_primary.lock();
-        if primary.as_ref().map_or(MemberId::EMPTY, |node| node.id) != owner {
-            *primary = self.members.members.get(owner).cloned();
-        }
-    }
-
-    fn set_peers(&mut self, configuration: Configuration) {
-        let own = self.shared.node.id;
-        let peers: Vec<Node> =
-            configuration.members.nodes.iter().filter(|node| node.id != own).cloned().collect();
-        tracing::info!(number = configuration.number, peers = peers.len(), "configuration");
-        self.net.set_peers(configuration.number, &peers);
-        self.resolver.set_peers(&peers);
-        if let Some(identity) = &mut self.identity {
-            identity.enter(&configuration);
-        }
-        self.members = configuration;
-        // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
-        let owner = self.engine.status().current_primary;
-        *self.shared.current_primary.lock() = owner.and_then(|id| self.members.members.get(id).cloned());
-        self.inputs.push(Input::Links(self.net.links()));
     }
 
     /// The peers from which a checkpoint can be copied: those with a known address.

@@ -28,7 +28,7 @@
 //! | `start.rs` | starts a replica: restores the state and opens the ports |
 //! | `start_threads.rs` | creates the threads of a replica, or its tasks on shared threads |
 //! | `offline_replay.rs` | replay mode: executes the history of a directory without writing to it |
-//! | `driver.rs` | the loop: passes input to the engine and performs its effects |
+//! | `driver.rs`, `driver/effects.rs` | the loop: passes input to the engine and performs its effects |
 //! | `loop_threads.rs` | the two threads that share the loop |
 //! | `hosted_loop.rs` | the loop on threads that it shares with other replicas |
 //! | `journal_thread.rs` | makes the logs of many replicas durable at once |
