@@ -199,16 +199,15 @@ impl Engine {
     }
 
     /// Tells the application to save the pending checkpoint, as soon as the vote after its state is durable
-    /// here [XFER-33] [XFER-34]. If nothing is to be saved, lets an application that waits continue.
+    /// here [XFER-33] [XFER-34]. If its present state is not to be saved, lets an application that waits continue.
     pub(super) fn request_save(&mut self) {
         if self.stopped {
             return;
         }
-        if self.checkpoints.wanted_save(self.now).is_none() {
-            if let Some(decree) = self.checkpoints.held_at.take() {
-                self.apply(Apply::Release { decree });
-            }
-            return;
+        let wanted = self.checkpoints.wanted_save(self.now);
+        // The application has to go on before it can save a later state.
+        if let Some(decree) = self.checkpoints.held_at.take_if(|held| wanted.is_none_or(|at| at > *held)) {
+            self.apply(Apply::Release { decree });
         }
         if !self.save_is_due() || !self.log.all_durable() {
             return;

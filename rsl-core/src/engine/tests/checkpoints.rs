@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::harness::{
-    TestReplica, at, ballot, configuration, header, prepare, recovered, settings, status_response, vote,
+    TestReplica, at, ballot, configuration, header, origin, prepare, recovered, settings, status_response,
+    vote,
 };
 use crate::engine::{
     Apply, CheckpointInfo, Command, Effect, FetchKind, FetchOutcome, Input, Role, SaveOutcome, SaveRequest,
@@ -255,6 +256,31 @@ fn a_refused_save_waits_until_it_is_allowed() {
     assert!(replica.applied.iter().any(|apply| matches!(apply, Apply::Release { decree: Decree(5) })));
     replica.command(Command::AllowSaveState(true));
     assert_eq!(saves(&replica).len(), 1);
+}
+
+/// A decree asks for a checkpoint that is being saved anyway, and the next one is due as soon as that is done. The application must not
+/// wait for the next one, because it has to execute further decrees first [XFER-35].
+#[test]
+fn a_later_checkpoint_does_not_hold_the_application() {
+    let mut replica = small_logs(settings(1));
+    let mut next = 6;
+    while saves(&replica).is_empty() {
+        accept(&mut replica, next);
+        next += 1;
+    }
+    let decree = saves(&replica)[0].at;
+    let mut inputs = vec![
+        Input::Executed { decree, save_state: true },
+        Input::Saved(SaveOutcome::Done { decree, size: 500 }),
+    ];
+    let message = |decree| Message::Vote(vote(at(decree, 2, 2), 2, long()));
+    inputs
+        .extend((next..next + 4).map(|decree| Input::Message { from: origin(2), message: message(decree) }));
+    replica.give(inputs);
+    assert!(
+        replica.applied.iter().any(|apply| matches!(apply, Apply::Release { decree: of } if *of == decree))
+    );
+    assert!(saves(&replica)[1].at > decree, "the later checkpoint is saved too");
 }
 
 /// After a failed save, the log files are kept, and the save is tried again after a minute [HARD-361]
