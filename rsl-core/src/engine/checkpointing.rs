@@ -205,7 +205,7 @@ impl Engine {
             return;
         }
         let wanted = self.checkpoints.wanted_save(self.now);
-        // The application has to go on before it can save a later state.
+        // The application has to continue before it can save a later state.
         if let Some(decree) = self.checkpoints.held_at.take_if(|held| wanted.is_none_or(|at| at > *held)) {
             self.apply(Apply::Release { decree });
         }

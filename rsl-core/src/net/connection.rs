@@ -44,7 +44,7 @@ pub(super) enum Closed {
     /// Only one end uses TLS, or one of them does not accept the other [TLS-31].
     #[error("{0}")]
     Tls(io::Error),
-    /// The connection is no longer one of this replica. It has begun with these bytes.
+    /// The connection is a trunk, which belongs to the process. These are its first bytes.
     #[error("it is a trunk")]
     Trunk(Vec<u8>),
 }

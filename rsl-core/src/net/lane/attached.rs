@@ -190,15 +190,18 @@ impl Attached {
                 Err(error) => return Err(error),
             }
         }
-        let confirmed = self.lane.confirmed();
-        while self.unconfirmed.front().is_some_and(|(end, _)| *end <= confirmed) {
-            self.unconfirmed.pop_front();
-        }
+        self.forget_confirmed();
         Ok(())
+    }
+
+    fn forget_confirmed(&mut self) {
+        let confirmed = self.lane.confirmed();
+        while self.unconfirmed.pop_front_if(|(end, _)| *end <= confirmed).is_some() {}
     }
 
     /// Takes the packets that may not have arrived.
     pub(in crate::net) fn take_unconfirmed(&mut self) -> Vec<Packet> {
+        self.forget_confirmed();
         self.unconfirmed.drain(..).map(|(_, packet)| packet).collect()
     }
 }

@@ -120,7 +120,7 @@ impl PacketService {
         }
     }
 
-    /// Hands a connection that has begun with `received` to the trunks of the process, or closes it.
+    /// Hands a connection whose first bytes are `received` to the trunks of the process, or closes it.
     pub(in crate::net) fn accept_trunk(&mut self, connection: Connection, received: &[u8]) {
         let remote = connection.remote;
         let accepted = match &self.lanes {

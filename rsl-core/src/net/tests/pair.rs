@@ -47,6 +47,7 @@ impl Pair {
         }
     }
 
+    #[cfg(unix)]
     pub(super) fn run(&mut self, turns: usize) {
         (0..turns).for_each(|_| self.turn());
     }
@@ -57,9 +58,14 @@ impl Pair {
         self.next += 1;
         let vote = vote(decree, size);
         self.host.send(Destination::Peer(member(2)), &vote);
+        self.until("the vote", |pair| pair.other.messages.iter().any(|(_, message)| *message == vote));
+    }
+
+    /// Runs turns until `done` returns true. Fails after [`PATIENCE`].
+    pub(super) fn until(&mut self, what: &str, done: impl Fn(&Pair) -> bool) {
         let end = std::time::Instant::now() + PATIENCE;
-        while !self.other.messages.iter().any(|(_, message)| *message == vote) {
-            assert!(std::time::Instant::now() < end, "vote {decree}");
+        while !done(self) {
+            assert!(std::time::Instant::now() < end, "in vain: {what}");
             self.turn();
         }
     }

@@ -96,6 +96,22 @@ fn a_broken_trunk_loses_no_packet() {
     }
 }
 
+/// What the other end has answered is not sent again when the trunk breaks.
+#[test]
+fn a_broken_trunk_repeats_no_answered_packet() {
+    let processes = [Process::busy(), Process::busy()];
+    let mut pair = pair(149, processes.each_ref(), None);
+    until_lanes(&mut pair, 1);
+    pair.host.messages.clear();
+    pair.host.send(Destination::Peer(member(2)), &query(2));
+    pair.until("the answer", |pair| !pair.host.messages.is_empty());
+    let before = pair.other.net.stats().packets_received;
+    processes[0].trunks.cut();
+    pair.until("the end of the lane", |pair| pair.open_lanes() == (0, 0));
+    pair.send(1);
+    assert_eq!(pair.other.net.stats().packets_received, before + 1);
+}
+
 /// Few replicas, replicas of one process and encrypted connections have no trunk.
 #[test]
 fn trunks_are_not_for_everybody() {

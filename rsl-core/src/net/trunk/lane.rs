@@ -25,7 +25,6 @@ pub(super) struct TrunkLane {
     number: u64,
     /// The addresses of the connection, if this end offers the lane.
     path: Option<(Ipv4Addr, SocketAddrV4)>,
-    confirmed: u64,
 }
 
 impl TrunkLane {
@@ -36,7 +35,7 @@ impl TrunkLane {
         path: Option<(Ipv4Addr, SocketAddrV4)>,
     ) -> TrunkLane {
         trunks.table.lock().add_end(number);
-        TrunkLane { trunks, place, number, path, confirmed: 0 }
+        TrunkLane { trunks, place, number, path }
     }
 }
 
@@ -82,19 +81,15 @@ impl Lane for TrunkLane {
     }
 
     fn confirmed(&self) -> u64 {
-        self.confirmed
+        self.trunks.table.lock().confirmed(self.number)
     }
 
     fn write(&mut self, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
-        let count;
-        (count, self.confirmed) = self.trunks.table.lock().write(self.number, buffers)?;
-        Ok(count)
+        self.trunks.table.lock().write(self.number, buffers)
     }
 
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count;
-        (count, self.confirmed) = self.trunks.table.lock().read(self.number, buffer);
-        count
+        self.trunks.table.lock().read(self.number, buffer)
     }
 }
 

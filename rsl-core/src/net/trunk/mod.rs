@@ -101,7 +101,7 @@ impl Access {
         Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place, random()?, path)))
     }
 
-    /// Takes over a connection to the replica that has begun with `received`, and is no longer registered.
+    /// Takes over an unregistered connection to the replica, whose first bytes are `received`.
     ///
     /// # Errors
     /// Unless it names a lane that waits for a trunk. Only the member that has offered the lane knows its number.

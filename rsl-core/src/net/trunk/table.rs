@@ -14,7 +14,7 @@ use crate::threads::event_loop::Place;
 
 /// The most bytes of a lane that the other end has not read. It is about what the buffers of a socket grow to [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// A lane adds at most so many bytes to one write of its trunk, because the packets of all others wait behind them.
+/// A lane adds at most so many bytes to one write of its trunk, because the packets of all others follow them.
 pub(super) const SHARE: usize = 256 * 1024;
 /// A longer buffer of a lane is released when it is empty.
 const KEPT_BUFFER: usize = 16 * 1024;
@@ -182,8 +182,8 @@ impl Table {
         }
     }
 
-    /// See [`Lane::write`](super::Lane::write). Also returns the number of confirmed bytes.
-    pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<(usize, u64)> {
+    /// See [`Lane::write`](super::Lane::write).
+    pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
         let used = if end.share.0 == trunk.round { end.share.1 } else { 0 };
@@ -205,25 +205,31 @@ impl Table {
         if used + length == SHARE {
             trunk.blocked.push(lane);
         }
-        Ok((length, end.confirmed))
+        Ok(length)
     }
 
-    /// See [`Lane::read`](super::Lane::read). Also returns the number of confirmed bytes.
-    pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> (io::Result<usize>, u64) {
-        let Some(end) = self.ends.get_mut(&lane) else { return (Err(NoLane::Ended.into()), 0) };
+    /// See [`Lane::read`](super::Lane::read).
+    pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let end = self.ends.get_mut(&lane).ok_or(NoLane::Ended)?;
         if end.inbox.is_empty() {
             end.inbox.shrink_to(KEPT_BUFFER);
             let error = if end.has_ended { NoLane::Ended.into() } else { io::ErrorKind::WouldBlock.into() };
-            return (Err(error), end.confirmed);
+            return Err(error);
         }
-        let count = end.inbox.read(buffer).inspect(|count| end.read += *count as u64);
+        let count = end.inbox.read(buffer)?;
+        end.read += count as u64;
         // Usually the next answer reports it.
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
             end.send(trunk, Some(0));
         }
-        (count, end.confirmed)
+        Ok(count)
+    }
+
+    /// See [`Lane::confirmed`](super::Lane::confirmed).
+    pub(super) fn confirmed(&self, lane: u64) -> u64 {
+        self.ends.get(&lane).map_or(0, |end| end.confirmed)
     }
 
     /// Creates a trunk whose carrier is at `place`, and sends `first`.
@@ -254,9 +260,7 @@ impl Table {
     pub(super) fn receive(&mut self, id: TrunkId, input: &[u8]) -> io::Result<usize> {
         let mut rest = input;
         while let Some(frame) = Frame::take(&mut rest)? {
-            if self.is_waiting(frame.lane) {
-                self.bind(frame.lane, id);
-            }
+            self.bind(frame.lane, id);
             // Frames for a lane that has ended may still be on their way.
             let end = self.ends.get_mut(&frame.lane).filter(|end| end.trunk == Some(id) && !end.has_ended);
             end.into_iter().for_each(|end| end.receive(&frame));

@@ -41,7 +41,7 @@ impl Pace {
 
     /// A vote was chosen after the duration `vote`, and so were all before it.
     pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
-        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would go on overlapping.
+        // Votes that overlap on a busy disk take longer. If that looked like a slow network, they would continue to overlap.
         self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
         while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
     }

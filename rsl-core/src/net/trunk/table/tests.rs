@@ -36,7 +36,7 @@ impl Side {
         while !bytes.is_empty() {
             let (first, second) = bytes.split_at(bytes.len() / 3);
             match self.table.write(lane, &[IoSlice::new(first), IoSlice::new(second)]) {
-                Ok((count, _)) => bytes = &bytes[count..],
+                Ok(count) => bytes = &bytes[count..],
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => panic!("{error}"),
             }
@@ -48,7 +48,7 @@ impl Side {
     fn read(&mut self, lane: u64) -> (Vec<u8>, bool) {
         let (mut all, mut buffer) = (Vec::new(), vec![0; 50_000]);
         loop {
-            match self.table.read(lane, &mut buffer).0 {
+            match self.table.read(lane, &mut buffer) {
                 Ok(count) => all.extend_from_slice(&buffer[..count]),
                 Err(error) => return (all, NoLane::of(&error).is_some()),
             }
@@ -144,11 +144,11 @@ fn answers_confirm() {
     let (mut one, mut other) = sides();
     one.write(0, b"vote");
     one.send_to(&mut other, usize::MAX);
-    assert_eq!(one.table.read(0, &mut [0; 8]).1, 0);
+    assert_eq!(one.table.confirmed(0), 0);
     other.read(0);
     other.write(0, b"yes");
     other.send_to(&mut one, usize::MAX);
-    assert_eq!(one.table.read(0, &mut [0; 8]).1, 4);
+    assert_eq!(one.table.confirmed(0), 4);
 }
 
 /// The last bytes of a lane arrive before its end. The trunk stays until its last lane is gone.
