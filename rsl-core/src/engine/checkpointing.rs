@@ -170,6 +170,10 @@ impl Engine {
         if !decree.follows(accepted) || !self.log.may_start(decree) || !(self.log.is_full() || by_time) {
             return None;
         }
+        if decree == Decree(1) {
+            // A restart would not serve decree 0 any more, and a legacy member that is still there could not learn [HARD-397].
+            return None;
+        }
         let settings = &self.settings;
         let limit = self.prng.randomize(
             settings.max_log_len,

@@ -138,10 +138,9 @@ impl Engine {
             return;
         }
         let live = self.vote_cache.first_decree().filter(|first| *first > current.decree);
-        let from = self.learns_from();
         let serves_log = |answer: &&Answer| {
             let empty = self.learner.empty.get(&answer.member).copied().unwrap_or(0);
-            answer.log.min_decree_in_log <= from && empty < MAX_EMPTY_ANSWERS
+            answer.log.min_decree_in_log <= self.asks_from(&answer.log) && empty < MAX_EMPTY_ANSWERS
         };
         let is_fresh = |answer: &&Answer| !self.learner.failed_logs.contains(&answer.member);
         let engine = &*self;
@@ -262,7 +261,9 @@ impl Engine {
         assert!(!self.learner.is_busy(), "one transfer at a time");
         assert_eq!(self.role, Role::Initializing, "learning replicas are initializing");
         let fetch = self.new_fetch();
-        let header = Header { decree: self.learns_from(), ..self.own_header(self.accepted.ballot()) };
+        let answer = self.learner.answers.get(&source);
+        let decree = answer.map_or(self.learns_from(), |answer| self.asks_from(&answer.log));
+        let header = Header { decree, ..self.own_header(self.accepted.ballot()) };
         self.learner.learning = Some(Learning {
             fetch,
             source,
@@ -289,6 +290,14 @@ impl Engine {
     pub(super) fn learns_from(&self) -> Decree {
         let newest = self.accepted.decree();
         if self.accepted.is_linked() { newest.min(self.passed.next()) } else { newest }
+    }
+
+    /// The first decree to request from this log. Decree 0 has no checkpoint that could replace its log file, but its value
+    /// is always empty. So a log that begins at decree 1 is enough [HARD-397].
+    fn asks_from(&self, log: &LogRange) -> Decree {
+        let from = self.learns_from();
+        let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
+        if from == Decree::ZERO && lacks_only_zero { Decree(1) } else { from }
     }
 
     pub(super) fn on_fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {

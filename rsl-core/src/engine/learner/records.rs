@@ -8,7 +8,7 @@ use crate::engine::receive::MAX_BALLOT_ID;
 use crate::engine::window::Newest;
 use crate::format::Record;
 use crate::types::{Ballot, Decree};
-use crate::wire::{Header, Vote};
+use crate::wire::{Header, Vote, VoteContent};
 
 /// The result of handling one learned record.
 enum Learned {
@@ -143,8 +143,9 @@ impl Engine {
         let position = vote.position();
         let current = self.accepted.position();
         let Some(learning) = &mut self.learner.learning else { return Learned::Continue };
+        let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
-            None => position.decree == current.decree,
+            None => position.decree == current.decree || follows_zero,
             Some(last) => {
                 position.is_next(&last)
                     && (position.decree == current.decree || position.decree.follows(current.decree))
@@ -167,10 +168,17 @@ impl Engine {
             return Learned::Continue;
         }
         if !position.is_next(&current) {
-            // The vote has a lower ballot than the log. A copy under the log's ballot keeps the log in order.
+            // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order.
             // This replica never acknowledges it [XFER-16].
-            let header = Header { ballot: current.ballot, ..*vote.header() };
-            match vote.repropose(header, vote.cookie().clone()) {
+            let cookie = vote.cookie().clone();
+            let filler = if follows_zero {
+                // The value of decree 0 is the same under every ballot [HARD-397].
+                let header = Header { decree: Decree::ZERO, payload: 0, ..*vote.header() };
+                Vote::new(header, &VoteContent { cookie, ..VoteContent::default() })
+            } else {
+                vote.repropose(Header { ballot: current.ballot, ..*vote.header() }, cookie)
+            };
+            match filler {
                 Ok(filler) => self.accept(filler, None),
                 Err(_) => return Learned::Failed("a vote that cannot be copied"),
             }

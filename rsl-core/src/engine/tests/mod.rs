@@ -6,6 +6,7 @@ mod checkpoints;
 mod cluster;
 mod contract;
 mod elections;
+mod first_decree;
 mod harness;
 mod leadership;
 mod learner;
