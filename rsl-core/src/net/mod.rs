@@ -3,6 +3,8 @@
 //! | file | job |
 //! |---|---|
 //! | `service.rs` | [`PacketService`]: one poll loop for the listener and all packet connections |
+//! | `waiting.rs` | when it has work: events, wake-ups, timers |
+//! | `sending.rs` | puts messages into the queues of their connections |
 //! | `inbound.rs` | connections that peers opened: accepting, reading and limiting them |
 //! | `outbound.rs` | connections to peers: connecting, writing, timeouts, reconnecting |
 //! | `connection.rs` | a packet connection, with or without TLS |
@@ -28,6 +30,7 @@ pub mod learn;
 mod outbound;
 mod peer;
 mod queue;
+mod sending;
 mod service;
 mod settings;
 mod socket;
@@ -35,13 +38,15 @@ mod stats;
 pub mod tls;
 mod tls_peers;
 pub(crate) mod trunk;
+mod waiting;
 
 pub use deliver::NetEvent;
 pub use peer::PeerHealth;
-pub use service::{PacketService, Waker};
+pub use service::PacketService;
 pub use settings::NetSettings;
 pub use socket::BindRetry;
 pub use stats::NetStats;
+pub use waiting::Waker;
 
 #[cfg(test)]
 pub(crate) mod tests;

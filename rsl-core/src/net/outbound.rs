@@ -232,6 +232,7 @@ impl PacketService {
         for (token, error) in closed {
             self.close_inbound(token, &error);
         }
+        self.written();
     }
 
     fn write_outbound(

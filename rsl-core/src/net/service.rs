@@ -5,9 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
-use mio::event::Event;
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Registry, Token};
 
@@ -15,15 +13,16 @@ use super::connection::{Closed, Connection, ipv4};
 use super::connection_limits::ClosedConnections;
 use super::deliver::{Announced, NetEvent};
 use super::inbound::Inbound;
-use super::lane::{Attached, LaneKind, Lanes};
+use super::lane::{LaneKind, Lanes};
 use super::outbound::Outbound;
-use super::peer::{Peer, PeerKey, Skip, is_peer};
-use super::queue::{Frame, Packet, SendQueue};
+use super::peer::{Peer, PeerKey, is_peer};
+use super::queue::Frame;
 use super::socket::{self, Service};
 use super::tls::{Mode, Tls};
 use super::trunk::{Access, Trunks};
+use super::waiting::{Agenda, Waker};
 use super::{NetSettings, NetStats, PeerHealth};
-use crate::engine::{ConnectionId, Destination, PeerLink};
+use crate::engine::{ConnectionId, PeerLink};
 use crate::limits;
 use crate::threads::event_loop::Place;
 use crate::types::{Decree, Instant, LogLimit, MemberId, Node};
@@ -34,43 +33,9 @@ const LISTENER: usize = 1;
 /// The first token for connections. Tokens are also connection ids and are never reused.
 const FIRST_CONNECTION: usize = 2;
 /// Each connection has two tokens: an even one for its socket, and the next one for its lane.
-const TOKENS: usize = 2;
-/// The maximum number of waiting answers on a connection.
-const MAX_ANSWERS: usize = 1024;
+pub(super) const TOKENS: usize = 2;
 /// The size of the read buffer that all connections share.
 const READ_BUFFER: usize = 64 * 1024;
-
-/// Ends [`PacketService::wait`] early, from any thread.
-#[derive(Clone, Debug)]
-pub struct Waker(Wakes);
-
-#[derive(Clone, Debug)]
-enum Wakes {
-    Poll(Arc<mio::Waker>),
-    Client(Place),
-}
-
-impl Waker {
-    pub(super) fn of_poll(poll: &Poll, token: Token) -> io::Result<Waker> {
-        Ok(Waker(Wakes::Poll(Arc::new(mio::Waker::new(poll.registry(), token)?))))
-    }
-
-    pub(super) const fn of_client(place: Place) -> Waker {
-        Waker(Wakes::Client(place))
-    }
-
-    /// Makes the current or next `wait` return at once.
-    pub fn wake(&self) {
-        match &self.0 {
-            Wakes::Client(place) => place.wake(),
-            Wakes::Poll(waker) => {
-                if let Err(error) = waker.wake() {
-                    tracing::error!(%error, "cannot wake a thread that waits for sockets");
-                }
-            }
-        }
-    }
-}
 
 /// All packet connections of a replica. The service accepts, connects, decodes, queues and writes [WIRE-13..30].
 ///
@@ -81,11 +46,11 @@ impl Waker {
 pub struct PacketService {
     pub(super) settings: NetSettings,
     /// `None`: an event loop waits for the sockets.
-    poll: Option<(Poll, Events)>,
+    pub(super) poll: Option<(Poll, Events)>,
     pub(super) registry: Registry,
     pub(super) waker: Waker,
     pub(super) listener: TcpListener,
-    listener_token: Token,
+    pub(super) listener_token: Token,
     pub(super) accept_ready: bool,
     pub(super) accept_after: Instant,
     pub(super) accept_errors: LogLimit,
@@ -102,17 +67,19 @@ pub struct PacketService {
     pub(super) buffer: Vec<u8>,
     pub(super) announcement: Option<Announcement>,
     /// The last decree that has passed here.
-    passed: Decree,
+    pub(super) passed: Decree,
     /// The first message on a new connection to a peer that announces itself, and its packet.
     pub(super) greeting: Option<(Message, Frame)>,
     pub(super) announced: Announced,
+    /// The last turn or write has left work, so the next turn follows at once.
     pub(super) unfinished: bool,
+    pub(super) agenda: Agenda,
     pub(super) tls: Tls,
     /// The settings that the open connections were last compared with.
     pub(super) compared: Arc<Mode>,
     pub(super) tls_errors: LogLimit<Ipv4Addr>,
     /// Whether waiting takes a whole processor.
-    polls: bool,
+    pub(super) polls: bool,
     pub(super) lanes: Option<LaneKind>,
     pub(super) lane_errors: LogLimit,
     pub(super) stats: NetStats,
@@ -176,6 +143,7 @@ impl PacketService {
             greeting: None,
             announced: Announced::default(),
             unfinished: true,
+            agenda: Agenda::default(),
             tls: Tls::process(),
             compared: Tls::process().mode(),
             tls_errors: LogLimit::default(),
@@ -266,6 +234,7 @@ impl PacketService {
         announcement.features |= self.lanes.as_ref().map_or(0, LaneKind::feature);
         self.greeting = Some((greeting.clone(), Frame::new(greeting, Some(&announcement))?));
         self.announcement = Some(announcement);
+        self.agenda.has_news = true;
         Ok(())
     }
 
@@ -341,79 +310,14 @@ impl PacketService {
         NetStats { inbound: self.inbound.len() as u64, receiving: self.held(), ..self.stats }
     }
 
-    /// When the next turn is due without traffic. A past time means at once, `None` means never.
-    #[must_use]
-    pub fn deadline(&self) -> Option<Instant> {
-        if self.unfinished {
-            return Some(Instant::default());
-        }
-        let mut deadline = self.accept_ready.then_some(self.accept_after);
-        let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();
-        for outbound in self.outbound.values() {
-            note(outbound.queue.deadline());
-            if outbound.connection.is_none() && !outbound.queue.is_empty() {
-                note(Some(outbound.next_attempt));
-            }
-        }
-        for inbound in self.inbound.values() {
-            note(inbound.queue.deadline());
-            note(inbound.deadline(self.settings.send_timeout));
-        }
-        note(self.closed_connections.deadline());
-        deadline
-    }
-
-    /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit). The
-    /// caller computes the timeout from [`deadline`](Self::deadline) and its own timers.
-    ///
-    /// # Errors
-    /// When the system's poll fails permanently.
-    pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let timeout = if self.unfinished { Some(Duration::ZERO) } else { timeout };
-        let Some((mut poll, mut ready)) = self.poll.take() else { return Ok(()) };
-        let polled =
-            if self.polls { look(&mut poll, &mut ready, timeout) } else { poll.poll(&mut ready, timeout) };
-        if polled.is_ok() {
-            ready.iter().for_each(|event| self.ready(event));
-        }
-        self.poll = Some((poll, ready));
-        match polled {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-            result => result,
-        }
-    }
-
-    /// Notes that a socket is ready. The next turn handles it.
-    pub(crate) fn ready(&mut self, event: &Event) {
-        let token = event.token();
-        if token == self.listener_token {
-            self.accept_ready = true;
-            return;
-        }
-        if !token.0.is_multiple_of(TOKENS) {
-            return self.lane_ready(token);
-        }
-        if let Some(connection) = self.connection(token.0) {
-            connection.ending |= event.is_read_closed() || event.is_error();
-            connection.readable |= event.is_readable() || connection.ending;
-            connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
-        }
-    }
-
-    /// Notes that the lane with this token is ready. The next turn handles it.
-    pub(crate) fn lane_ready(&mut self, token: Token) {
-        self.connection(token.0 - 1)
-            .and_then(|connection| connection.lane.as_mut())
-            .into_iter()
-            .for_each(Attached::notified);
-    }
-
     /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The events of
     /// a connection are in order of arrival.
     pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        self.unfinished = false;
         self.announced.messages.clear();
         self.end_refused(now, events);
+        if !self.begin_turn(now) {
+            return;
+        }
         self.read_outbound(now, events);
         self.read_inbound(now, events);
         self.exchange_lanes(now);
@@ -421,39 +325,6 @@ impl PacketService {
         self.accept(now);
         self.close_silent(now);
         self.expire(now, events);
-        self.write(now, events);
-    }
-
-    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the connection
-    /// that it names, and is dropped if that is closed [WIRE-8] [WIRE-9]. Nothing is written before
-    /// [`flush`](Self::flush).
-    ///
-    /// # Errors
-    /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
-    pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
-        let passed = matches!(message, Message::StatusResponse(_)).then_some(self.passed);
-        let lane = self.lane_answer(to, message);
-        let announcement =
-            self.announcement.map(|announcement| Announcement { passed, lane, ..announcement });
-        let frame = Frame::new(message, announcement.as_ref())?;
-        match to {
-            Destination::AllPeers => {
-                for index in 0..self.peers.len() {
-                    self.send_request(now, index, frame.clone());
-                }
-            }
-            Destination::Peer(member) => match self.peers.iter().position(|peer| peer.node.id == member) {
-                Some(index) => self.send_request(now, index, frame),
-                None => self.stats.requests_skipped += 1,
-            },
-            Destination::Connection(id) => self.send_answer(now, id, frame),
-        }
-        Ok(())
-    }
-
-    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are needed.
-    /// The next turn reports broken connections.
-    pub fn flush(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.write(now, events);
     }
 
@@ -483,46 +354,6 @@ impl PacketService {
         }
     }
 
-    fn send_request(&mut self, now: Instant, index: usize, frame: Frame) {
-        let settings = &self.settings;
-        let peer = &mut self.peers[index];
-        match peer.may_send(now, settings.max_outstanding) {
-            Ok(address) => {
-                peer.submitted(now);
-                let packet = Packet::new(frame, now + settings.send_timeout, Some(peer.key));
-                self.outbound.entry(address).or_default().queue.push(packet);
-            }
-            Err(reason) => {
-                self.stats.requests_skipped += 1;
-                if reason != Skip::Unresolved {
-                    tracing::debug!(peer = %peer.node.id, ?reason, "request not sent");
-                }
-            }
-        }
-    }
-
-    fn send_answer(&mut self, now: Instant, id: ConnectionId, frame: Frame) {
-        let token = usize::try_from(id.0).unwrap_or(usize::MAX);
-        let queue = match self.outbound_tokens.get(&token) {
-            Some(address) => self.outbound.get_mut(address).map(|outbound| &mut outbound.queue),
-            None => self.inbound.get_mut(&token).map(|inbound| &mut inbound.queue),
-        };
-        let length = frame.len() as u64;
-        let fits = |queue: &SendQueue| {
-            queue.is_empty()
-                || queue.len() < MAX_ANSWERS && queue.bytes() + length <= self.settings.packet_limit
-        };
-        match queue {
-            Some(queue) if fits(queue) => {
-                queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
-            }
-            _ => {
-                self.stats.answers_dropped += 1;
-                tracing::debug!(connection = id.0, "answer dropped");
-            }
-        }
-    }
-
     /// The received bytes of incomplete packets.
     pub(super) fn held(&self) -> u64 {
         self.connections().map(|connection| connection.buffered() as u64).sum()
@@ -535,23 +366,11 @@ impl PacketService {
 
     /// The socket options of every connection.
     #[cfg(test)]
-    pub(super) fn socket_options(&self) -> Vec<(bool, bool, Option<Duration>)> {
+    pub(super) fn socket_options(&self) -> Vec<(bool, bool, Option<std::time::Duration>)> {
         self.connections().map(Connection::socket_options).collect()
     }
 
     pub(super) fn is_peer(&self, ip: Ipv4Addr) -> bool {
         is_peer(&self.peers, ip)
-    }
-}
-
-/// Like [`Poll::poll`], but without sleeping.
-fn look(poll: &mut Poll, ready: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
-    let end = timeout.and_then(|timeout| std::time::Instant::now().checked_add(timeout));
-    loop {
-        poll.poll(ready, Some(Duration::ZERO))?;
-        if !ready.is_empty() || end.is_some_and(|end| std::time::Instant::now() >= end) {
-            return Ok(());
-        }
-        std::thread::yield_now();
     }
 }

@@ -45,5 +45,6 @@ impl PacketService {
             self.outbound_broke(now, address, &Closed::Tls(reason()), events);
         }
         self.compared = mode;
+        self.agenda.has_news = true;
     }
 }

@@ -226,9 +226,7 @@ impl<C: Consensus> Driver<C> {
             if answers.is_empty() {
                 return;
             }
-            let mut more = Vec::new();
-            self.engine.turn(now, answers, &mut more);
-            effects.append(&mut more);
+            self.engine.turn(now, answers, effects);
         }
     }
 

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::acceptor::Acceptor;
+use crate::net::Waker;
 use crate::net::lane::Lanes;
-use crate::net::service::Waker;
 use crate::net::socket::BindRetry;
 use crate::net::tls::Tls;
 use crate::threads::event_loop::{self, Place, Turn};

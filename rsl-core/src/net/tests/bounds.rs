@@ -203,11 +203,12 @@ fn accepting_is_not_tried_without_pause() {
     let mut host = Host::start(ip(40));
     host.turn();
     host.net.accept_ready = true;
-    host.net.accept_failed(host.now(), std::io::Error::other("no descriptors"));
+    let failed_at = host.now();
+    host.net.accept_failed(failed_at, std::io::Error::other("no descriptors"));
     let mut stream = client(&host);
-    let due = host.net.deadline().unwrap();
-    assert!(due > host.now() && due <= host.now() + Duration::from_millis(100));
     host.turn();
+    let due = host.net.deadline().unwrap();
+    assert!(due > failed_at && due <= failed_at + Duration::from_millis(100));
     assert_eq!(host.net.stats().accepted, 0);
     stream.write_all(&packet(&query(1))).unwrap();
     host.skew += Duration::from_millis(100);

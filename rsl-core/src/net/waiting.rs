@@ -1,0 +1,159 @@
+//! When the packet service has work: events of sockets and lanes, wake-ups and timers.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::{Events, Poll, Token};
+
+use super::lane::Attached;
+use super::service::{PacketService, TOKENS};
+use crate::threads::event_loop::Place;
+use crate::types::Instant;
+
+/// The longest time in which turns skip the connections. Offers of lanes have no timer, and need such a turn.
+const LONGEST_SKIP: Duration = Duration::from_millis(100);
+
+/// Ends [`PacketService::wait`] early, from any thread.
+#[derive(Clone, Debug)]
+pub struct Waker(Wakes);
+
+#[derive(Clone, Debug)]
+enum Wakes {
+    Poll(Arc<mio::Waker>),
+    Client(Place),
+}
+
+impl Waker {
+    pub(super) fn of_poll(poll: &Poll, token: Token) -> io::Result<Waker> {
+        Ok(Waker(Wakes::Poll(Arc::new(mio::Waker::new(poll.registry(), token)?))))
+    }
+
+    pub(super) const fn of_client(place: Place) -> Waker {
+        Waker(Wakes::Client(place))
+    }
+
+    /// Makes the current or next `wait` return at once.
+    pub fn wake(&self) {
+        match &self.0 {
+            Wakes::Client(place) => place.wake(),
+            Wakes::Poll(waker) => {
+                if let Err(error) = waker.wake() {
+                    tracing::error!(%error, "cannot wake a thread that waits for sockets");
+                }
+            }
+        }
+    }
+}
+
+/// What a turn or flush has to do. More than half of a replica's turns come from its log and its application. With many replicas
+/// in a process, looking at the connections in those would cost a tenth of the processor time, for cache misses.
+#[derive(Debug, Default)]
+pub(super) struct Agenda {
+    /// A socket or lane is ready, or a setting has changed.
+    pub(super) has_news: bool,
+    /// A packet was submitted after the last write.
+    pub(super) has_packets: bool,
+    /// The first timer of all connections, as of the last write. Only turns and packets add timers, and a write follows both.
+    timer: Option<Instant>,
+    /// The time of the last turn that looked at the connections.
+    looked_at: Instant,
+}
+
+impl PacketService {
+    /// Whether this turn has to look at the connections. If so, the news count as handled.
+    pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
+        let is_due = self.agenda.has_news
+            || self.agenda.has_packets
+            || self.deadline().is_some_and(|deadline| deadline <= now)
+            || now.since(self.agenda.looked_at) >= LONGEST_SKIP;
+        if is_due {
+            (self.unfinished, self.agenda.has_news, self.agenda.looked_at) = (false, false, now);
+        }
+        is_due
+    }
+
+    /// When the next turn is due without traffic. A past time means at once, `None` means never.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        if self.unfinished { Some(Instant::default()) } else { self.agenda.timer }
+    }
+
+    /// Notes the first timer, after all queues were written.
+    pub(super) fn written(&mut self) {
+        let mut deadline = self.accept_ready.then_some(self.accept_after);
+        let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();
+        for outbound in self.outbound.values() {
+            note(outbound.queue.deadline());
+            if outbound.connection.is_none() && !outbound.queue.is_empty() {
+                note(Some(outbound.next_attempt));
+            }
+        }
+        for inbound in self.inbound.values() {
+            note(inbound.queue.deadline());
+            note(inbound.deadline(self.settings.send_timeout));
+        }
+        note(self.closed_connections.deadline());
+        (self.agenda.timer, self.agenda.has_packets) = (deadline, false);
+    }
+
+    /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit). The
+    /// caller computes the timeout from [`deadline`](Self::deadline) and its own timers.
+    ///
+    /// # Errors
+    /// When the system's poll fails permanently.
+    pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
+        let timeout = if self.unfinished { Some(Duration::ZERO) } else { timeout };
+        let Some((mut poll, mut ready)) = self.poll.take() else { return Ok(()) };
+        let polled =
+            if self.polls { look(&mut poll, &mut ready, timeout) } else { poll.poll(&mut ready, timeout) };
+        if polled.is_ok() {
+            ready.iter().for_each(|event| self.ready(event));
+        }
+        self.poll = Some((poll, ready));
+        match polled {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Notes that a socket is ready. The next turn handles it.
+    pub(crate) fn ready(&mut self, event: &Event) {
+        self.agenda.has_news = true;
+        let token = event.token();
+        if token == self.listener_token {
+            self.accept_ready = true;
+            return;
+        }
+        if !token.0.is_multiple_of(TOKENS) {
+            return self.lane_ready(token);
+        }
+        if let Some(connection) = self.connection(token.0) {
+            connection.ending |= event.is_read_closed() || event.is_error();
+            connection.readable |= event.is_readable() || connection.ending;
+            connection.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+        }
+    }
+
+    /// Notes that the lane with this token is ready. The next turn handles it.
+    pub(crate) fn lane_ready(&mut self, token: Token) {
+        self.agenda.has_news = true;
+        self.connection(token.0 - 1)
+            .and_then(|connection| connection.lane.as_mut())
+            .into_iter()
+            .for_each(Attached::notified);
+    }
+}
+
+/// Like [`Poll::poll`], but without sleeping.
+fn look(poll: &mut Poll, ready: &mut Events, timeout: Option<Duration>) -> io::Result<()> {
+    let end = timeout.and_then(|timeout| std::time::Instant::now().checked_add(timeout));
+    loop {
+        poll.poll(ready, Some(Duration::ZERO))?;
+        if !ready.is_empty() || end.is_some_and(|end| std::time::Instant::now() >= end) {
+            return Ok(());
+        }
+        std::thread::yield_now();
+    }
+}
