@@ -372,8 +372,7 @@ impl Config {
     #[must_use]
     pub fn reader_thread_count(&self) -> u32 {
         match self.reader_threads {
-            0 => std::thread::available_parallelism()
-                .map_or(1, |count| u32::try_from(count.get()).unwrap_or(100)),
+            0 => u32::try_from(crate::threads::processors()).unwrap_or(100),
             count => count,
         }
     }

@@ -11,7 +11,7 @@ use mio::event::Event;
 use mio::{Events, Poll, Registry, Token};
 use parking_lot::Mutex;
 
-use super::{Sleeper, catch_panic, wake, wake_together};
+use super::{Sleeper, catch_panic, processors, wake, wake_together};
 
 /// The token of the loop's own waker. No client has the number 0.
 const WAKER: Token = Token(0);
@@ -98,8 +98,7 @@ impl Place {
     /// When the system refuses a thread or its poll.
     pub(crate) fn new() -> io::Result<Place> {
         let mut loops = LOOPS.lock();
-        let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        if loops.len() < processors.div_ceil(PROCESSORS).min(MAX_LOOPS)
+        if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
             && loops.iter().all(|one| one.clients.load(Ordering::Relaxed) > 0)
         {
             loops.push(EventLoop::start()?);
@@ -158,6 +157,19 @@ impl Inbox {
 struct Hosted {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
+    /// Its entry in the timers, at `wakes_at` or earlier. A busy client postpones its turn thousands of times before that.
+    timer: Option<Instant>,
+}
+
+impl Hosted {
+    /// Makes sure that a timer ends in time for the next turn.
+    fn set_timer(&mut self, number: usize, timers: &mut BTreeSet<(Instant, usize)>) {
+        let Some(at) = self.wakes_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) else { return };
+        if let Some(later) = self.timer.replace(at) {
+            timers.remove(&(later, number));
+        }
+        timers.insert((at, number));
+    }
 }
 
 /// The clients of one thread.
@@ -214,7 +226,7 @@ impl EventLoop {
             events.clear();
             let inbox = std::mem::take(&mut *self.inbox.lock());
             for (number, client) in inbox.new {
-                clients.all.insert(number, Hosted { client, wakes_at: None });
+                clients.all.insert(number, Hosted { client, wakes_at: None, timer: None });
                 clients.due.push(number);
             }
             clients.due.extend(inbox.woken);
@@ -259,7 +271,13 @@ impl Clients {
             && at <= now
         {
             self.timers.pop_first();
-            self.due.push(number);
+            let Some(hosted) = self.all.get_mut(&number) else { continue };
+            hosted.timer = None;
+            if hosted.wakes_at.is_some_and(|at| at <= now) {
+                self.due.push(number);
+            } else {
+                hosted.set_timer(number, &mut self.timers);
+            }
         }
         let mut ended = 0;
         let mut due = std::mem::take(&mut self.due);
@@ -272,9 +290,7 @@ impl Clients {
             if let Err(text) = catch_panic("rsl loop", || turn = hosted.client.turn()) {
                 hosted.client.panicked(text);
             }
-            if let Some(at) = hosted.wakes_at.take() {
-                self.timers.remove(&(at, number));
-            }
+            hosted.wakes_at = None;
             match turn {
                 Turn::Within(Some(Duration::ZERO)) | Turn::About(Some(Duration::ZERO)) => {
                     self.due.push(number);
@@ -285,7 +301,7 @@ impl Clients {
                     let timeout =
                         timeout.map(|timeout| if rounds { round(now - started, timeout) } else { timeout });
                     hosted.wakes_at = timeout.and_then(|timeout| now.checked_add(timeout));
-                    self.timers.extend(hosted.wakes_at.map(|at| (at, number)));
+                    hosted.set_timer(number, &mut self.timers);
                 }
                 Turn::End => {
                     self.all.remove(&number);
@@ -363,6 +379,33 @@ mod tests {
         assert_eq!((round(ms(7), ms(100)), round(ms(13), ms(100))), (ms(113), ms(107)));
         assert_eq!(round(ms(20), ms(200)), ms(200));
         assert_eq!((round(ms(7), ms(2000)), round(ms(93), ms(2000))), (ms(2093), ms(2007)));
+    }
+
+    /// A turn that was postponed does not come at its first time, and one that was brought forward does not wait.
+    #[test]
+    fn the_last_time_that_a_client_names_counts() {
+        let ((says, said), (tell, told)) = (mpsc::channel(), mpsc::channel());
+        let ms = Duration::from_millis;
+        let mut clients = Clients::default();
+        clients.all.insert(1, Hosted { client: Box::new(Told(says, told)), wakes_at: None, timer: None });
+        let mut turn_after = |first: Duration, second: Duration| {
+            for timeout in [first, second] {
+                tell.send(Turn::Within(Some(timeout))).unwrap();
+                clients.due.push(1);
+                clients.run();
+            }
+            assert_eq!(said.try_iter().count(), 2);
+            tell.send(Turn::Within(None)).unwrap();
+            let (begun, wakes_at) = (Instant::now(), clients.all[&1].wakes_at.unwrap());
+            while said.try_recv().is_err() {
+                std::thread::sleep(clients.timeout().expect("a timer runs"));
+                clients.run();
+            }
+            assert!(Instant::now() >= wakes_at, "never early");
+            begun.elapsed()
+        };
+        turn_after(ms(10), ms(50));
+        assert!(turn_after(ms(20_000), ms(10)) < ms(10_000));
     }
 
     /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends this client

@@ -18,3 +18,9 @@ pub(crate) use catch_panic::catch_panic;
 pub(crate) use signal::{Next, Signal};
 pub(crate) use wake::{Sleeper, wake, wake_together};
 pub(crate) use workers::{Task, Workers};
+
+/// The number of processors that this process may use. Finding it reads several files, so that happens once.
+pub(crate) fn processors() -> usize {
+    static COUNT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+    *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+}
