@@ -5,7 +5,9 @@ use std::io;
 
 use super::disk::DiskFile;
 
-/// The number of bytes that are reserved at a time.
+/// The fewest and the most bytes that are reserved at a time. Their number grows with the file, so that a thousand quiet sets do
+/// not take gigabytes.
+const FIRST_BLOCKS: u64 = 64 * 1024;
 const BLOCKS: u64 = 4 * 1024 * 1024;
 
 /// The fewest zeroes after a linked vote. Their number grows with the file, so that quiet sets stay small.
@@ -84,7 +86,7 @@ impl Preallocation {
 
     fn reserve_blocks(&mut self, file: &dyn DiskFile, end: u64) {
         if end > self.until {
-            self.until = end.next_multiple_of(BLOCKS);
+            self.until = end.next_multiple_of(end.next_power_of_two().clamp(FIRST_BLOCKS, BLOCKS));
             file.reserve(self.until);
         }
     }
@@ -153,3 +155,53 @@ pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::
 /// The earlier name of [`Preallocation`].
 #[deprecated(note = "renamed to `Preallocation`")]
 pub type Room = Preallocation;
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::format::ReadAt;
+
+    /// Notes up to where blocks are reserved, in KiB.
+    #[derive(Default)]
+    struct Reservations(Mutex<Vec<u64>>);
+
+    impl ReadAt for Reservations {
+        fn size(&self) -> io::Result<u64> {
+            unreachable!()
+        }
+
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+            unreachable!()
+        }
+    }
+
+    impl DiskFile for Reservations {
+        fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn reserve(&self, end: u64) {
+            self.0.lock().push(end / 1024);
+        }
+    }
+
+    /// A short log takes little space, and a long one is rarely extended.
+    #[test]
+    fn reserved_space_grows_with_the_log() {
+        let (file, mut preallocation) = (Reservations::default(), Preallocation::new(0, 0));
+        for start in (0..12 << 20).step_by(512) {
+            preallocation.reserve(&file, start, start + 512).unwrap();
+        }
+        assert_eq!(*file.0.lock(), [64, 128, 256, 512, 1024, 2048, 4096, 8192, 12_288]);
+    }
+}

@@ -167,8 +167,11 @@ fn restore_with(
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
     sync_used(directory, &replay)?;
-    // The replica relies on names from here on that an earlier process may not have synced [STOR-19] [HARD-50].
-    directory.disk().sync_dir(path).map_err(failed)?;
+    // The replica relies on names from here on that an earlier process may not have synced [STOR-19] [HARD-50]. A new
+    // directory is synced below, with its first log.
+    if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
+        directory.disk().sync_dir(path).map_err(failed)?;
+    }
     let log = open_log(directory, settings, &mut replay)?;
     if !replay.saved.is_empty() {
         // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
