@@ -104,6 +104,32 @@ proptest! {
         (0..).zip(&mut read).for_each(|(lane, read)| read.extend(other.read(lane).0));
         prop_assert!(read == written);
     }
+
+    /// Whatever a peer says in its frames, a lane holds no more than a window, confirms nothing that it has not written, and
+    /// the lane that no frame names continues [V7-28].
+    #[test]
+    fn any_frames_keep_the_limits(
+        frames in prop::collection::vec(
+            (0..2_u64, prop_oneof![400 => Just(0), 1 => 0..200_u64, 1 => any::<u64>()], prop::option::weighted(0.998, 0..=MOST_BYTES)),
+            1..400,
+        ),
+        rest in prop::collection::vec(any::<u8>(), 0..64),
+    ) {
+        let (mut one, _) = sides();
+        prop_assert_eq!(one.write(0, &[1; 100]), 100);
+        let mut input = Vec::new();
+        for (lane, read, length) in frames {
+            Frame::put_header(&mut input, lane, read, length);
+            input.resize(input.len() + length.unwrap_or(0), 7);
+        }
+        let complete = input.len();
+        input.extend(rest);
+        // An error ends the trunk, which is the business of its carrier.
+        prop_assert!(one.table.receive(one.trunk, &input).map_or(true, |taken| taken >= complete));
+        prop_assert!(one.table.confirmed(0) <= 100 && one.table.confirmed(1) == 0);
+        prop_assert!((0..2).all(|lane| one.read(lane).0.len() as u64 <= WINDOW));
+        prop_assert_eq!((one.read(2), one.write(2, b"abc")), ((Vec::new(), false), 3));
+    }
 }
 
 /// A replica that reads nothing gets no more than a window, and holds up no other. When it reads, the sender is told.
