@@ -10,6 +10,7 @@
 //! | `fatal.rs` | the one path that ends the process after a failed assertion |
 //! | `callbacks.rs` | the application's table as a state machine; threads of its own |
 //! | `machine.rs`, `lifecycle.rs` | a machine: its handle; start, unload, end |
+//! | `environment.rs` | settings in environment variables |
 //! | `calls.rs`, `queries.rs` | requests and what a running machine is told; what it is asked |
 //! | `members.rs` | member sets handed out |
 //! | `streams.rs` | checkpoint streams |
@@ -41,6 +42,7 @@ mod calls;
 mod checkpoint_tools;
 mod codes;
 mod convert;
+mod environment;
 mod fatal;
 mod lifecycle;
 mod log;

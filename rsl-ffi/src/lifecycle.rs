@@ -1,20 +1,19 @@
 //! From the creation of a machine to its destruction.
 
 use std::ffi::{c_char, c_void};
-use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rsl_core::replica::{ByteSize, ReplayError, Replica, Setup, StartError, StateMachine, StopReason, Tls};
 use rsl_core::types::Decree;
-use rsl_rdma::Rdma;
 
 use crate::callbacks::{AppThreads, check, rsl_callbacks};
 use crate::codes::{
     RSL_E_ARGUMENT, RSL_E_CONFIG, RSL_E_CORRUPT, RSL_E_IO, RSL_E_NETWORK, RSL_E_STATE, RSL_E_TLS, rsl_status,
 };
 use crate::convert;
+use crate::environment::Environment;
 use crate::fatal::{exit_now, fatal, is_exiting, orderly_exit};
 use crate::guard::{Fail, born, dead, inside_callback, outside_callback};
 use crate::log::{LEVEL_ERROR, LOG_RSL, notify};
@@ -115,7 +114,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         if config.disk_hang_limit_sec != 0 {
             setup = setup.disk_hang_limit(Duration::from_secs(config.disk_hang_limit_sec.into()));
         }
-        setup = with_environment(setup, ip);
+        setup = Environment::read(std::env::var_os).apply(setup, ip);
         let own_threads = spawn.is_some();
         if let Some(spawn) = spawn {
             if spawn.spawn.is_none() {
@@ -125,38 +124,6 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         }
         start(&machine.machine, machine, setup, own_threads)
     })
-}
-
-/// Applies the settings of environment variables, for services whose sources stay as they are.
-fn with_environment(mut setup: Setup, ip: Ipv4Addr) -> Setup {
-    let value = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    if let Some(directory) = value("RSL_JOURNAL") {
-        setup = setup.journal(directory);
-    }
-    if let Some(switch) = value("RSL_TRUNKS") {
-        match switch.to_string_lossy().trim().to_ascii_lowercase().as_str() {
-            "on" | "1" => {}
-            "off" | "0" => setup = setup.trunks(false),
-            other => tracing::error!(value = other, "RSL_TRUNKS is ignored: it is on or off"),
-        }
-    }
-    if let Some(device) = value("RSL_RDMA") {
-        let device = device.to_string_lossy().into_owned();
-        match Rdma::open(ip, (device != "auto").then_some(&device)) {
-            Ok(rdma) => setup = setup.lanes(Arc::new(rdma)),
-            Err(error) => tracing::error!(%error, "RSL_RDMA is ignored: all packets go over TCP"),
-        }
-    }
-    if let Some(processors) = value("RSL_POLLING") {
-        let processors = processors.to_string_lossy().into_owned();
-        match processors.split(',').map(|number| number.trim().parse()).collect::<Result<Vec<usize>, _>>() {
-            Ok(processors) => setup = setup.polling(processors),
-            Err(error) => {
-                tracing::error!(%error, "RSL_POLLING is ignored: it is a list of processors, such as 2,3")
-            }
-        }
-    }
-    setup
 }
 
 /// Logs why a start fails, and notifies [API-46].
