@@ -158,7 +158,7 @@ pub type Room = Preallocation;
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
+    use std::sync::Mutex;
 
     use super::*;
     use crate::format::ReadAt;
@@ -191,7 +191,7 @@ mod tests {
         }
 
         fn reserve(&self, end: u64) {
-            self.0.lock().push(end / 1024);
+            self.0.lock().unwrap().push(end / 1024);
         }
     }
 
@@ -202,6 +202,6 @@ mod tests {
         for start in (0..12 << 20).step_by(512) {
             preallocation.reserve(&file, start, start + 512).unwrap();
         }
-        assert_eq!(*file.0.lock(), [64, 128, 256, 512, 1024, 2048, 4096, 8192, 12_288]);
+        assert_eq!(*file.0.lock().unwrap(), [64, 128, 256, 512, 1024, 2048, 4096, 8192, 12_288]);
     }
 }
