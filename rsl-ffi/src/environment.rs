@@ -7,21 +7,21 @@ use std::sync::Arc;
 use rsl_core::replica::Setup;
 use rsl_rdma::Rdma;
 
-/// What the variables say. One that is empty or makes no sense counts as not set.
+/// What the variables say. One that is empty counts as not set. An error holds a value that makes no sense.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Environment {
     /// `RSL_JOURNAL`: the directory of the journal.
     journal: Option<OsString>,
     /// `RSL_TRUNKS`.
-    trunks: Option<bool>,
+    trunks: Option<Result<bool, String>>,
     /// `RSL_RDMA`: the name of a network card, or `auto`.
     rdma: Option<String>,
     /// `RSL_POLLING`: the processors.
-    polling: Option<Vec<usize>>,
+    polling: Option<Result<Vec<usize>, String>>,
 }
 
 impl Environment {
-    /// Reads the variables with `variable`, and logs those that it ignores.
+    /// Reads the variables with `variable`.
     pub(crate) fn read(variable: impl Fn(&'static str) -> Option<OsString>) -> Environment {
         // `set NAME=value ` in a Windows script keeps the space.
         let text = |name| {
@@ -30,19 +30,21 @@ impl Environment {
         };
         Environment {
             journal: variable("RSL_JOURNAL").filter(|directory| !directory.is_empty()),
-            trunks: text("RSL_TRUNKS").as_deref().and_then(trunks),
+            trunks: text("RSL_TRUNKS").as_deref().map(trunks),
             rdma: text("RSL_RDMA"),
-            polling: text("RSL_POLLING").as_deref().and_then(processors),
+            polling: text("RSL_POLLING").as_deref().map(processors),
         }
     }
 
-    /// Adds the settings to those of a replica with this address.
+    /// Adds the settings to those of a replica with this address, and logs those that it ignores.
     pub(crate) fn apply(self, mut setup: Setup, ip: Ipv4Addr) -> Setup {
         if let Some(directory) = self.journal {
             setup = setup.journal(directory);
         }
-        if let Some(yes) = self.trunks {
-            setup = setup.trunks(yes);
+        match self.trunks {
+            Some(Ok(yes)) => setup = setup.trunks(yes),
+            Some(Err(value)) => tracing::error!(value, "RSL_TRUNKS is ignored: it is on or off"),
+            None => {}
         }
         if let Some(device) = self.rdma {
             match Rdma::open(ip, (!device.eq_ignore_ascii_case("auto")).then_some(&device)) {
@@ -50,29 +52,27 @@ impl Environment {
                 Err(error) => tracing::error!(%error, "RSL_RDMA is ignored: all packets go over TCP"),
             }
         }
-        if let Some(processors) = self.polling {
-            setup = setup.polling(processors);
+        match self.polling {
+            Some(Ok(processors)) => setup = setup.polling(processors),
+            Some(Err(value)) => {
+                tracing::error!(value, "RSL_POLLING is ignored: it is a list of processors, such as 2,3")
+            }
+            None => {}
         }
         setup
     }
 }
 
-fn trunks(value: &str) -> Option<bool> {
+fn trunks(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {
-        "on" | "1" => Some(true),
-        "off" | "0" => Some(false),
-        _ => {
-            tracing::error!(value, "RSL_TRUNKS is ignored: it is on or off");
-            None
-        }
+        "on" | "1" => Ok(true),
+        "off" | "0" => Ok(false),
+        _ => Err(value.to_owned()),
     }
 }
 
-fn processors(value: &str) -> Option<Vec<usize>> {
-    let processors: Result<Vec<usize>, _> = value.split(',').map(|number| number.trim().parse()).collect();
-    let ignored =
-        |_: &_| tracing::error!(value, "RSL_POLLING is ignored: it is a list of processors, such as 2,3");
-    processors.inspect_err(ignored).ok()
+fn processors(value: &str) -> Result<Vec<usize>, String> {
+    value.split(',').map(|number| number.trim().parse().map_err(|_| value.to_owned())).collect()
 }
 
 #[cfg(test)]
@@ -89,25 +89,23 @@ mod tests {
     #[test]
     fn spaces_and_letter_case_do_not_matter() {
         for value in ["off", "OFF", " Off ", "0", "off\r"] {
-            assert_eq!(with("RSL_TRUNKS", value).trunks, Some(false), "{value:?}");
+            assert_eq!(with("RSL_TRUNKS", value).trunks, Some(Ok(false)), "{value:?}");
         }
-        assert_eq!(with("RSL_TRUNKS", "On").trunks, Some(true));
-        assert_eq!(with("RSL_POLLING", " 2, 3 ").polling, Some(vec![2, 3]));
+        assert_eq!(with("RSL_TRUNKS", "On").trunks, Some(Ok(true)));
+        assert_eq!(with("RSL_POLLING", " 2, 3 ").polling, Some(Ok(vec![2, 3])));
         assert_eq!(with("RSL_RDMA", "mlx5_0 ").rdma.as_deref(), Some("mlx5_0"));
         assert_eq!(with("RSL_JOURNAL", "my journal").journal, Some("my journal".into()));
     }
 
     #[test]
-    fn empty_and_wrong_values_set_nothing() {
-        for (name, value) in [
-            ("RSL_JOURNAL", ""),
-            ("RSL_RDMA", " "),
-            ("RSL_TRUNKS", "never"),
-            ("RSL_POLLING", "2,"),
-            ("RSL_POLLING", "yes"),
-        ] {
+    fn empty_values_set_nothing_and_wrong_ones_are_kept_for_the_log() {
+        for (name, value) in
+            [("RSL_JOURNAL", ""), ("RSL_RDMA", " "), ("RSL_TRUNKS", ""), ("RSL_POLLING", " ")]
+        {
             assert_eq!(with(name, value), Environment::default(), "{name}={value:?}");
         }
+        assert_eq!(with("RSL_TRUNKS", "never").trunks, Some(Err("never".into())));
+        assert_eq!(with("RSL_POLLING", "2,").polling, Some(Err("2,".into())));
     }
 
     #[test]
