@@ -23,7 +23,7 @@ pub(crate) struct Environment {
 impl Environment {
     /// Reads the variables with `variable`.
     pub(crate) fn read(variable: impl Fn(&'static str) -> Option<OsString>) -> Environment {
-        // `set NAME=value ` in a Windows script keeps the space.
+        // `set NAME=value ` in a Windows script keeps the space. Only a path may end with one.
         let text = |name| {
             let text = variable(name)?.to_string_lossy().trim().to_owned();
             (!text.is_empty()).then_some(text)

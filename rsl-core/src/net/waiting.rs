@@ -65,7 +65,6 @@ impl PacketService {
     /// Whether this turn has to look at the connections. If so, the news count as handled.
     pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
         let is_due = self.agenda.has_news
-            || self.agenda.has_packets
             || self.deadline().is_some_and(|deadline| deadline <= now)
             || now.since(self.agenda.looked_at) >= LONGEST_SKIP;
         if is_due {
@@ -77,7 +76,7 @@ impl PacketService {
     /// When the next turn is due without traffic. A past time means at once, `None` means never.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.unfinished { Some(Instant::default()) } else { self.agenda.timer }
+        if self.unfinished || self.agenda.has_packets { Some(Instant::default()) } else { self.agenda.timer }
     }
 
     /// Notes the first timer, after all queues were written.

@@ -197,12 +197,24 @@ fn the_limit_can_be_raised() {
     closes(&mut host, &mut new);
 }
 
+/// A caller that sleeps until the deadline does not leave a submitted packet in its queue.
+#[test]
+fn a_packet_without_flush_makes_a_turn_due() {
+    let mut host = Host::start(ip(40));
+    host.turn();
+    assert_eq!(host.net.deadline(), None);
+    host.net.send(host.now(), Destination::AllPeers, &query(1)).unwrap();
+    assert!(host.net.deadline().is_some_and(|due| due <= host.now()));
+    host.turn();
+    assert_eq!(host.net.deadline(), None);
+}
+
 /// If accepting fails, the service tries again after a pause, without using the processor meanwhile [HARD-19].
 #[test]
 fn accepting_is_not_tried_without_pause() {
     let mut host = Host::start(ip(40));
     host.turn();
-    host.net.accept_ready = true;
+    (host.net.accept_ready, host.net.agenda.has_news) = (true, true);
     let failed_at = host.now();
     host.net.accept_failed(failed_at, std::io::Error::other("no descriptors"));
     let mut stream = client(&host);
