@@ -209,6 +209,16 @@ fn a_packet_without_flush_makes_a_turn_due() {
     assert_eq!(host.net.deadline(), None);
 }
 
+/// Turns without news skip the connections, but not for long: offers of lanes have no timer of their own.
+#[test]
+fn quiet_connections_are_looked_at_every_100_ms() {
+    let mut host = Host::start(ip(40));
+    host.turn();
+    let start = host.now() + Duration::from_secs(1);
+    let looks = [0, 1, 99, 100, 199, 200].map(|ms| host.net.begin_turn(start + Duration::from_millis(ms)));
+    assert_eq!(looks, [true, false, false, true, false, true]);
+}
+
 /// If accepting fails, the service tries again after a pause, without using the processor meanwhile [HARD-19].
 #[test]
 fn accepting_is_not_tried_without_pause() {
