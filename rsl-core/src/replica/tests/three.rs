@@ -197,15 +197,19 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
         let target = (primary + 1) % 3;
         let mut promote_at = Instant::now() + Duration::from_millis(60);
         let deadline = Instant::now() + PATIENCE;
+        // An attempt ends when the candidate has to learn a decree. On a busy machine that can be every one, until the load
+        // ends [PROTO-122].
+        let load_until = Instant::now() + Duration::from_secs(10);
         // The old primary gets requests until another one leads.
         while cluster.leader(Some(primary)).is_none() {
             assert!(Instant::now() < deadline, "the primary is not deposed");
-            let request = format!("request {next}").into_bytes();
-            if cluster.replicas[primary].0.replicate(request, Cookie(next), Grouping::Batched).is_ok() {
+            let (replica, request) = (&cluster.replicas[primary].0, format!("request {next}").into_bytes());
+            if Instant::now() >= load_until {
+                std::thread::sleep(Duration::from_millis(5));
+            } else if replica.replicate(request, Cookie(next), Grouping::Batched).is_ok() {
                 accepted[primary].push(next);
                 next += 1;
             }
-            // An attempt may fail [PROTO-122].
             if Instant::now() >= promote_at {
                 cluster.replicas[target].0.attempt_promotion();
                 promote_at += Duration::from_millis(300);
