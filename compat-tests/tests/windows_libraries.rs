@@ -76,7 +76,8 @@ fn windows_static_library_serves_microsofts_linker() {
     inputs.extend(system.map(|name| PathBuf::from(format!("/usr/x86_64-w64-mingw32/lib/lib{name}.a"))));
     // That of the C library leaves out what mingw has itself.
     let (definitions, math) = (place.path().join("math.def"), place.path().join("math.lib"));
-    std::fs::write(&definitions, "LIBRARY ucrtbase.dll\nEXPORTS\nceil\nexp\nfmod\nlog\npow\n").unwrap();
+    let exports = ["ceil", "exp", "floor", "fmod", "log", "pow", "powf"].join("\n");
+    std::fs::write(&definitions, format!("LIBRARY ucrtbase.dll\nEXPORTS\n{exports}\n")).unwrap();
     let mut tool = Command::new("/usr/lib/llvm-19/bin/llvm-dlltool");
     run(tool.args(["-m", "i386:x86-64", "-d"]).arg(&definitions).arg("-l").arg(&math)).unwrap();
     inputs.push(math);
