@@ -104,14 +104,16 @@ impl Engine {
         let is_known = decree <= self.passed
             || self.vote_at(decree).is_some_and(|own| own.position() == vote.position());
         let before = decree.previous();
+        let fits_own_log = is_known || (decree <= self.accepted.decree().next() && self.log_matches(&vote));
+        if fits_own_log && learning.pending.back().is_some_and(|last| !vote.is_linked_to(last)) {
+            // The source had passed the vote before, so it did not need the re-proposal that this replica holds [V7-12].
+            learning.pending.clear();
+            learning.pending_len = 0;
+        }
         let follows = match learning.pending.back() {
             Some(last) => vote.is_linked_to(last),
             // The vote before the first linked one has passed, so a vote under a higher ballot has the same value.
-            None => {
-                is_known
-                    || (decree <= self.accepted.decree().next() && self.log_matches(&vote))
-                    || (learning.same_value == Some(before) && vote.chosen_before() == before)
-            }
+            None => fits_own_log || (learning.same_value == Some(before) && vote.chosen_before() == before),
         };
         let is_newer = self.newest().is_behind(&Newest::of(&vote));
         if follows && !(is_known && learning.pending.is_empty()) {
