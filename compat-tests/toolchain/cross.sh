@@ -20,8 +20,8 @@ flock 9
 need="libllvm22 libgit2-1.5 libssh2-1 libsqlite3-0 libcurl4 gcc libc6-dev"
 case $target in
     x86_64-pc-windows-gnu)
-        # llvm-19 makes the import libraries of Microsoft's linker.
-        need="$need g++-mingw-w64-x86-64-posix llvm-19 wine wine64"
+        # llvm-19 makes the import libraries of Microsoft's linker, and lld-19 stands in for that linker in the tests.
+        need="$need g++-mingw-w64-x86-64-posix llvm-19 lld-19 wine wine64"
         export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$here/wine.sh"
         # Quiet, and without asking for Mono and a browser.
         export WINEPREFIX=$cache/wine WINEDEBUG=-all WINEDLLOVERRIDES="mscoree,mshtml="
