@@ -280,14 +280,16 @@ fn a_source_may_lack_the_reproposal_that_its_votes_are_linked_to() {
     let [old_six, other_six, six] = [3, 4, 5].map(|number| linked(at(6, number, 2), &first, 5));
     let seven = linked(at(7, 5, 2), &six, 6);
     let eight = linked(at(8, 5, 2), &seven, 6);
-    for (held, reached) in [(&six, eight.position()), (&other_six, other_six.position())] {
+    for (held, reached) in [(&[&six][..], &eight), (&[&six, &seven], &eight), (&[&other_six], &other_six)] {
         let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
-        replica.receive(2, Message::Vote(held.clone()));
+        for &vote in held {
+            replica.receive(2, Message::Vote(vote.clone()));
+        }
         replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap());
         let Some(Effect::Fetch { fetch, .. }) = replica.engine.out.pop() else { panic!("it learns") };
         let records = [&old_six, &seven, &eight].map(|vote| Record::Vote(vote.clone())).to_vec();
         replica.give(vec![Input::Fetched { fetch, records }]);
-        assert_eq!(replica.engine.accepted.position(), reached, "from {}", held.position());
+        assert_eq!(replica.engine.accepted.position(), reached.position(), "from {held:?}");
         assert!(!replica.log.contains(&Record::Vote(old_six.clone())), "its own vote is newer");
     }
 }
