@@ -46,23 +46,18 @@ namespace ManagedRSLib.Tests
                     machine.SetAcceptMessages(true);
                 }
                 var leader = TestMachine.Leader(first, second);
-                var lost = 0;
+                var follower = leader == first ? second : first;
+                var lost = TestMachine.Count(leader.Events, "status False");
                 Fill(6000000);
                 Standstill found = null;
                 // A collection may be over too soon to say anything.
                 for (var round = 0; round < 100 && found == null; round++)
                 {
-                    // On a busy machine the first primary may still be outbid. It then refuses all requests.
-                    if (leader.GetEngineStatus().Role != ManagedRSLRole.Primary)
-                    {
-                        leader = TestMachine.Leader(first, second);
-                    }
-                    lost = TestMachine.Count(leader.Events, "status False");
                     for (var count = 0; count < 2000; count++)
                     {
                         leader.ReplicateRequestExclusiveVote(new byte[] { 1 }, null);
                     }
-                    found = Collect(leader == first ? second : first);
+                    found = Collect(follower);
                     Expect.Soon(() => !leader.IsAnyRequestPendingExecution(), "execution");
                 }
                 heap = null;

@@ -128,8 +128,11 @@ namespace ManagedRSLib.Tests
                     return false;
                 }
                 Array.ForEach(machines, machine => machine.ChangeElectionDelay(5));
-                // An election that the short delay has scheduled may still depose it.
-                System.Threading.Thread.Sleep(1500);
+                // An election that the short delay has scheduled may depose it until everyone has accepted a later vote. The
+                // next one may have been on its way already.
+                var later = leader.GetEngineStatus().AcceptedDecree + 2;
+                Predicate<TestMachine> follows = machine => machine.GetEngineStatus().AcceptedDecree >= later;
+                Expect.Soon(() => !leads(leader) || Array.TrueForAll(machines, follows), "two heartbeats");
                 return leads(leader);
             }, "a primary");
             return leader;
