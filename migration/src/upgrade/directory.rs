@@ -50,29 +50,33 @@ pub(super) struct Directory {
     pub(super) refused: Option<String>,
     /// What must not be, whoever is next.
     pub(super) problems: Vec<String>,
+    /// What is wrong with a last record that the old host is about to skip. It does not remove the record, which stays for good if
+    /// the replica copies a checkpoint before it writes to that log again [HARD-32].
+    pub(super) remains: Vec<String>,
 }
 
 /// Examines the directory of a replica, and what its votes say was decided. Unless the process ended in good order only what a
-/// restart makes of it counts.
+/// restart makes of it counts. `earlier` has the looks so far, at any replica.
 pub(super) fn examine(
     path: &Path,
     replica: &str,
     from: Side,
     to: Side,
     state: State,
+    earlier: &[Directory],
 ) -> Result<(Directory, Votes), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
     let mut votes = Votes::default();
     let (_, damage) = survey(path, &mut votes).map_err(failed)?;
     let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
-    let mut problems = if state == State::Stopped { damage.lines } else { Vec::new() };
-    // `exit` does not wait for the log write under way: its record may end anywhere.
-    for note in &restart.ours.notes {
-        if let Note::TornTail { path, offset, .. } = note {
-            let torn = format!("{} at {offset}: ", path.file_name().unwrap_or_default().display());
-            problems.retain(|line| !line.starts_with(&torn));
-        }
-    }
+    let (tail, mut problems): (Vec<String>, Vec<String>) = damage
+        .lines
+        .into_iter()
+        .partition(|line| restart.ours.notes.iter().any(|note| excuses(note, state, line)));
+    let is_left_over =
+        |line: &String| earlier.iter().any(|look| look.replica == replica && look.remains.contains(line));
+    problems.retain(|line| state == State::Stopped && !is_left_over(line));
+    let remains = if to == Side::Old && state != State::Running { tail } else { Vec::new() };
     let (executed, promised, checkpoint) = match restart.start() {
         Ok(start) => {
             let checkpoint = start.checkpoint.map_or(0, |checkpoint| checkpoint.decree.0);
@@ -92,7 +96,18 @@ pub(super) fn examine(
         }
     };
     let replica = replica.to_owned();
-    Ok((Directory { state, replica, from, to, executed, promised, refused, problems }, votes))
+    Ok((Directory { state, replica, from, to, executed, promised, refused, problems, remains }, votes))
+}
+
+/// Whether this line of damage is about a last record that a process in this state may leave, and that a restart drops.
+fn excuses(note: &Note, state: State, line: &str) -> bool {
+    let (path, offset) = match note {
+        // `exit` does not wait for the log write under way: its record may end anywhere.
+        Note::TornTail { path, offset, .. } => (path, offset),
+        Note::DamagedTail { path, offset, .. } if state == State::Killed => (path, offset),
+        _ => return false,
+    };
+    line.starts_with(&format!("{} at {offset}: ", path.file_name().unwrap_or_default().display()))
 }
 
 #[cfg(test)]
@@ -102,9 +117,8 @@ mod tests {
     use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
     use rsl_core::wire::{Header, Vote, VoteContent};
 
-    /// [STOR-30] A process that is told to exit may leave its last record torn; anything else wrong is a problem.
-    #[test]
-    fn a_torn_last_record_is_no_problem() {
+    /// A log of three votes, and where each ends.
+    fn three_votes() -> (Vec<u8>, Vec<usize>) {
         let mut log = Vec::new();
         let mut ends = Vec::new();
         for decree in 0..3 {
@@ -115,14 +129,42 @@ mod tests {
             Record::Vote(vote).append_to(&mut log).unwrap();
             ends.push(log.len());
         }
+        (log, ends)
+    }
+
+    /// [STOR-30] A process that is told to exit may leave its last record torn; anything else wrong is a problem.
+    #[test]
+    fn a_torn_last_record_is_no_problem() {
+        let (mut log, ends) = three_votes();
         let dir = tempfile::tempdir().unwrap();
         let problems = |bytes: &[u8]| {
             std::fs::write(dir.path().join("0.log"), bytes).unwrap();
-            examine(dir.path(), "1", Side::New, Side::New, State::Stopped).unwrap().0.problems
+            examine(dir.path(), "1", Side::New, Side::New, State::Stopped, &[]).unwrap().0.problems
         };
         assert_eq!(problems(&log), [""; 0]);
         assert_eq!(problems(&log[..ends[1] + 1024]), [""; 0]);
         log[ends[2] - 1000] ^= 1;
         assert_eq!(problems(&log).len(), 1, "complete, but damaged");
+    }
+
+    /// [HARD-32] A damaged last record that the old host has skipped may stay. Our library has to remove it, and other damage counts.
+    #[test]
+    fn what_the_old_host_skips_may_stay() {
+        let (mut log, ends) = three_votes();
+        log[ends[2] - 1000] ^= 1;
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("0.log"), &log).unwrap();
+        let look = |replica, to, state, earlier: &[Directory]| {
+            examine(dir.path(), replica, Side::Old, to, state, earlier).unwrap().0
+        };
+        let [for_old, for_new] = [Side::Old, Side::New].map(|to| [look("1", to, State::Killed, &[])]);
+        let problems = |replica, earlier| look(replica, Side::New, State::Stopped, earlier).problems;
+        assert_eq!(problems("1", &for_old), [""; 0]);
+        assert_eq!(problems("1", &for_new).len(), 1, "our library has started on it");
+        assert_eq!(problems("2", &for_old).len(), 1, "another replica");
+        log[ends[1] - 1000] ^= 1;
+        std::fs::write(dir.path().join("0.log"), &log).unwrap();
+        let found = problems("1", &for_old);
+        assert!(found.iter().any(|line| line.starts_with(&format!("0.log at {}: ", ends[0]))), "{found:?}");
     }
 }

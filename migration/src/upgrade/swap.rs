@@ -31,8 +31,7 @@ impl Fleet<'_> {
     /// Looks at the directory of a process that is down, for the host that is to take it over.
     pub(super) fn verify(&mut self, place: usize, for_side: Side, killed: bool) -> Result<Directory, String> {
         let state = if killed { State::Killed } else { State::Stopped };
-        let (found, votes) =
-            directory::examine(&self.dir(place), self.id(place), self.seats[place].side, for_side, state)?;
+        let (found, votes) = self.examine(place, for_side, state)?;
         self.enter(place, &found, votes);
         Ok(found)
     }
@@ -43,8 +42,7 @@ impl Fleet<'_> {
         let mut left = LOOKS;
         loop {
             left -= 1;
-            let found = directory::examine(&self.dir(place), self.id(place), side, side, State::Running);
-            match found {
+            match self.examine(place, side, State::Running) {
                 Ok((found, votes)) if found.refused.is_none() && found.problems.is_empty() || left == 0 => {
                     self.enter(place, &found, votes);
                     if let Some(why) = found.refused {
@@ -59,6 +57,11 @@ impl Fleet<'_> {
                 Ok(_) | Err(_) => std::thread::sleep(LOOK),
             }
         }
+    }
+
+    fn examine(&self, place: usize, to: Side, state: State) -> Result<(Directory, Votes), String> {
+        let from = self.seats[place].side;
+        directory::examine(&self.dir(place), self.id(place), from, to, state, &self.directories)
     }
 
     fn enter(&mut self, place: usize, found: &Directory, votes: Votes) {
