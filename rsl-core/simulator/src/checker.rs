@@ -306,10 +306,13 @@ impl Checker {
         relearn: Option<Position>,
     ) -> Check {
         let facts = &mut self.facts[node];
-        // An unsynced vote of a later primary may have replaced durable ones. A copied checkpoint then supplies the next vote.
+        // An unsynced vote of a later primary may have replaced durable ones. A checkpoint then supplies the next vote: a
+        // copied one any vote that is not older, an own one the first of the replaced votes.
+        let was_kept = facts.kept.contains(&(accepted.decree(), accepted.ballot()));
         let replaces = |written: Position| {
+            let is_first_replaced = was_kept && accepted.decree().follows(written.decree);
             facts.kept.last().is_some_and(|(_, ballot)| *ballot < written.ballot)
-                && written.ballot <= accepted.ballot()
+                && (written.ballot <= accepted.ballot() || is_first_replaced)
                 && written.decree < accepted.decree()
         };
         let is_written = |pending: &Pending| {

@@ -88,6 +88,23 @@ fn the_executed_decree_is_accepted_under_its_last_ballot() {
     }
 }
 
+/// A later primary has proposed the decree of the own checkpoint again, which replaces all votes after it. The first of them comes
+/// back from the checkpoint, as a vote that has not passed. That is safe: it follows a chosen decree, and the promise stays [V7-21].
+#[test]
+fn an_own_checkpoint_keeps_its_next_vote_when_that_is_replaced() {
+    let disk = disk();
+    let mut records = chain();
+    let Record::Vote(next) = records[4].clone() else { panic!("a vote") };
+    records.push(linked(3, 2, &records[2], 2));
+    put_log(&disk, 0, &records);
+    save(&open(&disk), new_checkpoint(3, next.clone(), ballot(1)), b"state").unwrap();
+    for _ in 0..2 {
+        assert_eq!(started(&disk), (vec![], vec![], 4));
+        let recovered = start(&disk).0.unwrap().recovered;
+        assert_eq!((recovered.accepted.position(), recovered.promised), (next.position(), ballot(2)));
+    }
+}
+
 /// A copied checkpoint is ahead of the log, which holds later votes that were replaced. Their files are set aside, because the
 /// next log needs the name.
 #[test]
