@@ -1,5 +1,7 @@
 //! What must hold, watched from outside: what replicas send, log, execute, promise, and find again after a restart.
 
+mod restart;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use super::plan::member;
 use rsl_core::engine::AppendSeq;
 use rsl_core::format::Record;
 use rsl_core::storage::CheckpointReader;
-use rsl_core::types::{Ballot, Configuration, Decree, MemberId, Position};
+use rsl_core::types::{Ballot, Configuration, Decree, Position};
 use rsl_core::wire::{Message, PrepareAccepted, Vote};
 
 /// A rule that was broken.
@@ -294,82 +296,6 @@ impl Checker {
         }
         facts.spoken = asked.ballot;
         Ok(())
-    }
-
-    /// What a restart has found: nothing that was durable may be gone [PROTO-14] [PROTO-17].
-    pub(super) fn recovered(
-        &mut self,
-        node: usize,
-        accepted: &Vote,
-        unpassed: &[Vote],
-        promised: Ballot,
-        relearn: Option<Position>,
-    ) -> Check {
-        let facts = &mut self.facts[node];
-        // An unsynced vote of a later primary may have replaced durable ones. A checkpoint then supplies the next vote: a
-        // copied one any vote that is not older, an own one the first of the replaced votes.
-        let was_kept = facts.kept.contains(&(accepted.decree(), accepted.ballot()));
-        let replaces = |written: Position| {
-            let is_first_replaced = was_kept && accepted.decree().follows(written.decree);
-            facts.kept.last().is_some_and(|(_, ballot)| *ballot < written.ballot)
-                && (written.ballot <= accepted.ballot() || is_first_replaced)
-                && written.decree < accepted.decree()
-        };
-        let is_written = |pending: &Pending| {
-            pending.record.position() == accepted.position()
-                || matches!(&pending.record, Record::Vote(vote) if vote.is_linked() && replaces(vote.position()))
-        };
-        let may_be_newest = accepted.is_linked() && facts.pending.iter().any(is_written);
-        facts.pending.clear();
-        facts.entered = None;
-        facts.tokens.clear();
-        let position = accepted.position();
-        if promised < facts.promised {
-            let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
-            return Err(Violation::new("PROTO-14", text));
-        }
-        while facts.kept.last().is_some_and(|(decree, ballot)| self.history.is_void(*decree, *ballot)) {
-            facts.kept.pop_last();
-        }
-        let newest = facts.kept.last().copied().unwrap_or_default();
-        // What is missing has to be learned before anything is said again [HARD-374].
-        let missing = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
-        if (position.decree, position.ballot).max(missing) < newest && !may_be_newest {
-            let text = format!("node {node} starts with {position}, durable was {} {}", newest.0, newest.1);
-            return Err(Violation::new("PROTO-26", text));
-        }
-        // What a Decision makes of a promise is nobody's ballot and was promised to nobody. A checkpoint saved after the
-        // Decision makes it one too high when the Decision is replayed after it [STOR-59] [PROTO-73].
-        if promised.member != MemberId::EMPTY {
-            facts.promised = promised;
-        }
-        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged one. That one is chosen and
-        // part of the state, so every log that is not behind the next vote has it too.
-        if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
-            facts.acked.ballot = facts.acked.ballot.min(position.ballot);
-        }
-        facts.held = (position, value_of(accepted));
-        if position.ballot != Ballot::EMPTY {
-            let before = facts.values.insert((position.decree, position.ballot), value_of(accepted));
-            if before.is_some_and(|before| before != value_of(accepted)) {
-                return Err(Violation::new(
-                    "PROTO-13",
-                    format!("node {node} starts with another {position}"),
-                ));
-            }
-            for vote in unpassed.iter().chain([accepted]) {
-                facts.keep(vote);
-                facts.values.insert((vote.decree(), vote.ballot()), value_of(vote));
-            }
-        }
-        Ok(())
-    }
-
-    /// A replica has lost its disk: nobody can ask it for what it had said. What was chosen with its help stays chosen.
-    pub(super) fn lost_disk(&mut self, node: usize) {
-        let tokens = std::mem::take(&mut self.facts[node].tokens);
-        self.facts[node] = Facts { tokens, ..Facts::default() };
-        self.history.forgotten(member(node));
     }
 
     /// A checkpoint has appeared on a replica [PROTO-24].

@@ -244,19 +244,20 @@ impl Start<'_> {
             node: self.node,
             checker,
             app: App::default(),
+            loaded: Decree::ZERO,
             executed: Decree::ZERO,
             refuses_saves: self.refuses_saves,
             fails_to_load: self.fails_to_load,
             violation: None,
         };
         let restored = restore(&directory, &settings, &mut loader);
-        let Loader { app, executed, violation, .. } = loader;
+        let Loader { app, loaded, executed, violation, .. } = loader;
         if let Some(violation) = violation {
             return Err(violation);
         }
         match restored {
             Ok(restored) if !self.disk.is_off() => {
-                self.check(&restored, executed, checker)?;
+                self.check(&restored, loaded, executed, checker)?;
                 Ok(Ok(Found { directory, journal, restored, app, executed }))
             }
             Ok(_) => Ok(Err(Refusal { text: "the power is off".to_owned(), died: false })),
@@ -300,7 +301,13 @@ impl Start<'_> {
         Ok(None)
     }
 
-    fn check(&self, restored: &Restored, executed: Decree, checker: &mut Checker) -> Result<(), Violation> {
+    fn check(
+        &self,
+        restored: &Restored,
+        loaded: Decree,
+        executed: Decree,
+        checker: &mut Checker,
+    ) -> Result<(), Violation> {
         let recovered = &restored.recovered;
         if restored.is_repaired() {
             checker.lost_disk(self.node);
@@ -316,7 +323,14 @@ impl Start<'_> {
         let votes = restored.unpassed_votes();
         let votes =
             votes.map_err(|error| Violation::new("XFER-44", format!("node {}: {error}", self.node)))?;
-        checker.recovered(self.node, &recovered.accepted, &votes, recovered.promised, recovered.relearn)
+        checker.recovered(
+            self.node,
+            loaded,
+            &recovered.accepted,
+            &votes,
+            recovered.promised,
+            recovered.relearn,
+        )
     }
 }
 
@@ -361,6 +375,8 @@ struct Loader<'a> {
     node: usize,
     checker: &'a mut Checker,
     app: App,
+    /// The decree of the checkpoint that it has loaded, or 0.
+    loaded: Decree,
     executed: Decree,
     refuses_saves: bool,
     fails_to_load: bool,
@@ -369,14 +385,14 @@ struct Loader<'a> {
 
 impl RestoreTarget for Loader<'_> {
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
-        (self.app, self.executed) = (App::default(), Decree::ZERO);
+        (self.app, self.loaded, self.executed) = (App::default(), Decree::ZERO, Decree::ZERO);
         let Some(reader) = state else { return true };
         if std::mem::take(&mut self.fails_to_load) {
             return false;
         }
         let decree = reader.header().executed;
         let Some(app) = App::load(reader) else { return false };
-        (self.app, self.executed) = (app, decree);
+        (self.app, self.loaded, self.executed) = (app, decree, decree);
         if let Err(text) = self.checker.history.is_state_after(decree, self.app.digest()) {
             let text = format!("node {} loads {decree}.codex: {text}", self.node);
             self.violation.get_or_insert(Violation::new("PROTO-24", text));

@@ -1,0 +1,145 @@
+//! What a replica must find again after a restart.
+
+use super::{Check, Checker, Facts, Pending, Violation};
+use crate::history::value_of;
+use crate::plan::member;
+use rsl_core::format::Record;
+use rsl_core::types::{Ballot, Decree, MemberId, Position};
+use rsl_core::wire::Vote;
+
+impl Facts {
+    /// Whether an unsynced vote of a later primary, if it has survived, explains a start with `accepted` in place of the durable
+    /// votes. Either it is that vote, or a checkpoint supplies the next vote: a copied one any vote that is not older, an own one
+    /// the first of the replaced votes [V7-20] [V7-21].
+    fn has_replaced_votes(&self, accepted: &Vote, loaded: Decree) -> bool {
+        let is_own_next_vote =
+            accepted.decree().follows(loaded) && self.kept.contains(&(accepted.decree(), accepted.ballot()));
+        let replaces = |written: Position| {
+            self.kept.last().is_some_and(|(_, ballot)| *ballot < written.ballot)
+                && (written.ballot <= accepted.ballot() || (is_own_next_vote && written.decree == loaded))
+                && written.decree < accepted.decree()
+        };
+        let is_written = |pending: &Pending| {
+            pending.record.position() == accepted.position()
+                || matches!(&pending.record, Record::Vote(vote) if vote.is_linked() && replaces(vote.position()))
+        };
+        accepted.is_linked() && self.pending.iter().any(is_written)
+    }
+}
+
+impl Checker {
+    /// What a restart has found: nothing that was durable may be gone. `loaded` is the decree of the checkpoint that the
+    /// application has loaded, or 0 [PROTO-14] [PROTO-17].
+    pub(crate) fn recovered(
+        &mut self,
+        node: usize,
+        loaded: Decree,
+        accepted: &Vote,
+        unpassed: &[Vote],
+        promised: Ballot,
+        relearn: Option<Position>,
+    ) -> Check {
+        let facts = &mut self.facts[node];
+        let may_be_newest = facts.has_replaced_votes(accepted, loaded);
+        facts.pending.clear();
+        facts.entered = None;
+        facts.tokens.clear();
+        let position = accepted.position();
+        if promised < facts.promised {
+            let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
+            return Err(Violation::new("PROTO-14", text));
+        }
+        while facts.kept.last().is_some_and(|(decree, ballot)| self.history.is_void(*decree, *ballot)) {
+            facts.kept.pop_last();
+        }
+        let newest = facts.kept.last().copied().unwrap_or_default();
+        // What is missing has to be learned before anything is said again [HARD-374].
+        let missing = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
+        if (position.decree, position.ballot).max(missing) < newest && !may_be_newest {
+            let text = format!("node {node} starts with {position}, durable was {} {}", newest.0, newest.1);
+            return Err(Violation::new("PROTO-26", text));
+        }
+        // What a Decision makes of a promise is nobody's ballot and was promised to nobody. A checkpoint saved after the
+        // Decision makes it one too high when the Decision is replayed after it [STOR-59] [PROTO-73].
+        if promised.member != MemberId::EMPTY {
+            facts.promised = promised;
+        }
+        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged one. That one is chosen and
+        // part of the state, so every log that is not behind the next vote has it too.
+        if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
+            facts.acked.ballot = facts.acked.ballot.min(position.ballot);
+        }
+        facts.held = (position, value_of(accepted));
+        if position.ballot != Ballot::EMPTY {
+            let before = facts.values.insert((position.decree, position.ballot), value_of(accepted));
+            if before.is_some_and(|before| before != value_of(accepted)) {
+                return Err(Violation::new(
+                    "PROTO-13",
+                    format!("node {node} starts with another {position}"),
+                ));
+            }
+            for vote in unpassed.iter().chain([accepted]) {
+                facts.keep(vote);
+                facts.values.insert((vote.decree(), vote.ballot()), value_of(vote));
+            }
+        }
+        Ok(())
+    }
+
+    /// A replica has lost its disk: nobody can ask it for what it had said. What was chosen with its help stays chosen.
+    pub(crate) fn lost_disk(&mut self, node: usize) {
+        let tokens = std::mem::take(&mut self.facts[node].tokens);
+        self.facts[node] = Facts { tokens, ..Facts::default() };
+        self.history.forgotten(member(node));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::member_set;
+    use rsl_core::engine::AppendSeq;
+    use rsl_core::types::{Configuration, ProtocolVersion};
+    use rsl_core::wire::{Header, Link, VoteContent};
+
+    fn vote(decree: u64, ballot: u32, before: Option<&Vote>) -> Vote {
+        let header =
+            Header::new(ProtocolVersion::V6, member(1), Decree(decree), 1, Ballot::new(ballot, member(1)));
+        Vote::with_link(header, &VoteContent::default(), before.map(Link::to)).unwrap()
+    }
+
+    /// Votes 1 to 5 are durable, and a later primary's vote for `proposed_again` is not. The replica loads a checkpoint and starts
+    /// with one of the durable votes. Gives the rule that this breaks.
+    fn start(proposed_again: Option<u64>, loaded: u64, accepted: u64) -> Result<(), &'static str> {
+        let mut votes = vec![vote(0, 1, None)];
+        for decree in 1..=5 {
+            votes.push(vote(decree, 1, votes.last()));
+        }
+        let durable = |decree: u64| &votes[usize::try_from(decree).unwrap()];
+        let configuration =
+            Configuration { number: 1, initial_decree: Decree::ZERO, members: member_set(0..3) };
+        let mut checker = Checker::new(vec![false], &configuration);
+        let mut append =
+            |seq, vote: Vote| checker.appended(0, AppendSeq(seq), &Record::Vote(vote), false).unwrap();
+        (1..=5).for_each(|decree| append(decree, durable(decree).clone()));
+        if let Some(decree) = proposed_again {
+            append(6, vote(decree, 2, Some(durable(decree - 1))));
+        }
+        checker.flushed(0, AppendSeq(5)).unwrap();
+        let promised = Ballot::new(2, member(1));
+        let found = checker.recovered(0, Decree(loaded), durable(accepted), &[], promised, None);
+        found.map_err(|violation| violation.rule)
+    }
+
+    /// [PROTO-26] [V7-20] Only the checkpoint of the decree that was proposed again brings a replaced vote back, and only its next.
+    #[test]
+    fn a_start_without_the_newest_durable_vote_needs_a_reason() {
+        assert_eq!(start(None, 0, 5), Ok(()));
+        assert_eq!(start(Some(2), 2, 3), Ok(()));
+        assert_eq!(start(None, 2, 3), Err("PROTO-26"), "nothing has replaced the votes");
+        assert_eq!(start(Some(2), 0, 3), Err("PROTO-26"), "no checkpoint");
+        assert_eq!(start(Some(2), 1, 3), Err("PROTO-26"), "an older checkpoint");
+        assert_eq!(start(Some(2), 2, 4), Err("PROTO-26"), "not the next vote");
+        assert_eq!(start(Some(1), 2, 3), Err("PROTO-26"), "another decree was proposed again");
+    }
+}
