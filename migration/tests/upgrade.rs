@@ -135,6 +135,21 @@ fn a_damaged_log_is_learned_again() {
     assert!(all_run(&result, "new") && swaps(&result) == 3, "{result}");
 }
 
+/// [HARD-32] An old replica that is far enough behind copies a checkpoint and never overwrites the record that it has skipped. The
+/// rehearsal does not report its own damage.
+#[test]
+#[ignore = "long"]
+fn a_record_that_the_old_host_leaves_does_not_fail_the_rehearsal() {
+    let plan = String::from_utf8(upgrade(&["damaged-disk", "--show"]).stdout).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let (file, replicas) = (dir.path().join("far-behind.toml"), dir.path().join("replicas"));
+    std::fs::write(&file, plan.replace("requests = 1000", "requests = 11000")).unwrap();
+    let result = play(&[file.to_str().unwrap(), "--dir", replicas.to_str().unwrap()]);
+    assert!(all_run(&result, "new"), "{result}");
+    let verified = Command::new(RSL).arg("verify").arg(replicas.join("r102")).output().unwrap();
+    assert!(String::from_utf8_lossy(&verified.stdout).contains("! 0.log at "), "{verified:?}");
+}
+
 /// [PROTO-43] [PROTO-44] A version is in force when a primary speaks it.
 #[test]
 fn versions_rise_after_the_code() {
