@@ -70,27 +70,40 @@ fn unit_tests() -> Result<Outcome> {
         cargo.args(["--lib", "--bins", "--", "--test-threads=2"]);
         cargo
     };
+    with_second_try(tests)
+}
+
+/// What legacy replicas wrote and said, read by the Windows build. On a busy machine Wine sometimes fails with an internal error.
+fn golden_tests() -> Result<Outcome> {
+    with_second_try(|| {
+        let mut cargo = cross_cargo("test");
+        cargo.args(["--no-fail-fast", "--package", "compat-tests"]);
+        for test in [
+            "golden_wire",
+            "golden_net",
+            "golden_disk",
+            "golden_restore",
+            "golden_corruption",
+            "golden_replay",
+        ] {
+            cargo.args(["--test", test]);
+        }
+        cargo.args(["--package", "migration"]);
+        for test in ["golden_decode", "golden_convert", "golden_check_upgrade", "golden_demo"] {
+            cargo.args(["--test", test]);
+        }
+        cargo.arg("--");
+        cargo
+    })
+}
+
+/// Runs `tests`, whose command ends with the arguments of the test programs, and a few that fail once more.
+fn with_second_try(tests: impl Fn() -> Command) -> Result<Outcome> {
     steps::test_command_twice(&mut tests(), |name| {
         let mut one = tests();
         one.args(["--exact", name]);
         one
     })
-}
-
-/// What legacy replicas wrote and said, read by the Windows build.
-fn golden_tests() -> Result<Outcome> {
-    let mut cargo = cross_cargo("test");
-    cargo.args(["--no-fail-fast", "--package", "compat-tests"]);
-    for test in
-        ["golden_wire", "golden_net", "golden_disk", "golden_restore", "golden_corruption", "golden_replay"]
-    {
-        cargo.args(["--test", test]);
-    }
-    cargo.args(["--package", "migration"]);
-    for test in ["golden_decode", "golden_convert", "golden_check_upgrade", "golden_demo"] {
-        cargo.args(["--test", test]);
-    }
-    steps::test_command(&mut cargo)
 }
 
 /// The tests of this machine that look at what was built, and run it under Wine.
