@@ -65,7 +65,7 @@ impl Checker {
             facts.promised = promised;
         }
         // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged one. That one is chosen and
-        // part of the state, so every log that is not behind the next vote has it too.
+        // part of the state, so every log that reaches the next vote has it too.
         if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
             facts.acked.ballot = facts.acked.ballot.min(position.ballot);
         }
