@@ -135,14 +135,14 @@ fn a_damaged_log_is_learned_again() {
     assert!(all_run(&result, "new") && swaps(&result) == 3, "{result}");
 }
 
-/// [HARD-32] An old replica that is far enough behind copies a checkpoint and never overwrites the record that it has skipped. The
+/// [HARD-32] An old replica that lags far enough copies a checkpoint and never overwrites the record that it has skipped. The
 /// rehearsal does not report its own damage.
 #[test]
-#[ignore = "long"]
+#[ignore = "long: cargo xtask nightly"]
 fn a_record_that_the_old_host_leaves_does_not_fail_the_rehearsal() {
     let plan = String::from_utf8(upgrade(&["damaged-disk", "--show"]).stdout).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let (file, replicas) = (dir.path().join("far-behind.toml"), dir.path().join("replicas"));
+    let (file, replicas) = (dir.path().join("lagging.toml"), dir.path().join("replicas"));
     std::fs::write(&file, plan.replace("requests = 1000", "requests = 11000")).unwrap();
     let result = play(&[file.to_str().unwrap(), "--dir", replicas.to_str().unwrap()]);
     assert!(all_run(&result, "new"), "{result}");
