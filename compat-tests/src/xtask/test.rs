@@ -56,6 +56,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
         steps.run("simulator, with many votes in flight", || simulate("0..400", "pipelining"));
         steps.run("simulator, with damaged disks", || simulate("0..400", "damage"));
+        steps.run("simulator, with a minority down", || simulate("0..200", "minority"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     steps.run("managed bindings", dotnet::step);

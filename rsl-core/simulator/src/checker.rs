@@ -93,7 +93,7 @@ pub(super) struct Checker {
     acknowledged: Vec<Vec<u8>>,
     pub(super) aborted: u64,
     /// The highest decree that a client has got an answer from.
-    answered: Decree,
+    pub(super) answered: Decree,
     /// Which nodes are the model of the old library.
     models: Vec<bool>,
     /// Cookies that an old replica delivered twice.

@@ -134,6 +134,10 @@ impl History {
         self.chosen.last_key_value().map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
+    pub(super) fn last_proposed(&self) -> Decree {
+        self.proposals.keys().map(|key| key.decree).max().unwrap_or_default()
+    }
+
     pub(super) fn last_executed(&self) -> Decree {
         self.executed.last_key_value().map_or(Decree::ZERO, |(decree, _)| *decree)
     }

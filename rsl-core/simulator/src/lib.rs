@@ -9,7 +9,8 @@
 //! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
 //! | `perform.rs`, `apply.rs` | a replica's turn and its effects; its application's side |
-//! | `faults.rs`, `loss.rs` | faults, clients, the liveness phase; lost disks and lost log files |
+//! | `faults.rs`, `loss.rs` | faults and clients; lost disks and lost log files |
+//! | `liveness.rs` | the liveness phase |
 //! | `process.rs`, `execution.rs`, `app.rs` | one running replica and its application |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
 //! | `misreport.rs` | a member whose words are wrong in one value |
@@ -51,6 +52,7 @@ mod execution;
 mod faults;
 mod history;
 mod identity;
+mod liveness;
 mod log;
 mod loss;
 mod misreport;

@@ -31,9 +31,10 @@ impl World<'_> {
         })
     }
 
-    /// How many of these members have voted and kept what they had, without `node`.
+    /// How many of these members have voted and kept what they had, without `node` and the absent ones.
     fn sound(&self, members: &[MemberId], node: Option<usize>) -> usize {
-        let members = members.iter().filter(|id| node_of(**id) != node);
+        let is_absent = |id: MemberId| self.absent.iter().any(|absent| member(*absent) == id);
+        let members = members.iter().filter(|id| node_of(**id) != node && !is_absent(**id));
         members.filter(|id| self.checker.history.has_voted(**id, BEGINNING)).count()
     }
 

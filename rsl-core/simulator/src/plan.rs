@@ -39,6 +39,9 @@ pub enum Profile {
     /// Short runs of three members, one of them with a disk that often damages what it has stored. Even seeds are otherwise like
     /// [`Pipelining`](Self::Pipelining).
     Damage,
+    /// Short runs in which a minority stays down when the faults end, so that a bare majority has to make progress. Even seeds
+    /// are otherwise like [`Pipelining`](Self::Pipelining).
+    Minority,
 }
 
 /// Delays and losses of messages.
@@ -106,6 +109,8 @@ pub(super) struct Plan {
     pub(super) window: Option<Window>,
     /// The node whose words may be wrong in one value: only where the others are a majority of ours.
     pub(super) liar: Option<usize>,
+    /// A minority stays down when the faults end. No node is frail or a liar then: it would be one fault too many.
+    pub(super) loses_minority: bool,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -117,7 +122,9 @@ impl Plan {
         let initial = mixture.map_or(initial, |mixture| mixture.members);
         let damages = profile == Profile::Damage;
         let initial = if damages { 3 } else { initial };
-        let pipelines = profile == Profile::Pipelining || (damages && seed.is_multiple_of(2));
+        let loses_minority = profile == Profile::Minority;
+        let pipelines =
+            profile == Profile::Pipelining || ((damages || loses_minority) && seed.is_multiple_of(2));
         // New members need string ids, which a mixture of version 4 or higher has.
         let reconfigures = rng.chance(if pipelines { 600 } else { 300 })
             && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
@@ -138,15 +145,15 @@ impl Plan {
             None => versions(&mut rng, members, lowest),
         };
         let safety = match profile {
-            Profile::Ci | Profile::Mixed | Profile::Pipelining | Profile::Damage => {
+            Profile::Ci | Profile::Mixed | Profile::Pipelining | Profile::Damage | Profile::Minority => {
                 rng.millis(20_000, 60_000)
             }
             Profile::Nightly => rng.millis(60_000, 300_000),
         };
         let settings = settings(&mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
-        let frail =
-            (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
+        let frail = (initial >= 3 && mixture.is_none() && !loses_minority && (damages || rng.chance(300)))
+            .then(|| rng.index(members));
         if let Some(node) = frail {
             let harmful =
                 (0..1 + rng.below(if damages { 16 } else { 6 })).map(|_| harmful(&mut rng, node, safety));
@@ -167,7 +174,7 @@ impl Plan {
         // Old replicas, also those that join later, believe it.
         let harmless = |liar: usize| (0..members).all(|node| node == liar || !models[node]);
         let lie = lie(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
-            .filter(|(node, ..)| !bootstrap && harmless(*node));
+            .filter(|(node, ..)| !bootstrap && !loses_minority && harmless(*node));
         let liar = lie.as_ref().map(|(node, ..)| *node);
         faults.extend(lie.map(|(node, at, says)| (at, Fault::Misreport { node, says })));
         if !reconfigures && liar.is_none() {
@@ -202,6 +209,7 @@ impl Plan {
             repairs: Rng::new(seed, 7).chance(500),
             window,
             liar,
+            loses_minority,
             faults,
         };
         if pipelines { plan.with_long_tails() } else { plan }

@@ -123,6 +123,8 @@ pub struct Counts {
     pub repaired: u64,
     /// Disks that were lost, as a whole or their log files alone.
     pub lost: u64,
+    /// Members that stayed down while the others had to make progress.
+    pub absent: u64,
     /// Replicas of ours that came to know the identity of their set.
     pub settled: u64,
     /// Reads at any replica.
@@ -144,7 +146,7 @@ pub struct Counts {
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 32] {
+    pub const fn named(&self) -> [(&'static str, u64); 33] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -170,6 +172,7 @@ impl Counts {
             ("relearned", self.relearned),
             ("repaired", self.repaired),
             ("lost", self.lost),
+            ("absent", self.absent),
             ("settled", self.settled),
             ("reads", self.reads),
             ("consistent reads", self.consistent),
@@ -186,6 +189,11 @@ impl Counts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Safety,
+    /// Members are absent. Waits until a request in a later decree is acknowledged: they may have voted up to this one.
+    BareMajority {
+        until: Instant,
+        decree: Decree,
+    },
     /// Waits until requests are acknowledged again: so many in all.
     Progress {
         until: Instant,
@@ -213,6 +221,8 @@ pub(super) struct World<'a> {
     pub(super) trace: Trace<'a>,
     pub(super) counts: Counts,
     pub(super) phase: Phase,
+    /// Members that must not start yet, although the cluster is healed.
+    pub(super) absent: Vec<usize>,
     /// What the first replica settled on.
     pub(super) set_identity: Option<SetId>,
     pub(super) requests: u64,
@@ -246,6 +256,7 @@ impl<'a> World<'a> {
             trace,
             counts: Counts::default(),
             phase: Phase::Safety,
+            absent: Vec::new(),
             set_identity: None,
             requests: 0,
             consistent_reads: 0,
@@ -394,7 +405,7 @@ impl<'a> World<'a> {
     }
 
     fn start(&mut self, node: usize) -> Check {
-        if self.nodes[node].process.is_some() {
+        if self.nodes[node].process.is_some() || self.absent.contains(&node) {
             return Ok(());
         }
         let healed = self.is_healed();

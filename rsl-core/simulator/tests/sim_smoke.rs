@@ -51,6 +51,25 @@ fn old_and_new_replicas_agree() {
     assert!(reached.legacy_restarts < 5, "an operator is hardly needed: {reached:?}");
 }
 
+/// [PROTO-103] A bare majority is enough to come back from any faults.
+#[test]
+fn a_majority_makes_progress_alone() {
+    let mut absent = 0;
+    for seed in 0..8 {
+        let outcome = simulate(seed, Profile::Minority, None);
+        assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile minority --log full");
+        absent += outcome.counts.absent;
+    }
+    assert!(absent > 4, "{absent} members stayed down");
+}
+
+/// [PROTO-26] [V7-20] In this run an unsynced vote survives a kill and replaces later votes, and the replica starts with the next
+/// vote of its own checkpoint. The checker must learn from the start which checkpoint that was.
+#[test]
+fn a_start_with_a_replaced_next_vote_is_accepted() {
+    assert_eq!(simulate(1_604_348, Profile::Nightly, None).violation, None);
+}
+
 /// The same seed gives the same run, event for event and line for line; another seed another one.
 #[test]
 fn a_seed_decides_everything() {

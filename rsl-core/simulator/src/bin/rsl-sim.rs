@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage] [--json] [--keep-going] [--jobs N]
-               [--no-shrink]
-       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage] [--log full]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority] [--json] [--keep-going]
+               [--jobs N] [--no-shrink]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
@@ -79,6 +79,7 @@ fn parse() -> Option<Options> {
                     "mixed" => Profile::Mixed,
                     "pipelining" => Profile::Pipelining,
                     "damage" => Profile::Damage,
+                    "minority" => Profile::Minority,
                     _ => return None,
                 };
             }
@@ -100,6 +101,7 @@ const fn name(profile: Profile) -> &'static str {
         Profile::Mixed => "mixed",
         Profile::Pipelining => "pipelining",
         Profile::Damage => "damage",
+        Profile::Minority => "minority",
     }
 }
 

@@ -1,0 +1,190 @@
+//! The liveness phase: the faults end, and the cluster has to acknowledge requests and come to equal states.
+
+use std::time::Duration;
+
+use super::app::SAVE;
+use super::checker::Violation;
+use super::disk::Crash;
+use super::plan::node_of;
+use super::process::Process;
+use super::world::{Check, Conditions, Event, Phase, World};
+use rsl_core::engine::Role;
+use rsl_core::types::Decree;
+
+/// Requests that must be acknowledged after the cluster was healed.
+const PROBES: u64 = 3;
+
+impl World<'_> {
+    /// From now on nothing goes wrong any more, and the cluster has to work.
+    pub(super) fn heal(&mut self) {
+        self.trace.note(self.now, &[21], || "everything is healed".to_owned());
+        if self.plan.loses_minority {
+            self.lose_minority();
+        } else {
+            self.demand_progress();
+        }
+        self.network.heal();
+        for node in 0..self.nodes.len() {
+            self.nodes[node].conditions = Conditions::default();
+            self.nodes[node].disk.set_full(false);
+            self.nodes[node].disk.set_broken(false);
+            if let Some(process) = &mut self.nodes[node].process {
+                process.fuse = None;
+                self.lift(node);
+                if let Some(end) = self.end(node).filter(|_| self.is_draining(node)) {
+                    self.drained(end);
+                }
+            } else {
+                let pause = self.rng.millis(0, 1_000);
+                self.after(pause, Event::Start(node));
+            }
+        }
+        self.after(Duration::from_millis(50), Event::Look);
+        if self.plan.models.contains(&true) {
+            self.after(self.plan.patience() / 2, Event::Care);
+        }
+    }
+
+    fn demand_progress(&mut self) {
+        let until = self.now + self.plan.patience();
+        self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + PROBES };
+    }
+
+    /// As many members as the set can spare lose their power, and stay down until the others have acknowledged a request.
+    fn lose_minority(&mut self) {
+        self.phase = Phase::BareMajority {
+            until: self.now + self.plan.patience(),
+            decree: self.checker.history.last_proposed(),
+        };
+        let mut members: Vec<usize> =
+            self.checker.history.members().into_iter().filter_map(node_of).collect();
+        while !members.is_empty() {
+            let node = members.swap_remove(self.rng.index(members.len()));
+            if self.can_spare(node) {
+                self.absent.push(node);
+                self.counts.absent += 1;
+                self.crash(node, Crash::Power, Duration::ZERO);
+            }
+        }
+    }
+
+    /// An operator restarts the old replicas that have not kept up: a shutdown can wait for itself [HARD-329], and a
+    /// learner can work off answers that are older than the files they speak of, for ever [HARD-372] [HARD-378].
+    pub(super) fn care(&mut self) -> Check {
+        let decree = self.checker.history.last_executed();
+        // After its restart an old replica does not serve decree 0 [HARD-369]. Another old one then tries to learn that from it
+        // instead of winning an election, until the operator stops the first one for a while.
+        let hides_decree_0 = |process: &Process| {
+            process.core.is_model() && process.core.status().log_range.min_decree_in_log == Decree(1)
+        };
+        let has_decree_0 = !self.plan.bootstrap;
+        for node in 0..self.nodes.len() {
+            let behind = |process: &Process| process.core.is_model() && process.execution.executed < decree;
+            if self.nodes[node].process.as_ref().is_some_and(behind) {
+                self.counts.legacy_restarts += 1;
+                self.crash(node, Crash::Kill, Duration::from_secs(1));
+            } else if has_decree_0
+                && decree == Decree::ZERO
+                && self.nodes[node].process.as_ref().is_some_and(hides_decree_0)
+            {
+                self.counts.legacy_restarts += 1;
+                self.keep_down(node, Crash::Kill, self.plan.patience() / 4);
+            }
+        }
+        self.after(self.plan.patience() / 2, Event::Care);
+        Ok(())
+    }
+
+    /// A replica that was drained is of no use any more.
+    fn is_draining(&self, node: usize) -> bool {
+        self.nodes[node].process.as_ref().is_some_and(|process| process.last_request.is_some())
+    }
+
+    /// Whether the liveness phase has reached its goal, or has failed to.
+    pub(super) fn look(&mut self) -> Check {
+        match self.phase {
+            Phase::Safety | Phase::Done => return Ok(()),
+            Phase::BareMajority { until, decree } => {
+                // A change of the configuration that was under way can leave too few members.
+                let are_needed = self.absent.iter().any(|node| !self.can_spare(*node));
+                if self.checker.answered > decree || are_needed {
+                    for node in std::mem::take(&mut self.absent) {
+                        self.after(Duration::ZERO, Event::Start(node));
+                    }
+                    self.demand_progress();
+                } else if self.now > until {
+                    return Err(self.stuck("the majority acknowledges no request"));
+                }
+            }
+            Phase::Progress { until, acknowledged } => {
+                if self.checker.acknowledged() >= acknowledged {
+                    let until = self.now + self.plan.patience();
+                    let decree = self.checker.history.last_chosen();
+                    self.phase = Phase::Convergence { until, decree };
+                } else if self.now > until {
+                    return Err(self.stuck("no request is acknowledged"));
+                }
+            }
+            Phase::Convergence { until, decree } => {
+                if self.rng.chance(10) {
+                    self.submit_special(SAVE, &[]);
+                }
+                if self.has_converged(decree) {
+                    self.phase = Phase::Done;
+                    return Ok(());
+                } else if self.now > until {
+                    return Err(self.stuck(&format!("not all have executed {decree}")));
+                }
+            }
+        }
+        self.after(Duration::from_millis(50), Event::Look);
+        Ok(())
+    }
+
+    /// There is one primary, and all members of its configuration have executed `decree`.
+    fn has_converged(&self, decree: Decree) -> bool {
+        let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
+        let leads = |node: &usize| process(*node).is_some_and(|process| process.core.role() == Role::Primary);
+        let liar = self.plan.liar;
+        let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
+        if leading.len() > 1 {
+            // A member that is heard wrongly may take itself for primary for long.
+            leading.retain(|node| Some(*node) != liar);
+        }
+        let [lead] = leading[..] else { return false };
+        let Some(primary) = process(lead) else { return false };
+        let members = primary.core.status().state_members;
+        let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
+        // A new member knows nobody but the primary until it has copied a checkpoint: it cannot ask another one. Neither
+        // can one that was removed and is added again.
+        let is_outside = |process: &Process| {
+            process.core.status().configuration == 0 || process.core.role() == Role::Inactive
+        };
+        let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
+        let has_it = |process: &Process| process.execution.executed >= decree || is_misled(process);
+        self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
+            && members.all(|node| Some(node) == liar || process(node).is_some_and(has_it))
+    }
+
+    fn stuck(&self, what: &str) -> Violation {
+        let state = |node: &super::world::Node| match &node.process {
+            None => "down".to_owned(),
+            Some(process) => {
+                let status = process.core.status();
+                format!(
+                    "{}{:?} v{} accepted {} promised {} passed {} executed {} log {:?}",
+                    if process.core.is_model() { "model " } else { "" },
+                    status.role,
+                    status.version,
+                    status.accepted,
+                    status.promised,
+                    status.passed,
+                    process.execution.executed,
+                    status.log_range,
+                )
+            }
+        };
+        let states: Vec<_> = self.nodes.iter().map(state).collect();
+        Violation::new("liveness", format!("{what} after {:?}: {}", self.plan.patience(), states.join("; ")))
+    }
+}
