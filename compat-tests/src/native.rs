@@ -46,6 +46,26 @@ pub fn target() -> PathBuf {
     root().join(std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from))
 }
 
+/// The cargo that runs us, at the top of the repository.
+#[must_use]
+pub fn cargo() -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    outside_of_cargo(command.current_dir(root()));
+    command
+}
+
+/// Removes the variables with which cargo describes a package to its programs. The build script of `ring` watches them: with
+/// other values, cargo compiles it again, and with it the whole library.
+pub(crate) fn outside_of_cargo(command: &mut Command) {
+    let describes = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes)) {
+        command.env_remove(name);
+    }
+}
+
+/// Makes `cargo build` reuse the build of all tests. Only with an example do dependencies have the same features as there.
+pub(crate) const AS_FOR_TESTS: [&str; 4] = ["--workspace", "--all-features", "--example", "counter"];
+
 /// A path below the target directory for a program of this thread: a test runs in a thread of its own.
 #[must_use]
 pub fn scratch(name: &str) -> PathBuf {
@@ -63,10 +83,10 @@ pub fn library(release: bool) -> Result<PathBuf> {
     if release && RELEASE_IS_BUILT.load(Ordering::Relaxed) {
         return Ok(target().join("release"));
     }
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(root()).args(["build", "--quiet"]);
+    let mut cargo = cargo();
+    cargo.args(["build", "--quiet"]);
     if !release && is_workspace_built() {
-        cargo.args(["--workspace", "--all-features", "--lib"]);
+        cargo.args(AS_FOR_TESTS).arg("--lib");
     } else {
         cargo.args(["--package", "rsl-ffi"]);
     }
@@ -112,8 +132,8 @@ pub fn rsl() -> Result<PathBuf> {
         if is_workspace_built() {
             return Ok(());
         }
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.current_dir(root()).args(["build", "--quiet", "--package", "migration", "--bin", "rsl"]);
+        let mut cargo = cargo();
+        cargo.args(["build", "--quiet", "--package", "migration", "--bin", "rsl"]);
         run(&mut cargo).map_err(|error| format!("{error:#}"))
     };
     BUILT.get_or_init(build).as_ref().map_err(|error| anyhow::anyhow!("{error}"))?;

@@ -1,7 +1,7 @@
 //! The five managed programs of the legacy source tree, compiled unchanged against our assembly and run on mono.
 //!
-//! They are not part of this repository: `RSL_LEGACY_SOURCE` names a checkout of the legacy source. Without it, or
-//! without mono, the tests count as ignored.
+//! They are not part of this repository: `RSL_LEGACY_SOURCE` names a checkout of the legacy source. Without it, the
+//! tests count as ignored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     let sources =
         std::env::var_os("RSL_LEGACY_SOURCE").map(|root| Path::new(&root).join("src/RSL/ManagedSrc"));
-    let sources = sources.filter(|path| path.is_dir() && managed::has_mono()).map(Arc::new);
+    let sources = sources.filter(|path| path.is_dir()).map(Arc::new);
     let tests: [(&str, Test); 4] = [
         ("legacy_source_sample_app_and_test_lib", sample_app),
         ("legacy_source_stress_app", stress_app),

@@ -68,11 +68,8 @@ pub(crate) fn run(args: Args) -> Result<bool> {
 
 /// The tests on mono alone, for `cargo xtask test`.
 pub(crate) fn step() -> Result<Outcome> {
-    let mono = Runtime::mono();
-    if mono.is_here {
-        managed::build_framework(false)?;
-    }
-    tests(&mono, false)
+    managed::build_framework(false)?;
+    tests(&Runtime::mono(), true)
 }
 
 /// Runs the tests of the bindings on a runtime; says what gets it where it is not.

@@ -46,13 +46,6 @@ pub(crate) fn check(steps: &mut Steps) {
     for way in [Way::PkgConfig, Way::CMake] {
         steps.run(&format!("installed library: {}", way.tool()), || {
             ensure!(installed, "nothing is installed");
-            if !has(way.tool()) {
-                println!(
-                    "skipped: {0} is missing: apt-get install -y --no-install-recommends {0}",
-                    way.tool()
-                );
-                return Ok(Outcome::skipped());
-            }
             for is_static in [false, true] {
                 let out =
                     place.join(format!("{}-{}", way.tool(), if is_static { "static" } else { "shared" }));
@@ -63,10 +56,6 @@ pub(crate) fn check(steps: &mut Steps) {
             Ok(Outcome::check(true))
         });
     }
-}
-
-pub(crate) fn has(tool: &str) -> bool {
-    Command::new(tool).arg("--version").output().is_ok_and(|output| output.status.success())
 }
 
 /// How the samples are built.

@@ -54,6 +54,7 @@ mod mutants;
 mod nightly;
 mod nuget;
 mod optimised;
+mod prerequisites;
 mod readme;
 mod sanitize;
 mod scenarios;

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::sources::root;
 use super::steps::{Outcome, Steps};
+use super::test::built_binary;
 use crate::native;
 use crate::sample::{Sample, counters_agree};
 
@@ -75,6 +76,8 @@ impl Service {
         // Optimising would take minutes and show nothing more.
         let quick = typed.join("\n").replace("cargo build --release", "cargo build");
         let quick = quick.replace("target/release", "target/debug");
+        // So would compiling this program again, with the settings of the test run.
+        let quick = quick.replace("cargo xtask", &format!("'{}'", built_binary("debug", "xtask").display()));
         native::run(&mut shell(&format!("set -e\n{quick}")))?;
         if let Some((run, _)) = start.split_once(" -- ") {
             // Cargo builds before it runs, which should not count as waiting for the service.
@@ -101,6 +104,7 @@ fn shell(script: &str) -> Command {
     let mut command = Command::new("sh");
     // The README knows one target directory.
     command.args(["-c", script]).current_dir(root()).env_remove("CARGO_TARGET_DIR");
+    native::outside_of_cargo(&mut command);
     if native::is_workspace_built() {
         command.env(native::RSL_IS_BUILT, "yes");
     }

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: everything that must pass before a change goes in.
 
+use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::Ordering;
@@ -9,8 +10,9 @@ use anyhow::{Context as _, Result, ensure};
 use super::sources::{files, root};
 use super::spec::Selection;
 use super::steps::{self, Outcome, Steps};
-use super::{clauses, dotnet, install, readme, test_programs, tidy, windows_headers};
+use super::{clauses, dotnet, install, prerequisites, readme, test_programs, tidy, windows_headers};
 use crate::native;
+pub(crate) use crate::native::cargo;
 
 /// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
 const COMPLETE: &[&str] =
@@ -19,11 +21,26 @@ const COMPLETE: &[&str] =
 /// The packages whose unit tests run on every system.
 pub(crate) const UNIT_TESTED: [&str; 5] = ["rsl-core", "rsl-sim", "legacy-model", "rsl-ffi", "migration"];
 
+/// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
+/// from scratch, and a panic names its line without them.
+const BUILD_SETTINGS: [(&str, &str); 3] = [
+    ("CARGO_INCREMENTAL", "0"),
+    ("CARGO_PROFILE_DEV_DEBUG", "false"),
+    ("CARGO_PROFILE_RELEASE_DEBUG", "false"),
+];
+
 /// Installs what is missing, runs the steps (all, or those with one of `only` in their name) and prints their summary. True
 /// when all passed.
 pub(crate) fn run(only: Vec<String>) -> Result<bool> {
+    let unset: Vec<_> = BUILD_SETTINGS.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
+    if !unset.is_empty() {
+        // Tests start cargo too, so every descendant needs the settings. Safe Rust sets variables for a child only.
+        let mut again = Command::new(env::current_exe()?);
+        again.args(env::args_os().skip(1)).envs(unset);
+        return Ok(again.status().context("xtask cannot start itself")?.success());
+    }
+    prerequisites::for_tests()?;
     let mut steps = Steps::only(only);
-    steps.run("tools", || tools().map(|()| Outcome::check(true)));
     steps.run("format", || steps::command(cargo().args(["fmt", "--all", "--check"])));
     steps.run("lints", || {
         let targets = ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features"];
@@ -63,12 +80,6 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     install::check(&mut steps);
     readme::add_steps(&mut steps);
     super::upgrades::usual(&mut steps, &rsl);
-    steps.run("persistent memory and RDMA devices", || {
-        println!(
-            "skipped: `cargo xtask guest` tests them in virtual machines; the tests above use stand-ins"
-        );
-        Ok(Outcome::skipped())
-    });
     Ok(steps.summary())
 }
 
@@ -105,30 +116,6 @@ pub(crate) fn own_tests(programs: &[&str]) -> Command {
 
 /// Where cargo puts a binary of the workspace.
 pub(crate) fn built_binary(profile: &str, name: &str) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), Into::into);
-    root().join(target).join(profile).join(format!("{name}{}", std::env::consts::EXE_SUFFIX))
-}
-
-/// The cargo that runs us, at the top of the repository.
-pub(crate) fn cargo() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(root());
-    command
-}
-
-/// Rust itself is checked by cargo (`rust-version`); rustfmt and clippy are added when a minimal profile left
-/// them out.
-fn tools() -> Result<()> {
-    for (tool, component) in [("fmt", "rustfmt"), ("clippy", "clippy")] {
-        let found = cargo().args([tool, "--version"]).output().is_ok_and(|output| output.status.success());
-        if found {
-            continue;
-        }
-        println!("installing {component}");
-        let status =
-            Command::new("rustup").args(["component", "add", component]).current_dir(root()).status();
-        let added = status.with_context(|| format!("{component} is missing and rustup cannot be started"))?;
-        ensure!(added.success(), "rustup could not add {component}");
-    }
-    Ok(())
+    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), Into::into);
+    root().join(target).join(profile).join(format!("{name}{}", env::consts::EXE_SUFFIX))
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::steps::{self, Outcome, Steps};
+use super::steps::{self, Steps};
 use crate::{managed, native};
 
 const TLS: &str = "--tls";
@@ -23,21 +23,10 @@ const WITH_TLS: [(&str, &str); 4] = [
     ("during-copy", "rust"),
 ];
 
-/// Plays the usual plans; without mono the one with the C# host is skipped.
+/// Plays the usual plans.
 pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
-    let mut plays = Vec::new();
-    for (plan, new, options) in USUAL {
-        let play = play(rsl, plan, new, options);
-        if new == "csharp" && !managed::has_mono() {
-            steps.run(&play.0, || {
-                println!("skipped: mono is not here: {}", managed::GET_MONO);
-                Ok(Outcome::skipped())
-            });
-        } else {
-            plays.push(play);
-        }
-    }
-    steps.after_build(|| build_hosts(false), plays);
+    let plays = USUAL.map(|(plan, new, options)| play(rsl, plan, new, options));
+    steps.after_build(|| build_hosts(false), plays.into());
 }
 
 /// Plays all plans with the Rust host, and each with one of the others; and random steps for ten minutes.
@@ -52,7 +41,7 @@ pub(crate) fn all(steps: &mut Steps, rsl: &Path, plans: &[String]) {
 
 fn build_hosts(release: bool) -> Result<()> {
     native::build_programs(release)?;
-    if managed::has_mono() { managed::build_framework(release) } else { Ok(()) }
+    managed::build_framework(release)
 }
 
 fn play(rsl: &Path, plan: &str, new: &str, options: &str) -> (String, Command) {

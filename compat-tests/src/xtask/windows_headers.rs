@@ -7,11 +7,12 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use super::prerequisites;
 use super::steps::Outcome;
-use crate::native::{self, Language, root};
+use crate::native::{Language, root};
 use crate::{services, windows};
 
-const CLANG: &str = "clang++-19";
+const CLANG: &str = prerequisites::CLANG.0;
 
 /// Standard headers that `cpp/msvc/stl.h` stands for.
 const STANDARD: &str =
@@ -40,17 +41,7 @@ pub(crate) fn check_usual() -> Result<Outcome> {
 }
 
 fn check_with(all: &[(&str, &[&str])]) -> Result<Outcome> {
-    for (compiler, package) in
-        [(CLANG, "clang-19"), ("x86_64-w64-mingw32-g++-posix", "g++-mingw-w64-x86-64-posix")]
-    {
-        if native::run(Command::new(compiler).arg("--version")).is_err() {
-            let mut install = Command::new("apt-get");
-            install
-                .args("-qq -o DPkg::Lock::Timeout=500 install -y --no-install-recommends".split(' '))
-                .arg(package);
-            native::run(install.env("DEBIAN_FRONTEND", "noninteractive"))?;
-        }
-    }
+    prerequisites::install(&[prerequisites::CLANG, prerequisites::MINGW])?;
     let directory = tempfile::tempdir()?;
     let names = services::write_names(directory.path())?;
     let with_names =

@@ -7,8 +7,9 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::install::{cmake, has, try_samples};
+use super::install::{cmake, try_samples};
 use super::linux::Processor;
+use super::prerequisites;
 use super::steps::Outcome;
 use super::{dist, install};
 use crate::native;
@@ -24,7 +25,7 @@ const MINGW: [&str; 4] = [
 
 /// Needs what `cargo xtask windows` built.
 pub(crate) fn check() -> Result<Outcome> {
-    ensure!(has("cmake"), "cmake is missing: apt-get install -y --no-install-recommends cmake");
+    prerequisites::install(&prerequisites::CMAKE)?;
     let place = native::target().join("windows-package");
     if place.exists() {
         fs::remove_dir_all(&place)?;
