@@ -1,6 +1,6 @@
 //! `rsl recover`: a new replica set from what is left of one that has lost its majority for good.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rsl_core::format::Identity;
-use rsl_core::storage::{Directory, Disk, Listing, OsDisk, PlannedStart, data_directory};
+use rsl_core::storage::{Directory, Disk, OsDisk, PlannedStart, Survivor, data_directory};
 use rsl_core::types::{DirectoryId, Node, SetId};
 
-use crate::convert::{List, give_members};
+use crate::convert::List;
 use crate::inspect::dir::WorkingDir;
-use crate::inspect::restart::{Members, Restart, refusal};
+use crate::inspect::legacy::is_host_directory;
+use crate::inspect::restart::{Members, is_usable, plan_start, refusal};
 use crate::inspect::survey::{journal_problem, require_directory};
 use crate::output;
 
@@ -40,12 +41,6 @@ pub struct Args {
     dry_run: bool,
 }
 
-/// A directory with which a replica would start.
-struct Survivor<'a> {
-    path: &'a Path,
-    start: PlannedStart,
-}
-
 impl Args {
     /// Recovers. The exit code says whether the new set can be started.
     #[must_use]
@@ -64,7 +59,8 @@ impl Args {
         let mut survivors = Vec::new();
         for path in &self.directories {
             match look_at(path).map_err(|error| named(path, &error))? {
-                Ok(start) => {
+                Ok(survivor) => {
+                    let start = survivor.start();
                     let accepted = start.accepted.position();
                     output::print_line(format_args!(
                         "{}: accepted decree {} under ballot {}, executes up to {}",
@@ -73,28 +69,23 @@ impl Args {
                         accepted.ballot.id,
                         start.executed
                     ));
-                    survivors.push(Survivor { path, start });
+                    survivors.push(survivor);
                 }
                 Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
             }
         }
-        // Whoever accepted a vote of a later ballot has everything that was chosen under earlier ones.
-        let known_most = |survivor: &Survivor<'_>| {
-            let accepted = survivor.start.accepted.position();
-            (accepted.ballot, accepted.decree)
-        };
-        let Some(best) = survivors.iter().max_by_key(|survivor| known_most(survivor)) else {
+        let Some(best) = Survivor::best(&survivors) else {
             output::print_line("no directory can be used: restore a backup (docs/RECOVERY.md)");
             return Ok(false);
         };
-        let last = best.start.accepted.decree();
-        if let Some(missing) = best.start.relearn {
+        let last = best.start().accepted.decree();
+        if let Some(missing) = best.start().relearn {
             output::print_line(format_args!(
                 "Lost: votes up to decree {}, which this member had accepted and no longer has.",
                 missing.decree
             ));
         }
-        output::print_line(format_args!("\nThe new set continues from {}.", best.path.display()));
+        output::print_line(format_args!("\nThe new set continues from {}.", best.path().display()));
         output::print_line(format_args!(
             "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
              Decree {last} itself counts as accepted by the set, although it may not have been."
@@ -103,12 +94,12 @@ impl Args {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
         };
-        self.warn_about_old_addresses(&best.start, nodes);
+        self.warn_about_old_addresses(best.start(), nodes);
         if self.dry_run {
             output::print_line("Nothing was written, because of --dry-run.");
             return Ok(true);
         }
-        make_set(best.path, nodes, into)
+        make_set(best, nodes, into)
     }
 
     /// A legacy member that returns knows nothing of identities.
@@ -132,22 +123,22 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 }
 
 /// Where a replica would start with this directory, or why it would not.
-fn look_at(path: &Path) -> io::Result<Result<PlannedStart, String>> {
+fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
     if let Some(problem) = journal_problem(path) {
         // This directory may know most, so no other one is chosen in its place.
         return Err(io::Error::other(problem));
     }
     let directory = WorkingDir::open(path)?;
-    let restart = Restart::of(&directory, &Members::Assumed)?;
-    if let Some(why) = refusal(&directory, &restart.ours) {
+    if let Some(why) = refusal(&directory, &plan_start(&directory, &Members::Assumed)?) {
         return Ok(Err(why));
     }
-    Ok(restart.start().cloned())
+    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), is_host_directory(&directory)?);
+    Survivor::examine(&disk, path, &mut |state| is_usable(state, host)).map(Ok)
 }
 
 /// Makes the directories of the new members. They are complete before they get their names.
-fn make_set(from: &Path, nodes: &[Node], into: &Path) -> io::Result<bool> {
+fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     fs::create_dir_all(into)?;
     let mut directories = Vec::new();
@@ -159,20 +150,17 @@ fn make_set(from: &Path, nodes: &[Node], into: &Path) -> io::Result<bool> {
         directories.push((node, directory));
     }
     let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
-    let seed = stage.path().join("seed");
-    copy(from, &seed)?;
-    let problems = give_members(&seed, nodes.to_vec())?;
-    for problem in &problems {
-        output::print_line(format_args!("problem  {problem}"));
-    }
-    if !problems.is_empty() {
-        return Ok(false);
-    }
     let set = SetId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     for (node, directory) in &directories {
         let staged = stage.path().join(node.id.to_string());
-        copy(&seed, &staged)?;
+        match from.make_member(&disk, &staged, nodes) {
+            Err(problem) if problem.kind() == io::ErrorKind::InvalidInput => {
+                output::print_line(format_args!("problem  {problem}"));
+                return Ok(false);
+            }
+            made => made?,
+        }
         let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
         let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
         let opened = Directory::open(Arc::clone(&disk), &staged).map_err(io::Error::other)?;
@@ -186,18 +174,6 @@ fn make_set(from: &Path, nodes: &[Node], into: &Path) -> io::Result<bool> {
         "\nCopy each directory to its machine, and start the members with their new ids and addresses. The set has the identity {set}."
     ));
     Ok(true)
-}
-
-/// Copies the history of a directory, durably. What the member had promised to others, or wanted to learn from them, is
-/// left out: they are gone, and a member that waits for them would never vote.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
-    for name in Listing::read(&OsDisk, from)?.history() {
-        let copied =
-            fs::copy(from.join(&name), to.join(&name)).and_then(|_| File::open(to.join(&name))?.sync_all());
-        copied.map_err(|error| named(&from.join(&name), &error))?;
-    }
-    OsDisk.sync_dir(to)
 }
 
 fn random() -> io::Result<[u8; 16]> {

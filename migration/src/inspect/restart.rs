@@ -145,7 +145,7 @@ pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
 }
 
 /// Whether the application loads a state: the reference host's judgement is known, another one reads to the end.
-fn is_usable(state: &mut CheckpointReader, host: bool) -> bool {
+pub(crate) fn is_usable(state: &mut CheckpointReader, host: bool) -> bool {
     let length = state.len();
     let accepted = match Payload::read_data(&mut *state, length) {
         Ok(Payload::Host(_)) => true,

@@ -30,6 +30,8 @@
 //! | `offline_replay.rs` | [`offline_replay()`]: executes the history up to a decree without writing to it |
 //! | `rewrite.rs` | creates and changes checkpoint files while no replica uses them |
 //! | `log_update.rs` | truncates and changes log files while no replica uses them |
+//! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
+//! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
 //! | `tests/` | the tests |
 //!
 //! # Threads
@@ -47,6 +49,7 @@
 
 mod checkpoint_reader;
 mod checkpoint_writer;
+mod conversion;
 mod directory;
 mod disk;
 mod header_check;
@@ -56,6 +59,7 @@ mod log_index;
 mod log_update;
 mod log_writer;
 mod mem;
+mod new_set;
 mod offline_replay;
 #[cfg(feature = "runtime")]
 mod os;
@@ -71,6 +75,7 @@ mod sys;
 
 pub use checkpoint_reader::{CheckpointError, CheckpointReader};
 pub use checkpoint_writer::{CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, copy_checkpoint};
+pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file, write_anew};
 pub use identity::{IdentityAtStart, read_identity};
@@ -82,6 +87,7 @@ pub use log_index::{IndexedLog, LogIndex, ReadBackError, Segment};
 pub use log_update::{LogUpdateError, cut_log, log_end, update_log};
 pub use log_writer::{AppendLog, LogWriteError, LogWriter};
 pub use mem::MemDisk;
+pub use new_set::{Survivor, give_members};
 pub use offline_replay::{Replayed, SaveReplayError, offline_replay, save_offline_replay};
 #[expect(deprecated, reason = "earlier names keep working")]
 pub use offline_replay::{RerunSaveError, rerun, save_rerun};

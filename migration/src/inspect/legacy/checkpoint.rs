@@ -38,7 +38,7 @@ impl From<io::Error> for Refusal {
 }
 
 /// Whether the application is the reference host, whose verdict on a body is known: a checkpoint looks like its own.
-pub(in crate::inspect) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
+pub(crate) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
     for &decree in dir.checkpoints.iter().rev() {
         let path = dir.checkpoint(decree);
         if let Ok(checkpoint) = Checkpoint::open(&path)

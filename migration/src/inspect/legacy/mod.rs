@@ -14,7 +14,7 @@ use rsl_core::wire::Message;
 
 use super::dir::WorkingDir;
 use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record, is_logged};
-pub(super) use checkpoint::is_host_directory;
+pub(crate) use checkpoint::is_host_directory;
 use checkpoint::{Loaded, Refusal, has_long_cookie, kills, open_checkpoint, vote_members};
 
 /// The buffer that a record is read into unless it is longer, in bytes.

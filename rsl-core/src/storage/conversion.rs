@@ -1,0 +1,275 @@
+//! Changes the files of a stopped replica for another version, other members or a legacy replica: `rsl convert`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::checkpoint_reader::CheckpointReader;
+use super::directory::Listing;
+use super::disk::{Disk, OpenMode};
+use super::journal::{read_journal_mark, recover_from_journal};
+use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
+use super::new_set::Survivor;
+use super::rewrite::{change_checkpoint, change_set, changed_header};
+use crate::format::{FileName, IDENTITY_FILE, JOURNAL_FILE, LogScanner, Record, Step, Tail};
+use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
+
+/// What is to be changed in a directory.
+#[non_exhaustive]
+pub struct Conversion<'a> {
+    disk: &'a Arc<dyn Disk>,
+    dir: &'a Path,
+    /// Cut every log after its last record.
+    pub truncate: bool,
+    /// Make the directory the start of a new set with these members.
+    pub members: Option<Vec<Node>>,
+    /// The version for the checkpoints.
+    pub checkpoint_version: Option<ProtocolVersion>,
+    /// Other members for the logged reconfigurations of these decrees.
+    pub log_members: Vec<(Decree, Vec<Node>)>,
+}
+
+impl fmt::Debug for Conversion<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Conversion").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+/// One file that is changed.
+#[derive(Debug)]
+enum Change {
+    Cut { log: Decree, at: u64, bytes: u64, tail: &'static str },
+    Checkpoint { decree: Decree, from: ProtocolVersion, to: Option<ProtocolVersion>, members: MemberSet },
+    Log { log: Decree, votes: usize },
+    Identity,
+    Journal,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Change::Cut { log, at, bytes, tail } => {
+                write!(f, "{}: {bytes} bytes of {tail} cut at {at}", FileName::Log(*log))
+            }
+            Change::Checkpoint { decree, from, to, members } => {
+                let (name, count) = (FileName::Checkpoint(*decree), members.nodes.len());
+                write!(f, "{name}: version {from} to {}, {count} members", to.unwrap_or(*from))
+            }
+            Change::Log { log, votes } => {
+                write!(f, "{}: members of {votes} reconfiguration votes", FileName::Log(*log))
+            }
+            Change::Journal => write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal"),
+            Change::Identity => write!(f, "{IDENTITY_FILE}: removed, the directory begins a new set"),
+        }
+    }
+}
+
+/// What a [`Conversion`] will do, and what prevents it.
+#[derive(Debug, Default)]
+pub struct ConversionPlan {
+    changes: Vec<Change>,
+    /// New members of the logged reconfigurations.
+    sets: BTreeMap<Decree, MemberSet>,
+    /// What prevents the conversion, one line for each problem.
+    pub problems: Vec<String>,
+}
+
+impl ConversionPlan {
+    /// One line for each change.
+    #[must_use]
+    pub fn changes(&self) -> Vec<String> {
+        self.changes.iter().map(ToString::to_string).collect()
+    }
+}
+
+impl<'a> Conversion<'a> {
+    /// A conversion that only makes the directory independent of its journal.
+    #[must_use]
+    pub fn new(disk: &'a Arc<dyn Disk>, dir: &'a Path) -> Conversion<'a> {
+        Conversion {
+            disk,
+            dir,
+            truncate: false,
+            members: None,
+            checkpoint_version: None,
+            log_members: Vec::new(),
+        }
+    }
+
+    /// Checks all files. Only reads.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn plan(&self) -> io::Result<ConversionPlan> {
+        let mut plan = ConversionPlan::default();
+        if read_journal_mark(&**self.disk, self.dir)?.is_some() {
+            // First of all: a later start would repeat the journal's writes in logs that have changed.
+            plan.changes.push(Change::Journal);
+        }
+        let listing = Listing::read(&**self.disk, self.dir)?;
+        if self.truncate {
+            for log in &listing.logs {
+                self.plan_cut(*log, &mut plan);
+            }
+        }
+        if self.members.is_some() || !self.log_members.is_empty() {
+            let survivor = Survivor::examine(self.disk, self.dir, &mut |state| state.verify_rest().is_ok())?;
+            let is_read = |log: Decree| survivor.start().logs.iter().any(|file| file.name == log);
+            self.plan_log_members(&listing.logs, &is_read, &mut plan)?;
+        }
+        if self.members.is_some() && listing.entries.iter().any(|entry| entry.name == IDENTITY_FILE) {
+            plan.changes.push(Change::Identity);
+        }
+        if self.members.is_some() || self.checkpoint_version.is_some() {
+            for decree in &listing.checkpoints {
+                self.plan_checkpoint(*decree, &mut plan);
+            }
+        }
+        Ok(plan)
+    }
+
+    fn path(&self, name: FileName) -> PathBuf {
+        self.dir.join(name.to_string())
+    }
+
+    fn plan_cut(&self, log: Decree, plan: &mut ConversionPlan) {
+        let end = match log_end(&**self.disk, &self.path(FileName::Log(log))) {
+            Ok(end) => end,
+            Err(error) => return plan.problems.push(error.to_string()),
+        };
+        let tail = match &end.tail {
+            Tail::Clean => return,
+            Tail::Zeros => "zeroes",
+            Tail::PartialPage { .. } => "a part of a page",
+            Tail::Torn(_) | Tail::Headless => "a torn record",
+            Tail::Damaged(record) => {
+                let (name, decree) = (FileName::Log(log), record.header.decree);
+                return plan.problems.push(format!(
+                    "{name} at {}: the last record (decree {decree}) is complete but damaged; it may have been acknowledged",
+                    end.offset
+                ));
+            }
+        };
+        plan.changes.push(Change::Cut { log, at: end.offset, bytes: end.size - end.offset, tail });
+    }
+
+    /// A reconfiguration that a restart executes would bring the old members back. `is_read` says which logs a restart reads:
+    /// damage in the others is no problem.
+    fn plan_log_members(
+        &self,
+        logs: &[Decree],
+        is_read: &dyn Fn(Decree) -> bool,
+        plan: &mut ConversionPlan,
+    ) -> io::Result<()> {
+        let mut missing: Vec<_> = self.log_members.iter().collect();
+        for log in logs {
+            let path = self.path(FileName::Log(*log));
+            let file = self.disk.open(&path, OpenMode::Read)?;
+            let mut scanner = LogScanner::new(&*file)?;
+            let mut votes = 0;
+            loop {
+                let record = match scanner.step() {
+                    Ok(Step::Record { record, .. }) => record,
+                    Ok(Step::End(_)) => break,
+                    Err(_) if self.log_members.is_empty() && !is_read(*log) => {
+                        votes = 0;
+                        break;
+                    }
+                    Err(fault) => {
+                        plan.problems.push(format!("{}: {fault}", FileName::Log(*log)));
+                        break;
+                    }
+                };
+                let Record::Vote(vote) = record else { continue };
+                let Some(old) = vote.reconfiguration() else { continue };
+                let decree = vote.decree();
+                let named = self.log_members.iter().find(|named| named.0 == decree).map(|named| &named.1);
+                let Some(nodes) = named.or(self.members.as_ref()) else { continue };
+                missing.retain(|missing| missing.0 != decree);
+                if named.is_none() && *nodes == old.nodes {
+                    continue;
+                }
+                votes += 1;
+                let set = MemberSet { nodes: nodes.clone(), cookie: old.cookie.clone() };
+                if let Err(error) = set.verify(vote.version()) {
+                    plan.problems.push(format!("decree {decree}: {error}"));
+                }
+                plan.sets.insert(decree, set);
+            }
+            if votes > 0 {
+                plan.changes.push(Change::Log { log: *log, votes });
+                // The rewrite would refuse this log. Refuse now, before other files are changed.
+                if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&**self.disk, &path) {
+                    plan.problems.push(error.to_string());
+                }
+            }
+        }
+        let missing =
+            missing.iter().map(|missing| format!("no log has a reconfiguration at decree {}", missing.0));
+        plan.problems.extend(missing);
+        Ok(())
+    }
+
+    fn plan_checkpoint(&self, decree: Decree, plan: &mut ConversionPlan) {
+        let path = self.path(FileName::Checkpoint(decree));
+        let reader = CheckpointReader::open(&**self.disk, &path).and_then(|mut reader| {
+            reader.expect_decree(decree)?;
+            reader.verify_rest()?;
+            Ok(reader)
+        });
+        let reader = match reader {
+            Ok(reader) => reader,
+            Err(error) => return plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),
+        };
+        let header = reader.header();
+        let known = header.configuration.as_ref().map(|configuration| &configuration.members);
+        let cookie = known.map(|members| members.cookie.clone()).unwrap_or_default();
+        let nodes = match (&self.members, known) {
+            (Some(list), _) => list.clone(),
+            (None, Some(known)) => known.nodes.clone(),
+            (None, None) => Vec::new(),
+        };
+        let members = MemberSet { nodes, cookie };
+        let to = self.checkpoint_version;
+        // Version 4 is the layout of 5 and 6, too.
+        let to =
+            to.filter(|to| to.has_string_ids() != header.version.has_string_ids() || header.version < *to);
+        let proposed = header.next_vote.reconfiguration().zip(self.members.as_ref());
+        let proposes_others = proposed.is_some_and(|(set, list)| set.nodes != *list);
+        let changes = to.is_some() || proposes_others || known.is_none_or(|known| **known != members);
+        match changed_header(header, to, members.clone()) {
+            Err(error) => plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),
+            Ok(_) if changes => {
+                plan.changes.push(Change::Checkpoint { decree, from: header.version, to, members })
+            }
+            Ok(_) => {}
+        }
+    }
+
+    /// Makes the planned changes. The caller holds the lock of the directory.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn perform(&self, plan: &ConversionPlan) -> io::Result<()> {
+        for change in &plan.changes {
+            match change {
+                Change::Cut { log, .. } => {
+                    cut_log(&**self.disk, &self.path(FileName::Log(*log))).map_err(io::Error::other)?;
+                }
+                Change::Log { log, .. } => {
+                    update_log(self.disk, self.dir, *log, &plan.sets).map_err(io::Error::other)?;
+                }
+                Change::Journal => recover_from_journal(&**self.disk, self.dir)?,
+                Change::Identity => self.disk.remove(&self.dir.join(IDENTITY_FILE))?,
+                Change::Checkpoint { decree, to, members, .. } => {
+                    let path = self.path(FileName::Checkpoint(*decree));
+                    let change = if self.members.is_some() { change_set } else { change_checkpoint };
+                    change(self.disk, &path, *to, members.clone()).map_err(io::Error::other)?;
+                }
+            }
+        }
+        self.disk.sync_dir(self.dir)
+    }
+}
