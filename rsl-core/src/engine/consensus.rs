@@ -30,6 +30,8 @@ pub trait Consensus: Sized + Send {
     /// Sets how long a primary waits for an answer of a majority, or for its log, before it steps down
     /// [HARD-323]. A core without such a limit ignores the call.
     fn set_majority_timeout(&mut self, _: Duration) {}
+    /// Whether a primary that hands over continues; see [`Engine::step_down_in_place`]. A core that cannot do this stops.
+    fn step_down_in_place(&mut self, _: bool) {}
     /// The highest ballot that the replica has promised.
     fn promised(&self) -> Ballot {
         self.status().promised
@@ -112,6 +114,10 @@ impl Consensus for Engine {
 
     fn set_majority_timeout(&mut self, limit: Duration) {
         Engine::set_majority_timeout(self, limit);
+    }
+
+    fn step_down_in_place(&mut self, yes: bool) {
+        Engine::step_down_in_place(self, yes);
     }
 
     fn promised(&self) -> Ballot {

@@ -158,6 +158,8 @@ pub struct Engine {
     pub(super) queue: Queue,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
     pub(super) relinquishing: bool,
+    /// When that vote is chosen, the replica continues as a secondary instead of ending [HARD-321].
+    pub(super) steps_down_in_place: bool,
     /// A request with `last_decree` was queued: this primary takes no further request [PROTO-99].
     pub(super) draining: bool,
     /// How long the primary has waited for its majority and its log.
@@ -265,6 +267,7 @@ impl Engine {
             flight: Flight::default(),
             queue: Queue::default(),
             relinquishing: false,
+            steps_down_in_place: false,
             draining: false,
             leadership: Leadership::default(),
             execution_held: false,

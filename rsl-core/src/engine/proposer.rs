@@ -133,6 +133,12 @@ impl Engine {
         });
     }
 
+    /// Whether a primary that has given up leadership continues as a secondary. By default it stops with
+    /// [`StopReason::Relinquished`], as a legacy replica does [HARD-321].
+    pub const fn step_down_in_place(&mut self, yes: bool) {
+        self.steps_down_in_place = yes;
+    }
+
     /// Queues a vote that gives up leadership [PROTO-113]. Ignored if no other member can take over [HARD-564],
     /// and below version 5 [PROTO-46].
     pub(super) fn on_relinquish(&mut self) {
@@ -292,7 +298,7 @@ impl Engine {
         self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
         if chosen.vote.reconfiguration().is_some() {
             self.decide(&chosen.vote, chosen.proposal);
-        } else if chosen.vote.relinquish() {
+        } else if chosen.vote.relinquish() && !self.steps_down_in_place {
             self.abort(chosen.proposal, AbortReason::ShuttingDown);
             self.shut_down(StopReason::Relinquished);
         } else {
@@ -304,6 +310,12 @@ impl Engine {
             self.pass(chosen.vote, chosen.proposal.tokens, chosen.proposal.change);
             if recovered {
                 self.apply(Apply::PrimaryRecovered);
+            }
+            if self.relinquishing {
+                // The others call an election at once. This replica stands only if they elect nobody [HARD-321].
+                self.election_at = Some(self.now + self.election_delay);
+                self.become_secondary();
+                self.demote();
             }
         }
     }

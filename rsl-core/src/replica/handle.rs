@@ -195,8 +195,8 @@ impl Replica {
     }
 
     /// Relinquishes leadership. After a majority has accepted, the replica ends with `StopReason::Relinquished`
-    /// [API-86]. The call is ignored if the replica is not primary, the version is below 5, or no other member can
-    /// take over [HARD-564].
+    /// [API-86], or [steps down in place](super::Setup::step_down_in_place). The call is ignored if the replica is not
+    /// primary, the version is below 5, or no other member can take over [HARD-564].
     pub fn relinquish_primary(&self) {
         let shared = self.shared();
         if shared.admission.relinquish() {

@@ -27,6 +27,7 @@ pub struct Setup {
     pub(super) independent_heartbeat: bool,
     pub(super) listen_on_all: bool,
     pub(super) reload_in_place: bool,
+    pub(super) step_down_in_place: bool,
     pub(super) accept_all_messages: bool,
     pub(super) zeroed_log: bool,
     pub(super) pipelining: bool,
@@ -75,6 +76,7 @@ impl Setup {
             independent_heartbeat: false,
             listen_on_all: false,
             reload_in_place: false,
+            step_down_in_place: false,
             accept_all_messages: false,
             zeroed_log: false,
             pipelining: false,
@@ -143,6 +145,14 @@ impl Setup {
     #[must_use]
     pub fn reload_in_place(mut self, yes: bool) -> Setup {
         self.reload_in_place = yes;
+        self
+    }
+
+    /// Sets whether a primary that has relinquished leadership continues as a secondary and keeps its state. It aborts its
+    /// requests and calls `notify_status(false)`, and neither ends nor calls `load_state` [HARD-321]. Default false.
+    #[must_use]
+    pub fn step_down_in_place(mut self, yes: bool) -> Setup {
+        self.step_down_in_place = yes;
         self
     }
 

@@ -342,6 +342,7 @@ fn parts<C: Consensus>(
     if let Some(limit) = setup.majority_timeout {
         engine.set_majority_timeout(limit);
     }
+    engine.step_down_in_place(setup.step_down_in_place);
     let transfers = Transfers {
         shared: Arc::clone(shared),
         files: Arc::clone(&files),

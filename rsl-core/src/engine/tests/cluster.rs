@@ -115,6 +115,31 @@ fn a_relinquishing_primary_hands_over() {
     cluster.check_agreement();
 }
 
+/// With the switch, a primary that gives up leadership continues as a secondary. Its successor may need its vote, and may hand
+/// back at once [HARD-321].
+#[test]
+fn a_relinquishing_primary_steps_down_in_place() {
+    for (members, pipelining) in [(2, false), (3, false), (2, true), (3, true)] {
+        let (mut cluster, mut primary) = elected(members);
+        for replica in cluster.replicas.values_mut() {
+            replica.engine.step_down_in_place(true);
+            replica.engine.allow_pipelining(pipelining);
+        }
+        for _ in 0..4 {
+            let last = primary;
+            cluster.replicas.get_mut(&last).unwrap().command(Command::RelinquishPrimary);
+            cluster.run_until(Duration::from_secs(3), |cluster| {
+                cluster.primary().is_some_and(|primary| primary != last)
+            });
+            primary = cluster.primary().unwrap();
+            assert_eq!(cluster.replicas[&last].stopped, None);
+            assert!(!cluster.replicas[&last].engine.is_primary());
+        }
+        assert_eq!(cluster.replicas[&primary].engine.is_pipelining(), pipelining);
+        cluster.check_agreement();
+    }
+}
+
 /// An idle primary proposes an empty vote every heartbeat interval, and every peer accepts it, long before the
 /// smallest election delay is over [PROTO-110] [PROTO-112] [PROTO-178].
 #[test]
