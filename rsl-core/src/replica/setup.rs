@@ -300,6 +300,12 @@ impl Setup {
         self
     }
 
+    /// What [`tls`](Self::tls) has set.
+    #[cfg(feature = "async")]
+    pub(crate) const fn tls_settings(&self) -> &Tls {
+        &self.tls
+    }
+
     /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2]
     /// [WIRE-3].
     pub(super) const fn local_ip(&self) -> Ipv4Addr {

@@ -9,10 +9,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::handle::blocking;
-use super::machine::{CHECKPOINT_REQUEST, Reply};
+use super::machine::{CHECKPOINT_REQUEST, Change, Reply, cookie_of};
 use super::settings::member_set;
 use super::{Application, ChangeError, Member, Replicated, WriteError};
-use crate::net::learn::{LearnTimeouts, status};
+use crate::net::learn::{LearnTimeouts, status_with};
+use crate::net::tls::Tls;
 use crate::replica::{Refused, default_resolve};
 use crate::storage::{
     CheckpointReader, DirectoryError, Disk, OsDisk, RewriteError, change_set, data_directory,
@@ -54,11 +55,15 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// When there is such a member already, or this member does not lead.
     pub async fn add_member(&self, member: Member) -> Result<(), ChangeError> {
-        let mut members = self.members();
-        if members.iter().any(|known| known.id() == member.id()) {
-            return Err(ChangeError::Member(format!("there is a member {} already", member.id())));
-        }
-        members.push(member.clone());
+        let added = member.clone();
+        let add = move |mut members: Vec<Member>| {
+            if members.iter().any(|known| known.id() == added.id()) {
+                return Err(ChangeError::Member(format!("there is a member {} already", added.id())));
+            }
+            members.push(added.clone());
+            Ok(members)
+        };
+        add(self.members())?;
         let status = self.0.replica.status();
         if status
             .is_some_and(|status| status.is_primary && status.log_range.checkpointed_decree == Decree::ZERO)
@@ -67,7 +72,8 @@ impl<A: Application> Replicated<A> {
             // to save one.
             self.checkpoint().await?;
         }
-        let decree = self.change(&members).await?;
+        let decree = self.change(add).await?;
+        let tls = self.0.tls.clone();
         let progress = self.watch();
         let mut node = member.node;
         // Dropped with this future.
@@ -75,13 +81,19 @@ impl<A: Application> Replicated<A> {
         let waits = Arc::downgrade(&caller);
         let wait = move || {
             while waits.strong_count() > 0 && !progress.borrow().has_ended {
-                if default_resolve(&mut node) && has_reached(&node, decree) {
-                    return;
+                if default_resolve(&mut node) && has_reached(&node, decree, &tls) {
+                    return true;
                 }
                 std::thread::sleep(LOOK);
             }
+            false
         };
-        blocking(wait).await.map_err(|error| ChangeError::Member(error.to_string()))
+        match blocking(wait).await {
+            Ok(true) => Ok(()),
+            // The member is added, but nobody has seen it catch up.
+            Ok(false) => Err(WriteError::Unknown(None).into()),
+            Err(error) => Err(ChangeError::Member(error.to_string())),
+        }
     }
 
     /// Removes a member. Its replica stays inactive until it is ended. Only the leader can do this; to remove the leader, transfer
@@ -90,33 +102,48 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// When there is no such member, or this member does not lead.
     pub async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
-        let mut members = self.members();
-        let before = members.len();
-        members.retain(|member| member.id() != id);
-        if members.len() == before || members.is_empty() {
-            return Err(ChangeError::Member(format!(
-                "member {id} cannot be removed: the members are {:?}",
-                self.ids()
-            )));
-        }
-        self.change(&members).await.map(drop)
+        let remove = move |members: Vec<Member>| {
+            let left: Vec<Member> = members.iter().filter(|member| member.id() != id).cloned().collect();
+            if left.len() == members.len() || left.is_empty() {
+                let ids: Vec<String> = members.iter().map(|member| member.id().to_string()).collect();
+                return Err(ChangeError::Member(format!(
+                    "member {id} cannot be removed: the members are {ids:?}"
+                )));
+            }
+            Ok(left)
+        };
+        self.change(remove).await.map(drop)
     }
 
-    fn ids(&self) -> Vec<String> {
-        self.members().iter().map(|member| member.id().to_string()).collect()
-    }
-
-    async fn change(&self, members: &[Member]) -> Result<Decree, ChangeError> {
+    /// Proposes what `edit` makes of the members. It gets them after all waiting, because a list from before would undo the changes
+    /// that were made meanwhile.
+    async fn change(
+        &self,
+        edit: impl FnOnce(Vec<Member>) -> Result<Vec<Member>, ChangeError> + Send + 'static,
+    ) -> Result<Decree, ChangeError> {
+        let turn = Arc::clone(&self.0.changing).lock_owned().await;
         let (sender, changed) = oneshot::channel();
-        let (replica, machine) = (&self.0.replica, &self.0.machine);
-        let cookie = machine.expect_change(sender);
-        if let Err(refused) = replica.change_configuration(member_set(members), cookie) {
-            drop(machine.take_change(cookie));
-            return Err(match refused {
-                Refused::InvalidParameter => ChangeError::Member("the members cannot be used".to_owned()),
-                _ => WriteError::NotLeader(self.leader()).into(),
-            });
-        }
+        let this = self.clone();
+        let propose = move || {
+            let (replica, machine) = (&this.0.replica, &this.0.machine);
+            // Only a leader is sure to know the present members.
+            let leads = replica.is_primary();
+            let members = member_set(&edit(this.members())?);
+            if !leads {
+                return Err(WriteError::NotLeader(this.leader()).into());
+            }
+            let cookie = machine.expect_change(Change { sender, _turn: turn });
+            if let Err(refused) = replica.change_configuration(members, cookie) {
+                let error = match refused {
+                    Refused::InvalidParameter => ChangeError::Member("the members cannot be used".to_owned()),
+                    _ => WriteError::NotLeader(this.leader()).into(),
+                };
+                machine.end_change(cookie, Err(error));
+            }
+            Ok::<(), ChangeError>(())
+        };
+        // The replica may ask the added members before it returns.
+        blocking(propose).await.map_err(|error| ChangeError::Member(error.to_string()))??;
         changed.await.unwrap_or_else(|_| Err(WriteError::Unknown(self.leader()).into()))
     }
 
@@ -127,33 +154,59 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write).
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
-        let Reply::Checkpoint(decree) = self.replicate(CHECKPOINT_REQUEST).await? else {
+        let Reply::Checkpoint(decree, term) = self.submit(CHECKPOINT_REQUEST, cookie_of)?.await? else {
             unreachable!("only commands have an answer")
         };
-        match self.0.machine.checkpoint_of(decree).await {
+        match self.0.machine.checkpoint_of(decree, term).await {
             Some(path) => Ok(path),
             None if self.has_ended() => Err(WriteError::Stopped),
             None => Err(WriteError::Unknown(self.leader())),
         }
     }
 
-    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it.
+    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is
+    /// replaced only when the new one is complete, verified and durable, so its directory needs room for both.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), WriteError> {
         let (checkpoint, path) = (self.checkpoint().await?, path.into());
-        let copy = move || -> io::Result<()> {
-            let mut backup = fs::File::create(&path)?;
-            io::copy(&mut fs::File::open(checkpoint)?, &mut backup)?;
-            backup.sync_all()
-        };
-        blocking(copy).await.and_then(|copied| copied).map_err(WriteError::Backup)
+        let copied = blocking(move || replace_backup(&checkpoint, &path)).await;
+        copied.and_then(|copied| copied).map_err(WriteError::Backup)
     }
 }
 
+/// Copies a checkpoint to a new file beside `path`, which then takes that name. It keeps the permissions of the file that it
+/// replaces, and a symbolic link is followed.
+pub(super) fn replace_backup(checkpoint: &Path, path: &Path) -> io::Result<()> {
+    let (path, before) = match fs::metadata(path) {
+        Ok(before) if before.is_file() => (fs::canonicalize(path)?, Some(before.permissions())),
+        Ok(_) => return Err(io::Error::other(format!("{} is not a regular file", path.display()))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (std::path::absolute(path)?, None),
+        Err(error) => return Err(error),
+    };
+    let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    // Several backups may run at once.
+    let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+    let temporary = directory.join(format!("rsl-backup-{number:016x}.tmp"));
+    let mut copy = fs::File::create_new(&temporary)?;
+    let replace = || {
+        before.map_or(Ok(()), |permissions| copy.set_permissions(permissions))?;
+        io::copy(&mut fs::File::open(checkpoint)?, &mut copy)?;
+        copy.sync_all()?;
+        drop(copy);
+        // Reading verifies the checksums. The checkpoint may have been damaged since it was saved.
+        let mut state = CheckpointReader::open(&OsDisk, &temporary).map_err(io::Error::other)?;
+        io::copy(&mut state, &mut io::sink())?;
+        drop(state);
+        OsDisk.rename(&temporary, &path)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    OsDisk.sync_dir(directory)
+}
+
 /// Whether a member has applied or accepted everything up to `decree`.
-fn has_reached(node: &crate::types::Node, decree: Decree) -> bool {
+fn has_reached(node: &crate::types::Node, decree: Decree, tls: &Tls) -> bool {
     let query = Message::StatusQuery(Header::new(
         ProtocolVersion::V6,
         MemberId::EMPTY,
@@ -163,8 +216,8 @@ fn has_reached(node: &crate::types::Node, decree: Decree) -> bool {
     ));
     let address = std::net::SocketAddrV4::new(node.ip, node.effective_learn_port());
     // A secondary or a primary.
-    status(address, &query, LearnTimeouts::default())
-        .is_ok_and(|answer| matches!(answer.state, 1 | 2) && answer.header.decree >= decree)
+    status_with(address, &query, LearnTimeouts::default(), tls)
+        .is_ok_and(|(answer, _)| matches!(answer.state, 1 | 2) && answer.header.decree >= decree)
 }
 
 /// Makes the directory of a member of a new set from a backup. Every member of the new set is made from the same backup, with

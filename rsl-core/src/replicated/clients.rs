@@ -1,4 +1,7 @@
-//! The last answers of clients that number their requests, so that a repeated request is executed once.
+//! The last requests of clients that number them, so that a repeated request is executed once.
+//!
+//! Every release must execute the same requests of a log, so [`Clients::find`] and [`MAX_CLIENTS`] never change. All else here
+//! only decides what is answered, or what a leader keeps out of the log.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -6,29 +9,105 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
 /// The clients that are remembered. The one that has been silent longest is forgotten first.
-const MAX_CLIENTS: usize = 10_000;
-/// The longest answer that is remembered. Commands are not longer either.
-const MAX_ANSWER: u64 = 1 << 31;
+pub(super) const MAX_CLIENTS: usize = 10_000;
+/// The bytes of all remembered answers. The oldest are dropped first.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
+/// The forgotten clients whose last number is kept.
+const MAX_FORGOTTEN: usize = 1_000_000;
 /// The length of an unknown answer in a checkpoint.
 const UNKNOWN: u64 = u64::MAX;
+
+/// The first bytes of a checkpoint while no client is forgotten. Every release reads it.
+const MAGIC: &[u8; 8] = b"RSLAPP01";
+/// The same, when the forgotten clients follow the remembered ones.
+const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
     /// The number of its last request.
     number: u64,
-    /// `None` if the answer has no bytes, or too many.
-    answer: Option<Vec<u8>>,
+    /// `None` if the answer has no encoded form, or was dropped.
+    answer: Option<Box<[u8]>>,
     /// When it made that request, in requests of all clients.
     used: u64,
 }
 
-/// A part of the replicated state: the same on every member.
+impl Client {
+    fn answer_len(&self) -> usize {
+        self.answer.as_ref().map_or(0, |answer| answer.len())
+    }
+}
+
+/// A part of the replicated state.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Clients {
     clients: BTreeMap<u64, Client>,
     /// The clients by the time of their last request.
     by_use: BTreeMap<u64, u64>,
     requests: u64,
+    answer_bytes: usize,
+    /// The answers before this time are dropped or empty.
+    answers_from: u64,
+    forgotten: Forgotten,
+}
+
+/// An upper bound of the numbers that each forgotten client has used.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Forgotten {
+    /// The last number of each client, if it is above `floor`.
+    last: BTreeMap<u64, u64>,
+    /// The bound for all other clients. It holds for new ones too, because nothing tells them apart.
+    floor: Option<u64>,
+}
+
+impl Forgotten {
+    fn up_to(&self, client: u64) -> Option<u64> {
+        self.last.get(&client).copied().or(self.floor)
+    }
+
+    fn add(&mut self, client: u64, number: u64) {
+        if self.up_to(client) < Some(number) {
+            self.last.insert(client, number);
+        }
+        if self.last.len() > MAX_FORGOTTEN {
+            // The half with the lower numbers makes room: that keeps the floor low, and this step rare.
+            let mut numbers: Vec<u64> = self.last.values().copied().collect();
+            let floor = *numbers.select_nth_unstable(MAX_FORGOTTEN / 2).1;
+            self.last.retain(|_, number| *number > floor);
+            self.floor = Some(floor);
+            tracing::warn!(
+                floor,
+                "too many clients of write_once: a new one has to number its requests above this floor"
+            );
+        }
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_u8(self.floor.is_some().into())?;
+        into.write_u64::<LE>(self.floor.unwrap_or_default())?;
+        into.write_u64::<LE>(self.last.len() as u64)?;
+        self.last
+            .iter()
+            .flat_map(|(client, last)| [*client, *last])
+            .try_for_each(|value| into.write_u64::<LE>(value))
+    }
+
+    fn load(from: &mut dyn Read) -> io::Result<Forgotten> {
+        let floor = (from.read_u8()? != 0).then_some(from.read_u64::<LE>()?);
+        let mut forgotten = Forgotten { last: BTreeMap::new(), floor };
+        for _ in 0..read_count(from, MAX_FORGOTTEN)? {
+            forgotten.add(from.read_u64::<LE>()?, from.read_u64::<LE>()?);
+        }
+        Ok(forgotten)
+    }
+}
+
+fn read_count(from: &mut dyn Read, most: usize) -> io::Result<u64> {
+    let count = from.read_u64::<LE>()?;
+    if count > most as u64 {
+        return Err(io::Error::other(format!("{count} clients, at most {most} are kept")));
+    }
+    Ok(count)
 }
 
 /// What is known about a request.
@@ -42,6 +121,7 @@ pub(super) enum Known<'a> {
 }
 
 impl Clients {
+    /// Decides whether a request in the log is executed. That of a forgotten client is new.
     pub(super) fn find(&self, client: u64, number: u64) -> Known<'_> {
         match self.clients.get(&client) {
             Some(known) if known.number == number => Known::Answered(known.answer.as_deref()),
@@ -50,22 +130,42 @@ impl Clients {
         }
     }
 
+    /// For a client that is not remembered: the highest number that it may have used.
+    pub(super) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
+        self.forgotten.up_to(client).filter(|_| !self.clients.contains_key(&client))
+    }
+
     pub(super) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
-        let answer = answer.filter(|answer| answer.len() as u64 <= MAX_ANSWER);
+        let answer = answer.filter(|answer| answer.len() <= MAX_ANSWER_BYTES).map(Vec::into_boxed_slice);
         self.requests += 1;
-        let used = self.requests;
-        if let Some(before) = self.clients.insert(client, Client { number, answer, used }) {
+        let known = Client { number, answer, used: self.requests };
+        self.answer_bytes += known.answer_len();
+        self.by_use.insert(known.used, client);
+        if let Some(before) = self.clients.insert(client, known) {
             self.by_use.remove(&before.used);
+            self.answer_bytes -= before.answer_len();
         }
-        self.by_use.insert(used, client);
         if self.clients.len() > MAX_CLIENTS
             && let Some((_, client)) = self.by_use.pop_first()
+            && let Some(silent) = self.clients.remove(&client)
         {
-            self.clients.remove(&client);
+            self.answer_bytes -= silent.answer_len();
+            self.forgotten.add(client, silent.number);
+        }
+        while self.answer_bytes > MAX_ANSWER_BYTES
+            && let Some((used, client)) = self.by_use.range(self.answers_from..).next()
+            && let Some(oldest) = self.clients.get_mut(client)
+        {
+            self.answers_from = used + 1;
+            self.answer_bytes -= oldest.answer_len();
+            oldest.answer.take_if(|answer| !answer.is_empty());
         }
     }
 
+    /// Writes the beginning of a checkpoint.
     pub(super) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        let has_forgotten = self.forgotten != Forgotten::default();
+        into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
         into.write_u64::<LE>(self.by_use.len() as u64)?;
         for client in self.by_use.values() {
             let known = &self.clients[client];
@@ -75,29 +175,36 @@ impl Clients {
             }
             into.write_all(known.answer.as_deref().unwrap_or_default())?;
         }
-        Ok(())
+        if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
 
     pub(super) fn load(from: &mut dyn Read) -> io::Result<Clients> {
-        let mut clients = Clients::default();
-        let count = from.read_u64::<LE>()?;
-        if count > MAX_CLIENTS as u64 {
-            return Err(io::Error::other(format!("{count} clients, at most {MAX_CLIENTS} are remembered")));
+        let mut magic = [0; 8];
+        from.read_exact(&mut magic)?;
+        if magic != *MAGIC && magic != *MAGIC_FORGOTTEN {
+            return Err(io::Error::other(
+                "the checkpoint was written by another kind of service, or by a later release",
+            ));
         }
-        for _ in 0..count {
+        let mut clients = Clients::default();
+        for _ in 0..read_count(from, MAX_CLIENTS)? {
             let (client, last, length) =
                 (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
             if length == UNKNOWN {
                 clients.answered(client, last, None);
                 continue;
             }
-            let mut answer = Vec::new();
-            // Reads what is there, so that a wrong length reserves no memory.
-            let read = from.take(length.min(MAX_ANSWER)).read_to_end(&mut answer)?;
-            if read as u64 != length {
+            // Reads what is there, so that a wrong length reserves no memory. Earlier releases saved answers above the limit.
+            let (mut bytes, mut answer) = ((&mut *from).take(length), Vec::new());
+            (&mut bytes).take(MAX_ANSWER_BYTES as u64 + 1).read_to_end(&mut answer)?;
+            io::copy(&mut bytes, &mut io::sink())?;
+            if bytes.limit() > 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             clients.answered(client, last, Some(answer));
+        }
+        if magic == *MAGIC_FORGOTTEN {
+            clients.forgotten = Forgotten::load(from)?;
         }
         Ok(clients)
     }
@@ -136,11 +243,71 @@ mod tests {
             assert_eq!((clients.find(0, 2), clients.find(1, 1)), (Known::Answered(Some(&[8])), Known::New));
             assert_eq!(clients.find(2, 1), Known::Answered(Some(&[7])));
             assert_eq!(clients.find(3, 2), Known::Answered(None));
+            assert_eq!([1, 2, 1 << 40].map(|client| clients.forgotten_up_to(client)), [Some(1), None, None]);
         }
         for length in 0..40 {
             Clients::load(&mut &saved[..length]).unwrap_err();
         }
-        saved[..8].copy_from_slice(&u64::MAX.to_le_bytes());
+        saved[8..16].copy_from_slice(&u64::MAX.to_le_bytes());
         Clients::load(&mut &saved[..]).unwrap_err();
+    }
+
+    fn saved(clients: &Clients) -> Vec<u8> {
+        let mut saved = Vec::new();
+        clients.save(&mut saved).unwrap();
+        saved
+    }
+
+    /// The layout that every release reads: client 7 with its request 3.
+    fn first_layout(answer: &[u8]) -> Vec<u8> {
+        [b"RSLAPP01", [1, 7, 3, answer.len() as u64].map(u64::to_le_bytes).as_flattened(), answer].concat()
+    }
+
+    /// Members of earlier releases can load the checkpoint as long as nobody is forgotten.
+    #[test]
+    fn the_first_layout_is_read_and_written() {
+        let clients = Clients::load(&mut &first_layout(b"yes")[..]).unwrap();
+        assert_eq!(clients.find(7, 3), Known::Answered(Some(b"yes")));
+        assert_eq!(saved(&clients), first_layout(b"yes"));
+
+        let long = [&first_layout(&vec![1; MAX_ANSWER_BYTES + 100])[..], b"state"].concat();
+        let mut rest = &long[..];
+        assert_eq!(Clients::load(&mut rest).unwrap().find(7, 3), Known::Answered(None));
+        assert_eq!(rest, b"state");
+    }
+
+    /// The oldest answers make room. Their requests remain known.
+    #[test]
+    fn answers_have_a_limit_in_bytes() {
+        let mut clients = Clients::default();
+        clients.answered(100, 1, Some(Vec::new()));
+        for client in [0, 1, 2, 3, 0, 4, 5] {
+            clients.answered(client, 1, Some(vec![0; MAX_ANSWER_BYTES / 4]));
+        }
+        clients.answered(6, 1, Some(vec![0; MAX_ANSWER_BYTES + 1]));
+        let lost: Vec<u64> =
+            (0..7).filter(|client| clients.find(*client, 1) == Known::Answered(None)).collect();
+        assert_eq!((lost, clients.answer_bytes), (vec![1, 2, 6], MAX_ANSWER_BYTES));
+        assert_eq!(clients.find(100, 1), Known::Answered(Some(&[])));
+    }
+
+    /// However many clients are forgotten, no number that one of them has used counts as new, also after loading.
+    #[test]
+    fn forgotten_numbers_stay_covered() {
+        let mut clients = Clients::default();
+        let all = 0..=MAX_FORGOTTEN as u64;
+        all.clone()
+            .for_each(|client| clients.forgotten.add(client, if client < 3 { 50 } else { client % 3 / 2 }));
+        assert!(clients.forgotten.last.len() < MAX_FORGOTTEN / 2);
+        clients.forgotten.add(1, 40);
+        clients.answered(2, 51, None);
+        let saved = saved(&clients);
+        let loaded = Clients::load(&mut &saved[..]).unwrap();
+        assert!(loaded == clients);
+        let bounds = [1, 2, 3, 5, u64::MAX].map(|client| loaded.forgotten_up_to(client));
+        assert_eq!(bounds, [Some(50), None, Some(0), Some(1), Some(0)]);
+        for length in 0..100 {
+            Clients::load(&mut &saved[..length]).unwrap_err();
+        }
     }
 }

@@ -27,19 +27,36 @@ pub enum WriteError {
     /// A later request of the same client was executed. The answer to this one is forgotten.
     #[error("a later request of this client was executed")]
     Outdated,
-    /// This request was executed before, and its answer cannot be repeated: it has no encoded form, or one of another version.
+    /// This request was executed before, and its answer cannot be repeated: later answers have taken its room, or it has no encoded
+    /// form, or one of another version.
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
+    /// The outcome is unknown, and stays so: the set has forgotten this client, and may have executed the request before. This call
+    /// has executed nothing, and a repeat gets the same error.
+    #[error(
+        "the outcome is unknown: the set has forgotten which requests of this client up to number {up_to} it has executed"
+    )]
+    #[non_exhaustive]
+    Forgotten {
+        /// The client's next request needs a higher number than this.
+        up_to: u64,
+    },
     /// The checkpoint was taken, but not copied.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
 }
 
 impl WriteError {
-    /// Whether the command was certainly not executed by this call.
+    /// Whether the command was certainly not executed, so that it can be written again without harm.
     #[must_use]
     pub const fn is_not_executed(&self) -> bool {
-        !matches!(self, WriteError::Unknown(_) | WriteError::Outdated | WriteError::AnswerLost)
+        !matches!(
+            self,
+            WriteError::Unknown(_)
+                | WriteError::Outdated
+                | WriteError::AnswerLost
+                | WriteError::Forgotten { .. }
+        )
     }
 
     /// The member to write to, as far as this one knows.

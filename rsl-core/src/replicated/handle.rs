@@ -5,14 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::machine::{Machine, Outcome, Reply, cookie_of, request};
+use super::calls::Answer;
+use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot, repeated, request};
 use super::reads::Reads;
 use super::settings::members_of;
 use super::{Application, Member, ReadError, ReplicaControl, Settings, StartFailure, WriteError};
-use crate::replica::{Grouping, Refused, Replica, StopReason};
-use crate::types::{Decree, MemberId};
+use crate::net::tls::Tls;
+use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
+use crate::types::{Decree, MemberId, MemberSet};
 
 /// How long a leader waits for its successor before it ends.
 const HANDOVER: Duration = Duration::from_secs(10);
@@ -31,7 +34,9 @@ pub struct Leader {
 pub struct RequestId {
     /// The client. Each client chooses another number, for instance a random one.
     pub client: u64,
-    /// The number of the request, higher than that of the client's last one. Only the last answer is remembered.
+    /// The number of the request, higher than that of the client's last one. Only the last answer is remembered. Where a set sees
+    /// more than a million clients in its life, each should begin at the present time in microseconds; see
+    /// [`write_once`](Replicated::write_once).
     pub number: u64,
 }
 
@@ -57,6 +62,12 @@ pub(super) struct Inner<A: Application> {
     pub(super) replica: Replica,
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
+    /// Those of the replica, for other calls to its members.
+    pub(super) tls: Tls,
+    /// Taken by a change of the members until it has ended.
+    pub(super) changing: Arc<tokio::sync::Mutex<()>>,
+    /// The members as last seen. A replica that restarts in place knows none until it has loaded its state.
+    members: Mutex<Arc<MemberSet>>,
 }
 
 impl<A: Application> Clone for Replicated<A> {
@@ -92,6 +103,13 @@ pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
     Some(Leader { id: node.id, client_address: client_address.unwrap_or_default() })
 }
 
+fn answer_of<T>(outcome: Outcome<T>) -> Result<T, WriteError> {
+    match outcome? {
+        Reply::Answer(answer) => Ok(answer),
+        Reply::Checkpoint(..) => unreachable!("a command has an answer"),
+    }
+}
+
 /// Runs something that blocks on a thread of its own.
 pub(super) async fn blocking<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
@@ -113,13 +131,15 @@ impl<A: Application> Replicated<A> {
     ) -> Result<Replicated<A>, StartFailure> {
         let read_timeout = settings.read_timeout;
         let setup = settings.into_setup()?;
+        let tls = setup.tls_settings().clone();
         let machine = Arc::new(Machine::new(Box::new(create)));
         let for_replica = Arc::clone(&machine);
         let started =
             blocking(move || Replica::start(setup, for_replica)).await.map_err(StartFailure::Thread)?;
         let replica = started?;
         let reads = Reads::new(replica.clone(), read_timeout);
-        Ok(Replicated(Arc::new(Inner { replica, machine, reads })))
+        let members = Mutex::new(replica.configuration().1);
+        Ok(Replicated(Arc::new(Inner { replica, machine, reads, tls, changing: Arc::default(), members })))
     }
 
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then.
@@ -128,38 +148,88 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
-        self.submit(request(None, command)).await
+        let request = request(None, command).map_err(WriteError::Invalid)?;
+        answer_of(self.submit(request, cookie_of)?.await)
     }
 
-    /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was unknown, it gets the
-    /// first answer, and the command is not applied again. The set remembers the last 10,000 clients.
+    /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was unknown, the command is
+    /// not applied again. What the repeat gets depends on what the set still knows:
+    ///
+    /// | the set keeps | of | a repeat gets |
+    /// |---|---|---|
+    /// | the last answer | the most recent clients, up to 16 MiB in all | that answer |
+    /// | the last request | the 10,000 most recent clients | [`WriteError::AnswerLost`] |
+    /// | the last number | up to a million forgotten clients | [`WriteError::Forgotten`] |
+    /// | the highest number | all others together | [`WriteError::Forgotten`] |
+    ///
+    /// From the last row on, a new client with a low number gets that error too, because nothing tells it from a forgotten one. The
+    /// error names the number to exceed.
     ///
     /// # Errors
-    /// Like [`write`](Self::write).
+    /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        self.submit(request(Some(id), command)).await
-    }
-
-    async fn submit(&self, request: std::io::Result<Bytes>) -> Result<A::Answer, WriteError> {
-        match self.replicate(request.map_err(WriteError::Invalid)?).await? {
-            Reply::Answer(answer) => Ok(answer),
-            Reply::Checkpoint(_) => unreachable!("a command has an answer"),
-        }
-    }
-
-    pub(super) async fn replicate(&self, request: Bytes) -> Outcome<A::Answer> {
+        let request = request(Some(id), command).map_err(WriteError::Invalid)?;
         let Inner { replica, machine, .. } = &*self.0;
-        let call = machine.calls.begin();
-        let Err(refused) = replica.replicate(request, cookie_of(call.number()), Grouping::Batched) else {
-            return call.await;
+        // Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
+        // copy is either executed here, and `clients` shows it, or it is a request of this leader that has a slot. The slots are too
+        // few for its client to be forgotten before the repeat is executed.
+        let call = loop {
+            let slot = match machine.numbered_slots.try_acquire() {
+                Ok(slot) => slot,
+                Err(_) => machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?,
+            };
+            let term = machine.term();
+            if !replica.is_primary() {
+                return Err(self.refusal(Refused::NotPrimary));
+            }
+            {
+                // The lock keeps the execution from passing between the check and the request.
+                let clients = machine.clients.read();
+                if machine.is_recovered() {
+                    if let Some(answer) = repeated(clients.find(id.client, id.number)) {
+                        return answer;
+                    }
+                    if let Some(up_to) =
+                        clients.forgotten_up_to(id.client).filter(|up_to| id.number <= *up_to)
+                    {
+                        return Err(WriteError::Forgotten { up_to });
+                    }
+                    let call = self.submit(request, cookie_with_slot)?;
+                    slot.forget();
+                    break call;
+                }
+            }
+            drop(slot);
+            let has_changed =
+                |progress: &Progress| machine.is_recovered() || machine.term() != term || progress.has_ended;
+            if self.watch().wait_for(has_changed).await.is_ok_and(|progress| progress.has_ended) {
+                return Err(WriteError::Stopped);
+            }
+        };
+        answer_of(call.await)
+    }
+
+    /// Hands a request to the replica, with the cookie for its call.
+    pub(super) fn submit(
+        &self,
+        request: Bytes,
+        cookie: fn(usize) -> Cookie,
+    ) -> Result<Answer<'_, Outcome<A::Answer>>, WriteError> {
+        let call = self.0.machine.calls.begin();
+        let Err(refused) = self.0.replica.replicate(request, cookie(call.number()), Grouping::Batched) else {
+            return Ok(call);
         };
         call.withdraw();
-        Err(match refused {
+        Err(self.refusal(refused))
+    }
+
+    fn refusal(&self, refused: Refused) -> WriteError {
+        match refused {
             _ if self.has_ended() => WriteError::Stopped,
             Refused::QueueFull => WriteError::Busy,
             Refused::InvalidParameter => WriteError::Invalid(std::io::Error::other("it is too large")),
             _ => WriteError::NotLeader(self.leader()),
-        })
+        }
     }
 
     /// Reads a state that contains every write that was answered before this call, at any member. The members agree on that
@@ -168,22 +238,28 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// When there is no majority for too long, or the replica has ended.
     pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
-        self.catch_up().await?;
-        Ok(self.read_local(read))
+        loop {
+            let run = self.catch_up().await?;
+            // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
+            if let Some(application) = self.0.machine.application_of(run) {
+                return Ok(read(&application));
+            }
+        }
     }
 
-    /// Reads the state of this member at once. It may be old.
+    /// Reads the state of this member at once. It may be old, and while the replica restarts in place older than before.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         self.0.machine.read(read)
     }
 
-    /// Waits until this member has applied every write that was answered before this call.
-    async fn catch_up(&self) -> Result<(), ReadError> {
+    /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the
+    /// time of the question: the answer holds for the state of that run alone.
+    async fn catch_up(&self) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
             let run = machine.progress.borrow().run;
             match reads.until_current().await {
-                Ok(()) => return Ok(()),
+                Ok(()) => return Ok(run),
                 Err(Refused::ShuttingDown) => {}
                 Err(_) => return Err(ReadError::TimedOut),
             }
@@ -202,7 +278,7 @@ impl<A: Application> Replicated<A> {
     /// When the replica ends before.
     pub async fn ready(&self) -> Result<(), ReadError> {
         loop {
-            match self.catch_up().await {
+            match self.read(|_| ()).await {
                 Err(ReadError::TimedOut) => {}
                 result => return result,
             }
@@ -224,7 +300,12 @@ impl<A: Application> Replicated<A> {
     /// The present members.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
-        members_of(&self.0.replica.configuration().1)
+        let mut known = self.0.members.lock();
+        let (_, present) = self.0.replica.configuration();
+        if !present.nodes.is_empty() {
+            *known = present;
+        }
+        members_of(&known)
     }
 
     /// The role and the position of this member, now and when they change.
@@ -251,12 +332,14 @@ impl<A: Application> Replicated<A> {
         blocking(move || replica.wait()).await.ok().flatten()
     }
 
-    /// Gives up the leadership of this member, if it leads and another one can take over. Waits until it does not lead.
+    /// Gives up the leadership of this member, if it leads and another one can take over. Waits until that leadership has ended.
+    /// The member keeps its state and continues to answer reads.
     pub async fn transfer_leadership(&self) {
-        let mut progress = self.watch();
-        if self.members().len() > 1 {
-            self.0.replica.relinquish_primary();
-            let _ = progress.wait_for(|progress| !progress.is_leader || progress.has_ended).await;
+        let Inner { replica, machine, .. } = &*self.0;
+        let term = machine.term();
+        if replica.is_primary() && self.members().len() > 1 {
+            replica.relinquish_primary();
+            let _ = self.watch().wait_for(|progress| machine.term() != term || progress.has_ended).await;
         }
     }
 

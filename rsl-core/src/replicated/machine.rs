@@ -3,17 +3,17 @@
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
 use slab::Slab;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
 
 use super::calls::Calls;
-use super::clients::{Clients, Known};
+use super::clients::{Clients, Known, MAX_CLIENTS};
 use super::{Application, ChangeError, Codec, Progress, RequestId, WriteError};
 use crate::replica::{Cookie, Execution, Refused, Replica, SaveAnswer, StateMachine, StateReader};
 use crate::types::Decree;
@@ -24,40 +24,58 @@ const COMMAND: u8 = 0;
 const NUMBERED: u8 = 1;
 /// Take a checkpoint.
 const CHECKPOINT: u8 = 2;
-/// The first bytes of a checkpoint.
-const MAGIC: &[u8; 8] = b"RSLAPP01";
+/// Marks the cookie of a request that has one of [`Machine::numbered_slots`].
+const HAS_SLOT: u64 = 1 << 63;
 
 /// What a request brings its caller.
 pub(super) enum Reply<T> {
     Answer(T),
-    /// The checkpoint of this decree is being taken.
-    Checkpoint(Decree),
+    /// The checkpoint of this decree is being taken, for the leader of this term.
+    Checkpoint(Decree, Term),
 }
+
+/// One leadership of this member. A call that is polled late can find the member leading again, so it compares terms, not roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Term(u64);
 
 pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 
 /// The outcomes of calls, by their number.
 type Answers<T> = Vec<(usize, Outcome<T>)>;
 
-type ChangeSender = oneshot::Sender<Result<Decree, ChangeError>>;
+/// A change of the members that has not ended.
+pub(super) struct Change {
+    pub(super) sender: oneshot::Sender<Result<Decree, ChangeError>>,
+    /// The next change starts from the members that this one leaves, also if this caller has given up.
+    pub(super) _turn: OwnedMutexGuard<()>,
+}
 
-/// The replicated state.
+/// The application as it was loaded last.
 struct State<A> {
     application: A,
-    clients: Clients,
+    /// The [`Progress::run`] that loaded it. Within a run the state only advances.
+    run: u64,
 }
 
 pub(super) struct Machine<A: Application> {
     create: Box<dyn Fn() -> A + Send + Sync>,
     state: RwLock<State<A>>,
+    /// It has a lock of its own, so that a write does not wait for the application.
+    pub(super) clients: RwLock<Clients>,
+    /// One for each numbered request of this leader that is neither executed nor aborted.
+    pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
     /// The answers of the decree under way, by the number of the call.
     answers: Mutex<Answers<A::Answer>>,
     /// Ends the calls of a decree. Without it the execution thread does.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
-    changes: Mutex<Slab<ChangeSender>>,
+    changes: Mutex<Slab<Change>>,
     leads: AtomicBool,
+    /// This member leads, and has executed the requests of all earlier leaders.
+    is_recovered: AtomicBool,
+    /// How often this member has stopped leading.
+    ended_terms: AtomicU64,
     pub(super) progress: watch::Sender<Progress>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
@@ -115,17 +133,21 @@ fn decode<C: Codec>(bytes: &[u8]) -> C {
 
 impl<A: Application> Machine<A> {
     pub(super) fn new(create: Box<dyn Fn() -> A + Send + Sync>) -> Machine<A> {
-        let state = State { application: create(), clients: Clients::default() };
+        let state = State { application: create(), run: 0 };
         let calls = Arc::new(Calls::default());
         Machine {
             create,
             state: RwLock::new(state),
+            clients: RwLock::default(),
+            numbered_slots: Semaphore::new(MAX_CLIENTS),
             replica: OnceLock::new(),
             answers: Mutex::default(),
             ends_calls: end_calls(&calls),
             calls,
             changes: Mutex::default(),
             leads: AtomicBool::new(false),
+            is_recovered: AtomicBool::new(false),
+            ended_terms: AtomicU64::new(0),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
         }
@@ -135,28 +157,56 @@ impl<A: Application> Machine<A> {
         read(&self.state.read().application)
     }
 
-    pub(super) fn expect_change(&self, sender: ChangeSender) -> Cookie {
-        Cookie(self.changes.lock().insert(sender) as u64 + 1)
+    /// The application, unless it was loaded anew since `run`. The lock keeps it in that run.
+    pub(super) fn application_of(&self, run: u64) -> Option<MappedRwLockReadGuard<'_, A>> {
+        RwLockReadGuard::try_map(self.state.read(), |state| (state.run == run).then_some(&state.application))
+            .ok()
     }
 
-    pub(super) fn take_change(&self, cookie: Cookie) -> Option<ChangeSender> {
-        let key = usize::try_from(cookie.0.checked_sub(1)?).ok()?;
-        self.changes.lock().try_remove(key)
+    pub(super) fn expect_change(&self, change: Change) -> Cookie {
+        Cookie(self.changes.lock().insert(change) as u64 + 1)
     }
 
-    /// Waits for a checkpoint of this decree or a later one. `None` if this member has stopped leading before: only a leader gets
-    /// the checkpoints of others.
-    pub(super) async fn checkpoint_of(&self, decree: Decree) -> Option<PathBuf> {
+    /// Ends the change with this cookie. Returns false if it was not requested here.
+    pub(super) fn end_change(&self, cookie: Cookie, outcome: Result<Decree, ChangeError>) -> bool {
+        let change = call_of(cookie).and_then(|key| self.changes.lock().try_remove(key));
+        // The caller may have given up.
+        change.map(|change| change.sender.send(outcome)).is_some()
+    }
+
+    /// The present leadership of this member, or its next one. The watchers of `progress` wake when it ends.
+    pub(super) fn term(&self) -> Term {
+        Term(self.ended_terms.load(Ordering::Acquire))
+    }
+
+    /// Waits for a checkpoint of this decree or a later one. `None` if `term` has ended before: only a leader gets the checkpoints
+    /// of others.
+    pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
         let has_ended = |newest: &Option<(Decree, PathBuf)>| {
-            newest.as_ref().is_some_and(|(at, _)| *at >= decree) || !self.leads.load(Ordering::Relaxed)
+            newest.as_ref().is_some_and(|(at, _)| *at >= decree) || self.term() != term
         };
         let newest = checkpoint.wait_for(has_ended).await.ok()?.clone();
         newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
     }
 
-    fn set_leads(&self, leads: bool) {
-        self.leads.store(leads, Ordering::Relaxed);
+    /// Whether this member leads, and has executed the requests of all earlier leaders. The watchers of `progress` wake when it has.
+    pub(super) fn is_recovered(&self) -> bool {
+        self.is_recovered.load(Ordering::Acquire)
+    }
+
+    /// The call of a request that has ended. Frees its slot.
+    fn end_request(&self, cookie: Cookie) -> Option<usize> {
+        if cookie.0 & HAS_SLOT != 0 {
+            self.numbered_slots.add_permits(1);
+        }
+        call_of(cookie)
+    }
+
+    fn end_term(&self) {
+        self.is_recovered.store(false, Ordering::Release);
+        self.leads.store(false, Ordering::Relaxed);
+        self.ended_terms.fetch_add(1, Ordering::Release);
         // Those that wait for a checkpoint look again.
         self.checkpoint.send_modify(|_| ());
     }
@@ -178,45 +228,44 @@ impl<A: Application> Machine<A> {
         let (client, rest) = request.split_first_chunk().expect("a numbered command has a client");
         let (number, command) = rest.split_first_chunk().expect("a numbered command has a number");
         let (client, number) = (u64::from_le_bytes(*client), u64::from_le_bytes(*number));
-        let mut state = self.state.write();
-        match state.clients.find(client, number) {
-            Known::Answered(answer) => {
-                let answer = answer.and_then(|answer| A::Answer::decode(answer).ok());
-                return answer.ok_or(WriteError::AnswerLost);
-            }
-            Known::Outdated => return Err(WriteError::Outdated),
-            Known::New => {}
+        if let Some(answer) = repeated(self.clients.read().find(client, number)) {
+            return answer;
         }
-        let answer = state.application.apply(decode(command));
+        let answer = self.state.write().application.apply(decode(command));
         let mut bytes = Vec::new();
         let encoded = answer.encode(&mut bytes);
         if let Err(error) = &encoded {
             tracing::warn!(%error, "an answer cannot be encoded, so it cannot be repeated");
         }
-        state.clients.answered(client, number, encoded.is_ok().then_some(bytes));
+        self.clients.write().answered(client, number, encoded.is_ok().then_some(bytes));
         Ok(answer)
     }
 
-    fn save(&self, mut into: &mut dyn Write) -> io::Result<()> {
-        let state = self.state.read();
-        into.write_all(MAGIC)?;
-        state.clients.save(&mut into)?;
-        state.application.save(&mut into)
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.clients.read().save(into)?;
+        self.state.read().application.save(into)
     }
 
-    fn load(&self, from: Option<&mut dyn StateReader>) -> io::Result<()> {
-        let mut state = State { application: (self.create)(), clients: Clients::default() };
+    fn load(&self, from: Option<&mut dyn StateReader>, run: u64) -> io::Result<()> {
+        let (mut application, mut clients) = ((self.create)(), Clients::default());
         if let Some(mut from) = from {
-            let mut magic = [0; 8];
-            from.read_exact(&mut magic)?;
-            if magic != *MAGIC {
-                return Err(io::Error::other("the checkpoint was written by another kind of service"));
-            }
-            state.clients = Clients::load(&mut from)?;
-            state.application.load(&mut from as &mut dyn Read)?;
+            clients = Clients::load(&mut from)?;
+            application.load(&mut from as &mut dyn Read)?;
         }
-        *self.state.write() = state;
+        *self.clients.write() = clients;
+        *self.state.write() = State { application, run };
         Ok(())
+    }
+}
+
+/// The answer to a request that is not new.
+pub(super) fn repeated<T: Codec>(known: Known<'_>) -> Option<Result<T, WriteError>> {
+    match known {
+        Known::New => None,
+        Known::Answered(answer) => {
+            Some(answer.and_then(|answer| T::decode(answer).ok()).ok_or(WriteError::AnswerLost))
+        }
+        Known::Outdated => Some(Err(WriteError::Outdated)),
     }
 }
 
@@ -254,8 +303,13 @@ pub(super) const fn cookie_of(call: usize) -> Cookie {
     Cookie(call as u64 + 1)
 }
 
+/// The same for a request that has one of [`Machine::numbered_slots`].
+pub(super) const fn cookie_with_slot(call: usize) -> Cookie {
+    Cookie(cookie_of(call).0 | HAS_SLOT)
+}
+
 fn call_of(cookie: Cookie) -> Option<usize> {
-    usize::try_from(cookie.0.checked_sub(1)?).ok()
+    usize::try_from((cookie.0 & !HAS_SLOT).checked_sub(1)?).ok()
 }
 
 impl<A: Application> StateMachine for Machine<A> {
@@ -264,17 +318,19 @@ impl<A: Application> StateMachine for Machine<A> {
     }
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        let loaded = self.load(checkpoint);
+        let run = self.progress.borrow().run + 1;
+        let loaded = self.load(checkpoint, run);
         if let Err(error) = &loaded {
             tracing::error!(%error, "the application cannot load a checkpoint");
         }
         // Reads that met the end of the last run try again.
-        self.progress.send_modify(|progress| progress.run += 1);
+        let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
+        self.progress.send_modify(|progress| (progress.run, progress.applied) = (run, applied));
         loaded.is_ok()
     }
 
     fn execute(&self, request: &[u8], execution: &mut Execution) {
-        let (call, decree) = (call_of(execution.cookie()), execution.decree());
+        let decree = execution.decree();
         let (kind, rest) = request.split_first().expect("requests are not empty");
         let answer = match *kind {
             COMMAND => Ok(Reply::Answer(self.state.write().application.apply(decode(rest)))),
@@ -285,11 +341,11 @@ impl<A: Application> StateMachine for Machine<A> {
                 if !replica.is_some_and(|replica| replica.copy_checkpoint(decree)) {
                     execution.save_state();
                 }
-                Ok(Reply::Checkpoint(decree))
+                Ok(Reply::Checkpoint(decree, self.term()))
             }
             kind => panic!("a request of kind {kind} needs a later version of this library"),
         };
-        if let Some(call) = call {
+        if let Some(call) = self.end_request(execution.cookie()) {
             let mut answers = self.answers.lock();
             answers.push((call, answer));
             if answers.len() >= ANSWERS {
@@ -308,7 +364,7 @@ impl<A: Application> StateMachine for Machine<A> {
 
     fn abort_request(&self, _: Refused, cookie: Cookie) {
         let leader = self.replica.get().and_then(super::handle::leader_of);
-        self.calls.end(call_of(cookie).map(|call| (call, Err(WriteError::Unknown(leader)))));
+        self.calls.end(self.end_request(cookie).map(|call| (call, Err(WriteError::Unknown(leader)))));
     }
 
     fn try_save_state(&self, writer: &mut dyn Write) -> bool {
@@ -332,15 +388,23 @@ impl<A: Application> StateMachine for Machine<A> {
     }
 
     fn notify_status(&self, is_primary: bool) {
-        self.set_leads(is_primary);
+        if is_primary {
+            self.leads.store(true, Ordering::Relaxed);
+        } else {
+            self.end_term();
+        }
         self.progress.send_modify(|progress| progress.is_leader = is_primary);
     }
 
+    fn notify_primary_recovered(&self) {
+        self.is_recovered.store(true, Ordering::Release);
+        self.progress.send_modify(|_| ());
+    }
+
     fn notify_configuration_changed(&self, cookie: Cookie) {
-        let Some(sender) = self.take_change(cookie) else { return };
-        let decree = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
-        let _ = sender.send(Ok(decree));
-        if let Some(replica) = self.replica.get() {
+        if let Some(replica) = self.replica.get()
+            && self.end_change(cookie, Ok(replica.current_sequence_number()))
+        {
             // A new configuration has to elect a primary. The last one does not wait for the election delay.
             replica.attempt_promotion();
         }
@@ -348,15 +412,14 @@ impl<A: Application> StateMachine for Machine<A> {
 
     fn abort_change_configuration(&self, _: Refused, cookie: Cookie) {
         let leader = self.replica.get().and_then(super::handle::leader_of);
-        if let Some(sender) = self.take_change(cookie) {
-            let _ = sender.send(Err(WriteError::Unknown(leader).into()));
-        }
+        self.end_change(cookie, Err(WriteError::Unknown(leader).into()));
     }
 
     fn shut_down(&self, _: Refused) {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.changes.lock().clear();
+        self.numbered_slots.close();
         self.progress.send_modify(|progress| (progress.is_leader, progress.has_ended) = (false, true));
-        self.set_leads(false);
+        self.end_term();
     }
 }

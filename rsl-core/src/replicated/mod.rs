@@ -50,7 +50,7 @@
 //! | `machine.rs` | the application behind the callbacks of a [`StateMachine`](crate::replica::StateMachine) |
 //! | `calls.rs` | the calls that wait for the answer to a request |
 //! | `reads.rs` | consistent reads that ask the replica together |
-//! | `clients.rs` | the last answers of clients that number their requests |
+//! | `clients.rs` | the last requests of clients that number them |
 //! | `error.rs` | why a call failed |
 //!
 //! The calls need no particular async runtime.

@@ -116,7 +116,7 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
 }
 
 /// The settings of one replica. They start with the defaults for new services, [`ConfigBuilder::for_new_service`] and
-/// [`Setup::for_new_service`].
+/// [`Setup::for_new_service`], and a leader that hands over [keeps its state](Setup::step_down_in_place).
 #[derive(Clone)]
 pub struct Settings {
     config: ConfigBuilder,
@@ -185,7 +185,7 @@ impl Settings {
     }
 
     pub(super) fn into_setup(self) -> Result<Setup, ConfigError> {
-        let setup = Setup::for_new_service(self.config.build()?, self.own.node);
+        let setup = Setup::for_new_service(self.config.build()?, self.own.node).step_down_in_place(true);
         let setup = match &self.members {
             Some(members) => setup.members(member_set(members)),
             None => setup,

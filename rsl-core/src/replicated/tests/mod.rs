@@ -1,5 +1,8 @@
 //! Whole sets in one process.
 
+mod late;
+mod once;
+
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -151,14 +154,16 @@ async fn writes_are_seen_everywhere() {
     }
 }
 
-/// A member that hands over the leadership restarts in place. Reads that begin meanwhile are answered after that.
+/// Without the default, a member that hands over the leadership restarts in place. Reads that begin meanwhile are answered after that.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_outlive_a_restart_in_place() {
     let directory = crate::net::tls::fixture::Place::new();
     let members = members(3);
     let mut set = Vec::new();
     for id in 1..=3 {
-        set.push(start(&directory.0, id, &members).await);
+        let settings = Settings::new(&directory.0, &id.to_string(), &members).unwrap();
+        let settings = settings.setup(|setup| setup.step_down_in_place(false));
+        set.push(Replicated::start(settings, Texts::default).await.unwrap());
     }
     for round in 0..3 {
         write(&set, &format!("round={round}")).await;
@@ -228,6 +233,50 @@ async fn sets_grow_and_move() {
     assert_eq!(set[0].read(|texts| texts.0.get("only").cloned()).await.unwrap(), None);
     for member in set.iter().chain(&copy) {
         member.shutdown().await;
+    }
+}
+
+/// A backup that fails leaves the last one as it was, and no other file.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_backup_keeps_the_last_one() {
+    let (directory, backups) =
+        (crate::net::tls::fixture::Place::new(), crate::net::tls::fixture::Place::new());
+    let set = [start(&directory.0, 1, &members(1)).await];
+    let backup = backups.0.join("backup");
+    write(&set, "a=first").await;
+    set[0].backup(&backup).await.unwrap();
+    let first = std::fs::read(&backup).unwrap();
+    write(&set, "a=second").await;
+    let checkpoint = set[0].checkpoint().await.unwrap();
+    assert!(matches!(set[0].backup(&backups.0).await, Err(WriteError::Backup(_))));
+    set[0].shutdown().await;
+
+    let second = std::fs::read(&checkpoint).unwrap();
+    let mut flipped = second.clone();
+    flipped[second.len() - 10] ^= 1;
+    directory.write("flipped", flipped);
+    directory.write("short", &second[..second.len() - 1]);
+    for source in ["flipped", "short", "deleted"] {
+        changes::replace_backup(&directory.0.join(source), &backup).unwrap_err();
+        assert_eq!(std::fs::read(&backup).unwrap(), first, "{source}");
+        assert_eq!(backups.0.read_dir().unwrap().count(), 1, "{source}");
+    }
+
+    // The last backup is never written to, so a crash cannot leave half of it.
+    let kept = directory.0.join("kept");
+    std::fs::hard_link(&backup, &kept).unwrap();
+    changes::replace_backup(&checkpoint, &backup).unwrap();
+    assert_eq!([&kept, &backup].map(|file| std::fs::read(file).unwrap()), [first, second]);
+
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{PermissionsExt as _, symlink};
+        let link = backups.0.join("link");
+        symlink(&kept, &link).unwrap();
+        std::fs::set_permissions(&kept, std::fs::Permissions::from_mode(0o600)).unwrap();
+        changes::replace_backup(&checkpoint, &link).unwrap();
+        assert_eq!(std::fs::read(&kept).unwrap(), std::fs::read(&backup).unwrap());
+        assert_eq!(kept.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }
 
