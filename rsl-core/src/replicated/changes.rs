@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -14,14 +14,14 @@ use super::settings::member_set;
 use super::{Application, ChangeError, Member, Replicated, WriteError};
 use crate::net::learn::{LearnTimeouts, status_with};
 use crate::net::tls::Tls;
-use crate::replica::{Refused, default_resolve};
+use crate::replica::{Refused, Replica, default_resolve};
 use crate::storage::{
     CheckpointReader, DirectoryError, Disk, OsDisk, RewriteError, change_set, data_directory,
 };
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Header, Message};
 
-/// The pause between two questions whether a new member is up to date.
+/// The pause between two questions whether a new member is up to date, or a checkpoint has arrived.
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Why a backup cannot be restored.
@@ -157,6 +157,13 @@ impl<A: Application> Replicated<A> {
         let Reply::Checkpoint(decree, term) = self.submit(CHECKPOINT_REQUEST, cookie_of)?.await? else {
             unreachable!("only commands have an answer")
         };
+        // Dropped with this future.
+        let (_caller, waits) = mpsc::channel();
+        let replica = self.0.replica.clone();
+        let thread = std::thread::Builder::new().name("rsl call".to_owned());
+        if let Err(error) = thread.spawn(move || renew_copy(&replica, decree, &waits)) {
+            tracing::error!(%error, "no thread to watch the copy of a checkpoint");
+        }
         match self.0.machine.checkpoint_of(decree, term).await {
             Some(path) => Ok(path),
             None if self.has_ended() => Err(WriteError::Stopped),
@@ -173,6 +180,20 @@ impl<A: Application> Replicated<A> {
         let (checkpoint, path) = (self.checkpoint().await?, path.into());
         let copied = blocking(move || replace_backup(&checkpoint, &path)).await;
         copied.and_then(|copied| copied).map_err(WriteError::Backup)
+    }
+}
+
+/// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
+/// also one that has failed or has brought an older checkpoint.
+fn renew_copy(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) {
+    while waits.recv_timeout(LOOK) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let Some(status) = replica.status() else { return };
+        if !replica.is_primary() || status.log_range.checkpointed_decree >= decree {
+            return;
+        }
+        if status.copy_at.is_none() {
+            replica.copy_checkpoint(decree);
+        }
     }
 }
 

@@ -236,6 +236,31 @@ async fn sets_grow_and_move() {
     }
 }
 
+/// A checkpoint arrives although the leader's first copy of it fails.
+#[tokio::test]
+async fn a_checkpoint_outlives_a_failed_copy() {
+    let (directory, members) = (crate::net::tls::fixture::Place::new(), members(2));
+    let set = [start(&directory.0, 1, &members).await, start(&directory.0, 2, &members).await];
+    write(&set, "a=1").await;
+    let primary = leader(&set).await;
+    let temporary = directory.0.join((primary + 1).to_string()).join(crate::format::TEMP_DIRECTORY);
+    std::fs::remove_dir(&temporary).unwrap();
+    std::fs::write(&temporary, "").unwrap();
+    let repair = async {
+        for wants_copy in [true, false] {
+            while set[primary].replica().status().unwrap().copy_at.is_some() != wants_copy {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+        assert_eq!(set[primary].replica().status().unwrap().log_range.checkpointed_decree.0, 0);
+        std::fs::remove_file(&temporary).unwrap();
+        std::fs::create_dir(&temporary).unwrap();
+    };
+    let both = async { tokio::join!(set[primary].checkpoint(), repair).0 };
+    assert!(tokio::time::timeout(Duration::from_secs(60), both).await.unwrap().unwrap().exists());
+    set.iter().for_each(|member| member.replica().unload());
+}
+
 /// A backup that fails leaves the last one as it was, and no other file.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_backup_keeps_the_last_one() {
