@@ -17,3 +17,4 @@ pub mod replica;
 pub mod text_input;
 pub mod tls;
 pub mod verify;
+pub mod vouch;

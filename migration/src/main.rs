@@ -17,7 +17,7 @@ mod upgrade;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use migration::{check_upgrade, convert, inspect, output, recover, replica, verify};
+use migration::{check_upgrade, convert, inspect, output, recover, replica, verify, vouch};
 
 /// The operators' toolbox of the Replicated State Library.
 #[derive(Debug, Parser)]
@@ -48,6 +48,7 @@ enum Command {
     CheckUpgrade(check_upgrade::Args),
     Convert(convert::Args),
     Recover(recover::Args),
+    Vouch(vouch::Args),
     #[command(hide = true)]
     RawAppend(bench::RawArgs),
 }
@@ -75,6 +76,7 @@ fn run(command: Command) -> ExitCode {
         Command::CheckUpgrade(args) => args.run(),
         Command::Convert(args) => args.run(),
         Command::Recover(args) => args.run(),
+        Command::Vouch(args) => args.run(),
         Command::RawAppend(args) => args.run(),
     }
 }

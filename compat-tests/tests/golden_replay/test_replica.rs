@@ -102,7 +102,9 @@ impl<C: Consensus> TestReplica<C> {
             restore(&directory, &restore_settings, &mut state).map_err(|error| error.to_string())?;
         let executed = restored.recovered.executed;
         let seed = start.seed;
-        let core = C::recover(settings(&start), restored.recovered, seed, start.now);
+        let mut core = C::recover(settings(&start), restored.recovered, seed, start.now);
+        // A recording has no answers to inquiries, and the legacy replica in it has trusted its directory.
+        core.vouch();
         Ok(TestReplica {
             core,
             member: start.member,

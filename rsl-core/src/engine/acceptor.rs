@@ -8,7 +8,7 @@ use super::receive::MAX_BALLOT_ID;
 use super::vote_cache::CachedVote;
 use super::window::{Newest, Place};
 use crate::format::Record;
-use crate::types::{Ballot, Decree, Instant, Position};
+use crate::types::{Ballot, Decree, Instant, Position, RareBranch};
 use crate::wire::{Header, Message, Prepare, PrepareAccepted, Vote};
 
 /// The most answers that may wait for the application. Beyond that the oldest one is dropped, like a lost
@@ -201,11 +201,6 @@ impl Engine {
         if self.role == Role::Initializing || position.ballot.member == self.settings.member {
             return;
         }
-        if self.must_learn_before(position.decree) {
-            // This member has lost its disk, and the set has a history: it has to learn that before it may
-            // promise.
-            return self.initialize();
-        }
         let question =
             Question::AcceptMessage { from: prepare.header.member, cookie: prepare.cookie.clone() };
         self.log_promise(prepare);
@@ -301,6 +296,7 @@ impl Engine {
         let new_log = self.start_log_if_due(vote.decree(), current.decree);
         let mut seq = self.append(Record::Vote(vote.clone()), new_log);
         if self.replaces_values(&vote) {
+            RareBranch::ValuesReplaced.reached();
             // Only this record says that the votes before it in the log are void, so it must outlive the loss of a page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
@@ -331,7 +327,7 @@ impl Engine {
 
     pub(super) fn append(&mut self, record: Record, new_log: Option<Decree>) -> AppendSeq {
         let seq = self.log.append(&record, self.now, self.acceptor_state());
-        self.note_append();
+        self.mark_directory();
         self.out.push(Effect::Append { seq, record, new_log });
         seq
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::{Effect, Engine, Input, ReadToken, Recovered, Role, Settings, Status, Window};
+use super::{Effect, Engine, Input, ReadToken, Recovered, Role, Settings, Status, Wait, Window};
+use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
-use crate::wire::Vote;
+use crate::wire::{StatusResponse, Vote};
 
 /// One replica's consensus behind the Input/Effect boundary.
 pub trait Consensus: Sized + Send {
@@ -59,7 +60,7 @@ pub trait Consensus: Sized + Send {
         self.status().passed
     }
 
-    /// A primary says in its next StatusResponse that its newest vote is chosen; see [`Engine::note_chosen`].
+    /// The primary that has proposed this vote says that it is chosen; see [`Engine::note_chosen`].
     fn note_chosen(&mut self, _: Position) {}
 
     /// Whether a primary begins to have several votes in flight; see [`Engine::allow_pipelining`]. A core that cannot do this
@@ -81,6 +82,30 @@ pub trait Consensus: Sized + Send {
     fn return_mark(&self) -> Option<Position> {
         None
     }
+
+    /// Takes what the progress file proves; see [`Engine::restore_progress`].
+    fn restore_progress(&mut self, _: Progress) {}
+
+    /// What the driver writes to the progress file; see [`Engine::take_progress`].
+    fn take_progress(&mut self) -> Option<Progress> {
+        None
+    }
+
+    /// Whether the directory may lack something; see [`Engine::must_relearn`].
+    fn must_relearn(&self) -> bool {
+        false
+    }
+
+    /// Why the replica does not vote; see [`Engine::waits_for`].
+    fn waits_for(&self) -> Option<Wait> {
+        None
+    }
+
+    /// An operator lets the directory vote as it is; see [`Engine::vouch`].
+    fn vouch(&mut self) {}
+
+    /// Takes the answer of a member that the next change adds; see [`Engine::introduce`].
+    fn introduce(&mut self, _: &StatusResponse) {}
 }
 
 impl Consensus for Engine {
@@ -170,5 +195,29 @@ impl Consensus for Engine {
 
     fn return_mark(&self) -> Option<Position> {
         Engine::return_mark(self)
+    }
+
+    fn restore_progress(&mut self, progress: Progress) {
+        Engine::restore_progress(self, progress);
+    }
+
+    fn take_progress(&mut self) -> Option<Progress> {
+        Engine::take_progress(self)
+    }
+
+    fn must_relearn(&self) -> bool {
+        Engine::must_relearn(self)
+    }
+
+    fn waits_for(&self) -> Option<Wait> {
+        Engine::waits_for(self)
+    }
+
+    fn vouch(&mut self) {
+        Engine::vouch(self);
+    }
+
+    fn introduce(&mut self, answer: &StatusResponse) {
+        Engine::introduce(self, answer);
     }
 }

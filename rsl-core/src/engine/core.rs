@@ -14,10 +14,12 @@ use super::input::{Origin, PeerLink};
 use super::leadership::Leadership;
 use super::learner::Learner;
 use super::log_book::LogBook;
+use super::newcomers::Newcomers;
 use super::prng::Prng;
+use super::progress::Noted;
 use super::proposer::{Candidate, Outstanding, Queue};
 use super::reads::Reads;
-use super::returning::Returning;
+use super::returning::Loss;
 use super::status::PeerVote;
 use super::timers::randomized_election_delay;
 use super::vote_cache::VoteCache;
@@ -110,8 +112,14 @@ pub struct Engine {
     /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote
     /// before it has learned that decree again.
     pub(super) relearn: Option<Position>,
-    /// Whether this member has lost its disk and may not vote yet.
-    pub(super) returning: Returning,
+    /// The directory may have lost any promise or vote, so this replica does not vote yet.
+    pub(super) loss: Option<Loss>,
+    /// A random number of this run, above 0 and below 2^56. Numbered questions count from it, so that an answer to an earlier
+    /// run does not match.
+    pub(super) run: u64,
+    /// What the progress file was told last.
+    pub(super) noted: Noted,
+    pub(super) newcomers: Newcomers,
 
     /// The configuration that votes on the next decree.
     pub(super) configuration: Configuration,
@@ -211,7 +219,8 @@ impl Engine {
     /// The configured version must be able to encode the member id; the driver refuses other settings [HARD-302].
     #[must_use]
     pub fn recover(settings: Settings, mut disk: Recovered, seed: u64, now: Instant) -> Engine {
-        let returning = Returning::recover(&mut disk);
+        let run = (Prng::new(!seed).next_u64() >> 8).max(1);
+        let loss = Loss::recover(&mut disk, run, now);
         assert!(
             settings.version.has_string_ids() || settings.member.is_canonical_number(),
             "the configured version can encode the member id"
@@ -243,7 +252,10 @@ impl Engine {
             highest_seen: Ballot::EMPTY,
             log: LogBook::new(disk.logs, log_limit),
             relearn: disk.relearn,
-            returning,
+            loss,
+            run,
+            noted: None,
+            newcomers: Newcomers::default(),
             configuration: disk.voting_configuration,
             state_configurations: states,
             defunct,

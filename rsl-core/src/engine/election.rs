@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use super::core::{Engine, Role};
 use super::effect::{Apply, Destination, Question, QuestionId, Report};
-use super::input::Origin;
 use super::membership::checksum_of;
 use super::proposer::{Candidate, Proposal};
 use super::receive::MAX_BALLOT_ID;
 use super::timers::{RESEND_INTERVAL, is_due};
 use crate::types::{Ballot, Instant};
-use crate::wire::{
-    EncodeError, Header, Message, Prepare, PrepareAccepted, PrimaryCookie, StatusResponse, Vote, VoteContent,
-};
+use crate::wire::{EncodeError, Header, Message, Prepare, PrepareAccepted, PrimaryCookie, Vote, VoteContent};
 
 /// A candidate gives up after this many election delays [PROTO-95].
 const CANDIDACY_DELAYS: u32 = 30;
@@ -75,7 +72,9 @@ impl Engine {
         assert!(self.is_member(), "only members run status rounds [HARD-334]");
         self.set_role(Role::Initializing);
         self.learner.start_round();
-        self.log_awaited_members();
+        if self.quorum() > 1 {
+            self.inquire(Destination::AllPeers);
+        }
         if self.learner.is_busy() {
             // The round starts when the running transfer has ended [XFER-21] [HARD-341].
             return;
@@ -83,6 +82,15 @@ impl Engine {
         self.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
         if self.quorum() > 1 {
             self.query_status();
+        } else {
+            self.continue_round();
+        }
+    }
+
+    /// Acts on the answers of the status round. A sole member needs none.
+    pub(super) fn continue_round(&mut self) {
+        if self.quorum() > 1 {
+            self.decide_round();
         } else if !self.must_relearn() {
             self.election_at = Some(self.now);
             self.consider_candidacy();
@@ -122,35 +130,6 @@ impl Engine {
             // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
             self.relinquishing = false;
         }
-    }
-
-    /// Answers a status query. Every replica answers at once in every role, except a primary that gives up
-    /// leadership [PROTO-48].
-    pub(super) fn on_status_query(&mut self, from: &Origin, query: &Header) {
-        if self.relinquishing {
-            return;
-        }
-        if !self.can_encode(query.ballot.member) {
-            return self.report(Report::CannotEncode(query.member));
-        }
-        let since = self.received_at.unwrap_or_default();
-        let age = i64::try_from(self.now.since(since).as_millis()).unwrap_or(i64::MAX);
-        let durable = self.durable_acceptor_state();
-        let response = StatusResponse {
-            header: Header {
-                decree: durable.newest.position.decree,
-                configuration: durable.configuration,
-                payload: self.mark_of(&durable.newest),
-                ..self.own_header(durable.newest.position.ballot)
-            },
-            query: query.position(),
-            last_received_ago: age,
-            log: self.log_range(),
-            max_ballot: durable.promised,
-            state: self.role as u32,
-        };
-        self.answer(from, Message::StatusResponse(response));
-        self.note_query(query);
     }
 
     /// ELECT?: no member is ahead of this replica. Stands for election if an election is due and nothing
@@ -343,20 +322,6 @@ impl Engine {
             let age = Duration::from_millis(youngest.unsigned_abs());
             self.election_at = Some(self.now - age.min(self.now.since(Instant(0))) + self.election_delay);
         }
-    }
-
-    /// Whether this replica has to learn lost history before it may vote: a part of it [HARD-374], or all of it
-    /// after the loss of its disk.
-    pub(super) fn must_relearn(&mut self) -> bool {
-        let accepted = self.accepted.position();
-        let is_linked = self.accepted.is_linked();
-        self.relearn.take_if(|missing| {
-            // A later vote with a link may be older than the missing one.
-            let is_newer = !is_linked || accepted.ballot >= missing.ballot;
-            (accepted.decree > missing.decree && is_newer)
-                || (accepted.decree == missing.decree && accepted.ballot >= missing.ballot)
-        });
-        self.relearn.is_some() || !self.has_returned()
     }
 }
 

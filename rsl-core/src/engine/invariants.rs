@@ -54,8 +54,12 @@ fn check_state(engine: &Engine) {
         "the application is asked only in a status round"
     );
     assert!(
-        !engine.is_returning() || engine.return_mark().is_some() || engine.log.last() == AppendSeq(0),
+        engine.loss.is_none() || engine.return_mark().is_some() || engine.log.last() == AppendSeq(0),
         "the directory is marked before a returning member learns"
+    );
+    assert!(
+        !engine.must_relearn() || matches!(engine.role, Role::Inactive | Role::Initializing),
+        "a directory that may lack something does not vote [HARD-395]"
     );
     match engine.role {
         Role::Primary => {

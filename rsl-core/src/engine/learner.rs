@@ -11,7 +11,7 @@ use super::effect::{Apply, Effect, FetchId, FetchKind, Report, StopReason};
 use super::input::{FetchOutcome, Origin};
 use super::window::Newest;
 use crate::types::{Ballot, Decree, MemberId, Position};
-use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
+use crate::wire::{Header, LogRange, Message, Numbered, StatusResponse, Vote};
 
 /// After this many transfers without a record, a source does not have the log that this replica needs
 /// [HARD-372].
@@ -36,6 +36,10 @@ struct Answer {
 struct Learning {
     fetch: FetchId,
     source: MemberId,
+    /// The newest checkpoint of the source.
+    checkpoint: Decree,
+    /// The decree of the last linked vote of the stream.
+    reached: Option<Decree>,
     /// The decree of the oldest vote in the cache. The transfer may end when it reaches this decree.
     need: Option<Decree>,
     /// The last vote or decision of the stream.
@@ -79,6 +83,11 @@ impl Learner {
         self.failed_copies.clear();
     }
 
+    /// Whether the log of this source may still have what this replica needs.
+    pub(super) fn has_log(&self, source: MemberId) -> bool {
+        self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)
+    }
+
     /// A transfer is running.
     pub(super) fn is_busy(&self) -> bool {
         self.learning.is_some() || self.copying.is_some()
@@ -93,10 +102,13 @@ impl Engine {
     /// Handles a status answer [XFER-9].
     pub(super) fn on_status_response(&mut self, from: &Origin, response: StatusResponse) {
         let header = response.header;
-        self.note_read_answer(&response);
+        match Numbered::of(response.query) {
+            Some(Numbered::Read(number)) => return self.note_read_answer(number, &response),
+            Some(Numbered::Inquiry(number)) => return self.note_inquiry_answer(number, &response),
+            None => {}
+        }
         let Some(peer) = self.peers.get(&header.member) else { return };
         let learn = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
-        self.note_position(&header, response.max_ballot);
         self.copy_wanted_checkpoint(learn, &response.log);
         let answer = Answer {
             member: header.member,
@@ -116,7 +128,7 @@ impl Engine {
                 let believed = self.may_act_on(header.member, Subject::Position);
                 if next && believed && self.vote_cache.is_empty() && !self.learner.is_busy() {
                     self.back_off(answer.member, Subject::Position, Claim::Position(answer.newest.position));
-                    self.start_learning(answer.member, answer.learn);
+                    self.start_learning(answer.member, answer.learn, &answer.log);
                 }
             }
             Role::Initializing => {
@@ -128,7 +140,7 @@ impl Engine {
 
     /// Once a majority has answered: learns from a member that is ahead, or considers a candidacy [XFER-10].
     /// Members that reported a higher position and could not prove it do not count for a while [HARD-391].
-    fn decide_round(&mut self) {
+    pub(super) fn decide_round(&mut self) {
         let current = self.accepted.position();
         let (answers, ignored): (Vec<Answer>, Vec<Answer>) =
             self.learner.answers.values().copied().partition(|answer| {
@@ -139,8 +151,7 @@ impl Engine {
         }
         let live = self.vote_cache.first_decree().filter(|first| *first > current.decree);
         let serves_log = |answer: &&Answer| {
-            let empty = self.learner.empty.get(&answer.member).copied().unwrap_or(0);
-            answer.log.min_decree_in_log <= self.asks_from(&answer.log) && empty < MAX_EMPTY_ANSWERS
+            answer.log.min_decree_in_log <= self.asks_from(&answer.log) && self.learner.has_log(answer.member)
         };
         let is_fresh = |answer: &&Answer| !self.learner.failed_logs.contains(&answer.member);
         let engine = &*self;
@@ -168,7 +179,9 @@ impl Engine {
         if !usable.is_empty() {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
             return match self.prng.choose(&fresh).copied() {
-                Some(source) => self.learn_from(source.member, source.learn),
+                Some(source) => {
+                    self.learn_from(source.member, source.learn, self.asks_from(&source.log), &source.log)
+                }
                 None => self.continue_without(&usable),
             };
         }
@@ -249,24 +262,24 @@ impl Engine {
     }
 
     /// Learns without a status round first. A primary or candidate gives up that role [HARD-333].
-    pub(super) fn start_learning(&mut self, source: MemberId, from: SocketAddrV4) {
+    pub(super) fn start_learning(&mut self, source: MemberId, from: SocketAddrV4, log: &LogRange) {
         self.set_role(Role::Initializing);
         self.learner.start_round();
-        self.learn_from(source, from);
+        self.learn_from(source, from, self.learns_from(), log);
     }
 
     /// LEARN: fetches the votes after the newest accepted one [XFER-14]. The replica remains Initializing until
     /// the transfer ends [XFER-21].
-    pub(super) fn learn_from(&mut self, source: MemberId, from: SocketAddrV4) {
+    fn learn_from(&mut self, source: MemberId, from: SocketAddrV4, decree: Decree, log: &LogRange) {
         assert!(!self.learner.is_busy(), "one transfer at a time");
         assert_eq!(self.role, Role::Initializing, "learning replicas are initializing");
         let fetch = self.new_fetch();
-        let answer = self.learner.answers.get(&source);
-        let decree = answer.map_or(self.learns_from(), |answer| self.asks_from(&answer.log));
         let header = Header { decree, ..self.own_header(self.accepted.ballot()) };
         self.learner.learning = Some(Learning {
             fetch,
             source,
+            checkpoint: log.checkpointed_decree,
+            reached: None,
             need: self.vote_cache.first_decree(),
             last: None,
             started_at: self.accepted.position(),

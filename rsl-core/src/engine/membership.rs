@@ -66,6 +66,7 @@ impl Engine {
             initial_decree: vote.decree().next(),
             members,
         };
+        self.newcomers.change(vote.decree(), proposal.change.is_some());
         self.pass(vote, proposal.tokens, proposal.change);
         self.change_configuration(next);
     }
@@ -123,6 +124,7 @@ impl Engine {
         let nodes = self.configuration.members.nodes.iter().filter(|node| node.id != me);
         self.peers = nodes.map(|node| (node.id, Peer::new(node))).collect();
         self.apply_links();
+        self.forget_answers();
         self.out.push(Effect::Peers(self.configuration.clone()));
     }
 
@@ -188,16 +190,25 @@ impl Engine {
     /// Answers a JoinRequest with an invitation [PROTO-153].
     pub(super) fn on_join_request(&mut self, from: &Origin, header: &Header) {
         if header.configuration == self.configuration.number {
-            let join = self.invitation();
+            let join = self.invitation(header.member);
             self.answer(from, Message::Join(join));
         }
     }
 
-    /// The Join message: it invites members to learn from this replica [PROTO-154].
-    fn invitation(&self) -> Join {
+    /// The Join message: it invites a member to learn from this replica [PROTO-154]. In place of a checksum it names the
+    /// member's run, if this replica knew it before the change [V7-29].
+    fn invitation(&self, to: MemberId) -> Join {
         let decree = Decree(self.configuration.initial_decree.0.wrapping_sub(1));
-        let header =
-            Header::new(self.version, self.settings.member, decree, self.configuration.number, Ballot::EMPTY);
+        let header = Header {
+            checksum: self.newcomers.run_of(to),
+            ..Header::new(
+                self.version,
+                self.settings.member,
+                decree,
+                self.configuration.number,
+                Ballot::EMPTY,
+            )
+        };
         Join { header, learn_port: self.settings.learn_port, log: self.log_range() }
     }
 
@@ -210,8 +221,12 @@ impl Engine {
     pub(super) fn invite_members(&mut self) {
         if !self.stopped && self.invites_members() && self.now >= self.invite_at {
             self.invite_at = self.now + self.settings.join_messages_interval;
-            let join = self.invitation();
-            self.send(Destination::AllPeers, Message::Join(join));
+            let known: Vec<_> =
+                self.peers.keys().copied().filter(|peer| self.newcomers.run_of(*peer) != 0).collect();
+            for member in known {
+                self.send(Destination::Peer(member), Message::Join(self.invitation(member)));
+            }
+            self.send(Destination::AllPeers, Message::Join(self.invitation(MemberId::EMPTY)));
         }
     }
 
@@ -223,7 +238,7 @@ impl Engine {
         }
         let since = *self.lacks_members_since.get_or_insert(self.now);
         if self.now.since(since) >= 2 * self.election_delay {
-            self.send(Destination::Peer(member), Message::Join(self.invitation()));
+            self.send(Destination::Peer(member), Message::Join(self.invitation(member)));
         }
     }
 
@@ -232,6 +247,7 @@ impl Engine {
     /// set that this replica belongs to [DEC-17] [HARD-309]. A member of a working set ignores an
     /// invitation that the votes of its primary contradict [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
+        self.note_invitation(join);
         let number = join.header.configuration;
         let own = self.configuration.number;
         if number <= own {
@@ -246,11 +262,17 @@ impl Engine {
         }
         let source = SocketAddrV4::new(*from.address.ip(), join.learn_port);
         let decree = self.learns_from();
-        if own > 0 && decree >= join.log.min_decree_in_log {
-            self.start_learning(join.header.member, source);
+        if own > 0 && decree >= join.log.min_decree_in_log && self.may_learn_from(join) {
+            self.start_learning(join.header.member, source, &join.log);
         } else if join.log.checkpointed_decree >= decree {
             self.copy_state(join.header.member, source, &join.log);
         }
+    }
+
+    /// False if the inviter's log has not helped, and its checkpoint can.
+    fn may_learn_from(&self, join: &Join) -> bool {
+        self.learner.has_log(join.header.member)
+            || join.log.checkpointed_decree < self.learns_from().max(Decree(1))
     }
 
     /// Whether a member learns from the sender of an invitation to a later configuration.

@@ -54,7 +54,10 @@
 //! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
 //! | `learner.rs` | finds out who is ahead, fetches votes or a checkpoint from there |
 //! | `learner/records.rs` | takes the fetched votes, promises and decisions |
-//! | `returning.rs` | a member that has lost its disk: when it may vote again |
+//! | `status_answer.rs` | the answer to a status query |
+//! | `returning.rs`, `returning/` | a directory that may have lost something: when it may vote |
+//! | `newcomers.rs` | a primary tells added members that it knew their directories |
+//! | `progress.rs` | when the directory notes how far its log reaches |
 //! | `claims.rs` | what one member alone reports: how far the engine acts on it |
 //! | `membership.rs` | the change to another configuration, invitations, defunct configurations |
 //! | `bootstrap.rs` | the first configuration |
@@ -80,7 +83,7 @@
 //! | Prepare | `on_prepare` | acceptor |
 //! | PrepareAccepted | `on_prepare_accepted` | election |
 //! | NotAccepted | `on_not_accepted` | acceptor |
-//! | StatusQuery | `on_status_query` | election |
+//! | StatusQuery | `on_status_query` | status_answer |
 //! | StatusResponse | `on_status_response` | learner |
 //! | ReconfigurationDecision | `on_decision` | membership |
 //! | Join, JoinRequest | `on_join`, `on_join_request` | membership |
@@ -97,12 +100,13 @@
 //! 3. `on_command`: commands of the application.
 //! 4. `on_cached_votes`: the acceptor handles the votes.
 //! 5. `on_messages`: the other messages, in the order of arrival.
-//! 6. `propose_or_demote`: a primary proposes its next vote; a former primary tells the application.
-//! 7. `run_timers`: the timers of the role.
-//! 8. `invite_members`: Joins to the members of a new configuration.
-//! 9. `request_save`: a checkpoint that is due.
-//! 10. `run_reads`: questions to the members for reads without log records.
-//! 11. `Snapshot::check`: the invariants.
+//! 6. `review_loss`: a directory that may have lost something finds out whether it may vote.
+//! 7. `propose_or_demote`: a primary proposes its next vote; a former primary tells the application.
+//! 8. `run_timers`: the timers of the role.
+//! 9. `invite_members`: Joins to the members of a new configuration.
+//! 10. `request_save`: a checkpoint that is due.
+//! 11. `run_reads`: questions to the members for reads without log records.
+//! 12. `Snapshot::check`: the invariants.
 //!
 //! # What waits for the log
 //!
@@ -143,8 +147,10 @@ mod leadership;
 mod learner;
 mod log_book;
 mod membership;
+mod newcomers;
 mod outbox;
 mod prng;
+mod progress;
 mod proposer;
 mod reads;
 mod receive;
@@ -152,6 +158,7 @@ mod recovered;
 mod returning;
 mod settings;
 mod status;
+mod status_answer;
 mod timers;
 mod turn;
 mod vote_cache;
@@ -175,6 +182,7 @@ pub use outbox::Outbox;
 pub use prng::Prng;
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered};
+pub use returning::Wait;
 pub use settings::Settings;
 pub use status::{PeerVote, Status};
 pub use window::Window;

@@ -8,9 +8,7 @@
 //! A secondary learns from the vote for the next decree that its newest one is chosen. So that a read need not wait for
 //! that, the answer of the primary says it.
 //!
-//! The question is a StatusQuery of nobody: it names no member and no configuration, so that it changes nothing at the
-//! receiver. Its decree is the number of the round, which the answer repeats: a late answer cannot count for a later
-//! round.
+//! The question is a numbered one (`wire/numbered.rs`): a late answer cannot count for a later round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,11 +16,9 @@ use std::time::Duration;
 use super::core::{Engine, Role};
 use super::effect::{Destination, Effect};
 use super::timers::RESEND_INTERVAL;
-use crate::types::{Ballot, Decree, Instant, MemberId, Position};
-use crate::wire::{Header, Message, StatusResponse};
+use crate::types::{Decree, Instant, MemberId, Position, RareBranch};
+use crate::wire::{Message, Numbered, StatusResponse};
 
-/// Rounds are numbered from here. No decree is as high.
-const FIRST_ROUND: u64 = 1 << 62;
 /// The most rounds whose decree has not passed yet.
 const MAX_ROUNDS: usize = 64;
 
@@ -63,7 +59,7 @@ pub(super) struct Reads {
     /// The last read, if it began after the last question.
     waiting: Option<ReadToken>,
     /// The questions whose decree has not passed yet, by their number.
-    rounds: BTreeMap<Decree, Round>,
+    rounds: BTreeMap<u64, Round>,
     /// The number of questions so far.
     asked: u64,
     asked_at: Option<Instant>,
@@ -148,7 +144,7 @@ impl Engine {
 
     fn ask_for_reads(&mut self) {
         let Some(last) = self.reads.waiting.take() else { return };
-        let number = Decree(FIRST_ROUND + self.reads.asked);
+        let number = self.run + self.reads.asked;
         self.reads.asked += 1;
         self.reads.asked_at = Some(self.now);
         let round = Round {
@@ -160,7 +156,7 @@ impl Engine {
         };
         self.reads.rounds.insert(number, round);
         if self.quorum() > 1 {
-            let query = Header::new(self.version, MemberId::EMPTY, number, 0, Ballot::EMPTY);
+            let query = Numbered::Read(number).query(self.version);
             // It tells nothing about this replica, so it does not wait for the log.
             let message = Message::StatusQuery(query);
             self.out.push(Effect::Send { to: Destination::AllPeers, message, after: None });
@@ -183,18 +179,21 @@ impl Engine {
             && self.passed < position.decree
             && is_plain
         {
+            RareBranch::ChosenByAnswer.reached();
             self.pass_before(position.decree);
             self.pass(self.accepted.clone(), Vec::new(), None);
         }
     }
 
     /// Counts an answer, unless the member may have lost its history: it does not vote either.
-    pub(super) fn note_read_answer(&mut self, response: &StatusResponse) {
+    pub(super) fn note_read_answer(&mut self, number: u64, response: &StatusResponse) {
+        if response.is_chosen() {
+            self.note_chosen(response.header.position());
+        }
         self.pass_chosen();
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
-        if response.query.ballot == Ballot::EMPTY
-            && knows_votes.contains(&response.state)
-            && let Some(round) = self.reads.rounds.get_mut(&response.query.decree)
+        if knows_votes.contains(&response.state)
+            && let Some(round) = self.reads.rounds.get_mut(&number)
         {
             round.answers.insert(response.header.member, response.header.decree);
         }

@@ -80,8 +80,9 @@ impl Engine {
             self.report(Report::BadVoteChecksum(sender));
             return;
         }
-        self.note_first_vote(&vote);
-        self.vote_cache.push(CachedVote { from, at: self.now, vote });
+        // An acceptor that keeps up takes all votes of this turn, so they need no limit.
+        let waits = self.role == Role::Initializing || self.has_log_backlog();
+        self.vote_cache.push(CachedVote { from, at: self.now, vote }, waits);
     }
 
     /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a

@@ -1,118 +1,96 @@
-//! A member that has lost its disk and returns under its old id: when it may vote again.
+//! A directory that may have lost promises or votes: when it may vote [HARD-395].
 //!
-//! An acceptor that forgets its promises and votes can break consensus. Of three members A, B and C, A and B
-//! hold the last acknowledged vote. B loses its disk and A fails. B and C then elect a primary that does not
-//! know that vote.
+//! An acceptor that forgets can break consensus, and an empty directory cannot tell whether it is new or wiped. The rule:
+//! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
+//! `returning/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
 //!
-//! So a member with an empty directory does not vote or stand for election until three things are true:
-//! - It has an answer from **every other member** of its configuration.
-//! - It holds a vote that is as new as the newest vote in these answers.
-//! - It has promised the highest ballot in these answers.
-//!
-//! This is sufficient if at most a minority of the members has lost its disk and not returned yet. Let R be the
-//! member that returns:
-//! 1. A vote that was chosen with R's forgotten acknowledgement was accepted by a majority, so by at least one
-//!    member that kept its disk. R has an answer from that member, and holds that vote or a later one.
-//! 2. A vote may still wait for its majority when R returns, and its primary counts R's old acknowledgement.
-//!    That primary holds the vote itself, and R has an answer from it too.
-//! 3. The same is true for a promise. A candidate that still counts R's old promise has promised that ballot
-//!    itself. R finds the ballot in the candidate's answer, and accepts nothing below it. (An answer leaves out
-//!    what is not durable yet. So a primary or candidate drops an acknowledgement of such a record when its
-//!    sender asks for a status.)
-//! 4. A primary or candidate that has restarted meanwhile counts no acknowledgement from before.
-//!
-//! An answer remains valid while R learns: it only has to be given after R has started. So a primary under load
-//! cannot outrun R. Point 1 needs only a majority of answers. Points 2 and 3 need them all, because the missing
-//! answer could be that of the primary or candidate.
-//!
-//! The first start of a new set looks the same to a member: its directory is empty. There a majority of answers
-//! is enough if two things are true. No answer names a decree after the first one of the current configuration,
-//! whose value is always empty. And the primary that has proposed that decree says so itself. These rules
-//! cannot tell a new set from one whose history is held only by members that are down. A member that starts for
-//! the first time in a set with a history needs an answer from every other member, because it cannot know that
-//! it has never voted.
-//!
-//! The log records that a returning member learns are on its disk before it may vote. A restart must not
-//! mistake them for the member's own history. So the driver marks the directory first (`promise.dat`), and
-//! removes the mark when all the records are durable that a restart needs.
+//! What it learns must not pass for its own history after a restart. So the driver marks the directory first
+//! (`promise.dat`), and the replica votes only after the mark is gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod rule;
+mod wait;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::claims::Subject;
+pub use wait::Wait;
+
 use super::core::{Engine, Role};
-use super::effect::{AppendSeq, Report};
+use super::effect::{AppendSeq, Destination, Effect, Report};
+use super::input::{Direction, Origin};
 use super::recovered::Recovered;
 use super::window::Newest;
-use crate::format::Promise;
-use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
-use crate::wire::{Header, Prepare, PrimaryCookie, Vote};
+use crate::format::{Progress, Promise};
+use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
+use crate::wire::{Doubt, Header, Join, Message, Numbered, Prepare, PrimaryCookie, StatusResponse};
 
-/// How often the log says which members a returning member waits for.
+/// A wait is reported after this time, and again after each interval.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The most callers to remember.
+const MAX_CALLERS: usize = 64;
 
-/// No member can be this many decrees ahead of all others.
-const DECREE_MARGIN: u64 = 1 << 32;
-
-/// What another member has reported since this replica started.
+/// The answer of another member to an inquiry of this run.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
-    accepted: Position,
-    is_linked: bool,
+    newest: Newest,
     promised: Ballot,
     version: ProtocolVersion,
+    /// `None`: the member is sound.
+    doubt: Option<Doubt>,
 }
 
-/// What a returning member knows about the others.
-#[derive(Debug, Default)]
-struct LostHistory {
-    /// The configuration in which an earlier run has found a history.
-    history_found_in: Option<u32>,
-    /// The configuration that the answers are about.
+/// A directory that may have lost something, and what it has found out.
+#[derive(Debug)]
+pub(super) struct Loss {
+    /// Whether the directory is marked. An empty one needs no mark.
+    is_marked: bool,
+    /// What its files prove.
+    proved: Progress,
+    /// The first configuration that began after the loss, if a primary has said so.
+    known_from: Option<u32>,
+    is_vouched: bool,
+    /// The configuration that the answers are about, and since when this replica listens in it.
     configuration: u32,
-    /// The first decree of that configuration.
-    first: Decree,
-    /// What the other members have reported since this replica started.
+    since: Instant,
     answers: BTreeMap<MemberId, Answer>,
-    /// When the log last named the members that this one waits for.
-    reported_at: Option<Instant>,
+    /// The number of the last inquiry.
+    asked: u64,
+    /// Sound members count only with an answer to this inquiry or a later one.
+    valid_from: u64,
+    /// When each replica last sent a message, and the highest configuration that it has named.
+    callers: BTreeMap<MemberId, (Instant, u32)>,
+    /// Nothing is missing any more. The loss ends when this append is durable.
+    ends_at: Option<AppendSeq>,
+    /// When to tell the operator what this replica waits for, and what it was told last.
+    report_at: Instant,
+    reported: Option<Wait>,
 }
 
-/// The mark in the directory: the log is not this member's own history.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Mark {
-    #[default]
-    None,
-    /// The directory is marked. The member returned in this configuration.
-    Set(u32),
-    /// The mark is removed when this append is durable.
-    Until(u32, AppendSeq),
-}
-
-/// Whether this member has lost its disk and may not vote yet.
-#[derive(Debug, Default)]
-pub(super) struct Returning {
-    /// `None`: the directory contains all promises and votes of this member.
-    lost_history: Option<LostHistory>,
-    /// Whether the directory is marked.
-    mark: Mark,
-}
-
-impl Returning {
-    /// Reads the mark of an earlier run, and removes it from `disk.relearn`.
-    pub(super) fn recover(disk: &mut Recovered) -> Returning {
-        let history_found_in = disk.relearn.and_then(Promise::lost_in);
-        if history_found_in.is_some() {
-            disk.relearn = None;
-        }
+impl Loss {
+    /// The loss that a restart has found. Takes its mark out of `disk.relearn`.
+    pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
+        let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
         let is_empty = disk.accepted.ballot() == Ballot::EMPTY
             && disk.promised == Ballot::EMPTY
             && disk.checkpoint.is_none_or(|checkpoint| checkpoint.decree == Decree::ZERO)
             && disk.logs.iter().all(|log| log.len == 0);
-        let lost_history = (is_empty || history_found_in.is_some())
-            .then(|| LostHistory { history_found_in, ..LostHistory::default() });
-        Returning { lost_history, mark: history_found_in.map_or(Mark::None, Mark::Set) }
+        (is_empty || mark.is_some()).then(|| Loss {
+            is_marked: mark.is_some(),
+            proved: Progress::default(),
+            known_from: mark.and_then(Promise::known_from),
+            is_vouched: false,
+            configuration: disk.voting_configuration.number,
+            since: now,
+            answers: BTreeMap::new(),
+            asked: run,
+            valid_from: run,
+            callers: BTreeMap::new(),
+            ends_at: None,
+            report_at: now + REPORT_AFTER,
+            reported: None,
+        })
     }
 }
 
@@ -122,175 +100,173 @@ impl Engine {
     /// nothing is missing.
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
-        match self.returning.mark {
-            Mark::Set(configuration) => Some(Promise::all_lost(configuration)),
-            Mark::Until(configuration, seq) if !self.log.is_durable(seq) => {
-                Some(Promise::all_lost(configuration))
-            }
-            Mark::None | Mark::Until(..) => None,
+        let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
+        Some(loss.known_from.map_or(Promise::all_lost(0), Promise::lost_before))
+    }
+
+    /// Takes what the progress file proves, before the first turn.
+    pub const fn restore_progress(&mut self, progress: Progress) {
+        if let Some(loss) = &mut self.loss {
+            loss.proved = progress;
         }
     }
 
-    /// This member has lost its disk, and has not learned enough yet to vote.
-    pub(super) const fn is_returning(&self) -> bool {
-        self.returning.lost_history.is_some()
-    }
-
-    /// The answers that belong to the current configuration.
-    fn lost_history(&mut self) -> Option<&mut LostHistory> {
-        let Configuration { number, initial_decree, .. } = self.configuration;
-        let lost_history = self.returning.lost_history.as_mut()?;
-        lost_history.first = initial_decree;
-        if lost_history.configuration != number {
-            (lost_history.configuration, lost_history.answers) = (number, BTreeMap::new());
-        }
-        Some(lost_history)
-    }
-
-    /// Whether the set is new: no member reports a decree after the first one of the configuration. A member
-    /// that has reported more and could not prove it does not count [HARD-391].
-    fn set_is_new(&mut self) -> bool {
-        let own = self.accepted.position();
-        let Some(lost_history) = self.lost_history() else { return false };
-        let (first, found_before) =
-            (lost_history.first, lost_history.history_found_in >= Some(lost_history.configuration));
-        let answers = lost_history.answers.clone();
-        // While a transfer runs, its source may still prove its report.
-        let counts = |member| self.learner.is_busy() || !self.claimed_wrongly(member, Subject::Position);
-        let accepted: Vec<Position> = answers
-            .iter()
-            .filter(|(member, _)| counts(**member))
-            .map(|(_, answer)| answer.accepted)
-            .chain([own])
-            .collect();
-        let newest = accepted.iter().map(|position| position.ballot).max().unwrap_or_default();
-        let proposer = answers.get(&newest.member);
-        !found_before
-            && accepted.iter().all(|position| position.decree <= first)
-            && (newest == Ballot::EMPTY || proposer.is_some_and(|answer| answer.accepted.ballot == newest))
-    }
-
-    /// Notes the position that a member reports for the current configuration.
-    pub(super) fn note_position(&mut self, header: &Header, promised: Ballot) {
-        if !self.is_returning() {
-            return;
-        }
-        let Newest { position: accepted, is_linked } = self.newest_in(header);
-        let Some(lost_history) = self.lost_history() else { return };
-        let answer = Answer { accepted, is_linked, promised, version: header.version };
-        let known = lost_history.answers.get(&header.member);
-        if known.is_none_or(|known| known.accepted.decree <= lost_history.first) {
-            lost_history.answers.insert(header.member, answer);
-        }
-        let has_history = answer.accepted.decree > lost_history.first;
-        if has_history
-            && self.role == Role::Secondary
-            && !self.claimed_wrongly(header.member, Subject::Position)
-        {
-            // This replica had assumed a new set, because a majority reported no history.
-            self.initialize();
+    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
+    pub const fn vouch(&mut self) {
+        self.relearn = None;
+        if let Some(loss) = &mut self.loss {
+            loss.is_vouched = true;
         }
     }
 
-    /// The vote of a primary for the first decree of a configuration also reports its position. A later vote
-    /// does not count, because this replica has to learn the votes before it first.
-    pub(super) fn note_first_vote(&mut self, vote: &Vote) {
-        if vote.decree() <= self.configuration.initial_decree {
-            self.note_position(vote.header(), vote.ballot());
-        }
-    }
-
-    /// A status query also reports the position of its sender.
-    pub(super) fn note_query(&mut self, query: &Header) {
-        if !self.log.all_durable() {
-            // The answer leaves out what is not durable yet. If the sender has lost its disk, it does not learn
-            // about that record, and its old acknowledgement of the record must not count. The sender gets the
-            // vote or Prepare again.
-            self.acks.remove(&query.member);
-        }
-        let is_current = query.configuration == self.configuration.number;
-        let erred = self.claimed_wrongly(query.member, Subject::Position);
-        if is_current && !erred && self.role == Role::Secondary && self.must_learn_before(query.decree) {
-            self.initialize();
-        }
-    }
-
-    /// This member has lost its disk, and another member reports a decree that a new set does not have.
-    pub(super) fn must_learn_before(&self, decree: Decree) -> bool {
-        self.is_returning() && decree > self.configuration.initial_decree
+    /// Whether the directory may lack something, so that this replica does not vote. [`waits_for`](Self::waits_for) has the
+    /// reason.
+    #[must_use]
+    pub const fn must_relearn(&self) -> bool {
+        self.loss.is_some() || self.relearn.is_some()
     }
 
     /// Marks the directory before the first learned record or checkpoint is written to it.
-    pub(super) fn mark_directory(&mut self) {
-        if self.is_returning() {
-            // If the set is new, a restart may still find that, so the mark names the previous configuration.
-            let before = u32::from(self.set_is_new());
-            self.returning.mark = Mark::Set(self.configuration.number.saturating_sub(before));
+    pub(super) const fn mark_directory(&mut self) {
+        if let Some(loss) = &mut self.loss {
+            loss.is_marked = true;
         }
     }
 
-    /// A record is appended. A member that already votes makes its own history from here on, and needs no mark.
-    pub(super) fn note_append(&mut self) {
-        match self.role {
-            Role::Inactive | Role::Initializing => self.mark_directory(),
-            Role::Primary | Role::Secondary | Role::Preparing => self.end_return(),
-        }
+    /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
+    pub(super) fn inquire(&mut self, to: Destination) {
+        let Some(loss) = &mut self.loss else { return };
+        loss.asked += 1;
+        let message = Message::StatusQuery(Numbered::Inquiry(loss.asked).query(self.version));
+        self.out.push(Effect::Send { to, message, after: None });
     }
 
-    fn end_return(&mut self) {
-        if self.returning.lost_history.take().is_some()
-            && let Mark::Set(configuration) = self.returning.mark
-        {
-            self.returning.mark = Mark::Until(configuration, self.log.last());
-        }
-    }
-
-    /// Whether this member may vote: it has its promises and votes, or has learned enough from all other
-    /// members, or the set is new.
-    pub(super) fn has_returned(&mut self) -> bool {
-        if !self.is_returning() || self.set_is_new() {
-            return true;
-        }
-        let current = self.accepted.position();
-        let answers =
-            self.lost_history().map(|lost_history| lost_history.answers.clone()).unwrap_or_default();
-        let is_reached = |member: &MemberId| {
-            let answer = answers.get(member);
-            answer.is_some_and(|answer| {
-                let newest = Newest { position: answer.accepted, is_linked: answer.is_linked };
-                !self.is_ahead(&newest) || self.is_implausible(*member, &answers)
-            })
+    /// What this replica says about its directory in answer to an inquiry.
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let is_short = match &self.loss {
+            Some(loss) if self.holds_all(loss) => return None,
+            Some(loss) => self.is_short(loss),
+            None => self.relearn.map(|_| true)?,
         };
-        if !self.peers.keys().all(is_reached) {
-            return false;
+        Some(Doubt { run: self.run, is_short })
+    }
+
+    /// Notes the answer to the inquiry with this number.
+    pub(super) fn note_inquiry_answer(&mut self, number: u64, response: &StatusResponse) {
+        let header = &response.header;
+        let (newest, doubt) = (self.newest_in(header), response.doubt());
+        let answer = Answer { newest, promised: response.max_ballot, version: header.version, doubt };
+        let first = self.run;
+        let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
+            return;
+        };
+        let known = loss.answers.get(&header.member).copied();
+        // The first answer of a sound member is enough, so that a primary under load cannot outrun this replica.
+        if known.is_some_and(|known| known.doubt.is_none() && !newest.is_behind(&known.newest)) {
+            return;
         }
-        self.promise_highest_reported(&answers);
-        tracing::info!(accepted = %current, promised = %self.promised, "this member has learned the lost history and votes again");
-        self.end_return();
-        true
+        match doubt {
+            None if number < loss.valid_from => return,
+            Some(doubt) if known.and_then(|known| known.doubt).is_none_or(|known| known.run != doubt.run) => {
+                // That member may have been a primary which counted an acknowledgement that this one has forgotten. Only
+                // answers from after its loss are sure to show what it has got chosen.
+                loss.valid_from = loss.asked + 1;
+                loss.answers.retain(|_, answer| answer.doubt.is_some());
+                loss.answers.insert(header.member, answer);
+                RareBranch::AskedAgain.reached();
+                return self.inquire(Destination::AllPeers);
+            }
+            None | Some(_) => {}
+        }
+        loss.answers.insert(header.member, answer);
     }
 
-    /// What this member reports is far above the reports of all others, so it must be wrong [HARD-391].
-    fn is_implausible(&self, member: MemberId, answers: &BTreeMap<MemberId, Answer>) -> bool {
-        let Some(answer) = answers.get(&member) else { return false };
-        let others = answers.iter().filter(|(other, _)| **other != member);
-        let highest = others.map(|(_, other)| other.accepted.decree.0).max();
-        highest.is_some_and(|highest| {
-            !self.is_plausible(answer.accepted.ballot)
-                || answer.accepted.decree.0 > highest.saturating_add(DECREE_MARGIN)
-        })
+    /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
+    pub(super) fn note_query(&mut self, from: &Origin, query: &Header) {
+        self.note_caller(from, query);
+        let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
+        if is_missing && self.role == Role::Initializing && self.peers.contains_key(&query.member) {
+            self.inquire(Destination::Peer(query.member));
+        }
     }
 
-    /// Promises the highest ballot that a member has reported, to the owner of that ballot.
-    fn promise_highest_reported(&mut self, answers: &BTreeMap<MemberId, Answer>) {
+    /// Remembers who sends messages to a directory that might found a set.
+    pub(super) fn note_caller(&mut self, from: &Origin, header: &Header) {
+        let Some(loss) = &mut self.loss else { return };
+        if from.direction != Direction::Learn && !header.member.is_empty() {
+            let caller = loss.callers.entry(header.member).or_default();
+            *caller = (self.now, caller.1.max(header.configuration));
+            if loss.callers.len() > MAX_CALLERS {
+                loss.callers.pop_first();
+            }
+        }
+    }
+
+    /// An invitation that names this run says that its configuration began after the loss.
+    pub(super) fn note_invitation(&mut self, join: &Join) {
+        if let Some(loss) = self.loss.as_mut().filter(|_| join.header.checksum == self.run) {
+            loss.known_from.get_or_insert(join.header.configuration);
+            loss.is_marked = true;
+        }
+    }
+
+    /// The answers so far are about another configuration.
+    pub(super) fn forget_answers(&mut self) {
+        let number = self.configuration.number;
+        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
+            loss.answers.clear();
+            loss.configuration = number;
+            // A sole founder has listened for callers since its start.
+            if number > 1 || self.configuration.members.nodes.len() > 1 {
+                loss.since = self.now;
+            }
+        }
+    }
+
+    /// Ends the loss when nothing is missing any more, and that is durable. Otherwise says why not.
+    pub(super) fn review_loss(&mut self) {
+        if !self.must_relearn() || self.stopped {
+            return;
+        }
+        let durable = self.durable_acceptor_state().newest;
+        self.relearn.take_if(|missing| durable.covers(*missing));
+        if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
+            match self.judge_loss() {
+                Ok(reason) => self.end_loss(reason),
+                Err(wait) => self.report_wait(wait),
+            }
+        }
+        self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
+        if !self.must_relearn() && self.role == Role::Initializing && !self.learner.is_busy() {
+            self.continue_round();
+        }
+    }
+
+    /// When [`review_loss`](Self::review_loss) may come to another result without an input.
+    pub(super) fn loss_deadline(&self) -> Option<Instant> {
+        let listens_until = self.loss.as_ref()?.listens_until();
+        (listens_until > self.now).then_some(listens_until)
+    }
+
+    fn end_loss(&mut self, reason: RareBranch) {
+        reason.reached();
+        self.promise_highest_reported();
+        tracing::info!(?reason, accepted = %self.accepted.position(), promised = %self.promised, "this directory may vote");
+        if let Some(loss) = &mut self.loss {
+            loss.ends_at = Some(self.log.last());
+        }
+    }
+
+    /// Promises the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
+    fn promise_highest_reported(&mut self) {
+        let answers = self.loss.iter().flat_map(|loss| &loss.answers);
         // A ballot without a member comes from a change of configuration. Nobody owns it.
-        let is_new = |answer: &Answer| answer.promised > self.promised && !answer.promised.member.is_empty();
         let (honest, absurd): (Vec<_>, Vec<_>) = answers
-            .iter()
-            .filter(|(_, answer)| is_new(answer))
+            .map(|(member, answer)| (*member, *answer))
+            .filter(|(_, answer)| answer.promised > self.promised && !answer.promised.member.is_empty())
             .partition(|(_, answer)| self.is_plausible(answer.promised));
         for (member, _) in absurd {
-            self.report(Report::AbsurdBallot(*member));
+            self.report(Report::AbsurdBallot(member));
         }
         if let Some((_, highest)) = honest.into_iter().max_by_key(|(_, answer)| answer.promised) {
             let version = highest.version.max(self.version);
@@ -299,25 +275,27 @@ impl Engine {
         }
     }
 
-    /// Logs the members that this one waits for: at once, and then every minute.
-    pub(super) fn log_awaited_members(&mut self) {
-        let now = self.now;
-        if self.set_is_new() {
+    fn report_wait(&mut self, wait: Wait) {
+        let Some(loss) = &mut self.loss else { return };
+        if wait.ends_by_itself() {
             return;
         }
-        let Some(lost_history) = self.lost_history() else { return };
-        let recent = lost_history.reported_at.is_some_and(|at| now.since(at) < REPORT_INTERVAL);
-        if recent {
+        if loss.reported.as_ref().is_some_and(|last| *last != wait) {
+            loss.report_at = loss.report_at.min(self.now + REPORT_AFTER);
+        }
+        if self.now < loss.report_at {
             return;
         }
-        lost_history.reported_at = Some(now);
-        let answers: BTreeSet<_> = lost_history.answers.keys().copied().collect();
-        let missing = self.peers.keys().filter(|member| !answers.contains(member));
-        let missing: Vec<_> = missing.map(ToString::to_string).collect();
-        let waits_for = if missing.is_empty() { "their history".to_owned() } else { missing.join(", ") };
-        tracing::warn!(
-            %waits_for,
-            "the directory was empty and the others have a history: this member learns, and votes only after every other member has answered"
-        );
+        match wait {
+            Wait::Founders { .. } => tracing::warn!("this replica does not vote: {wait}"),
+            _ => tracing::error!(alert = true, "this replica does not vote: {wait}"),
+        }
+        match wait {
+            Wait::OtherSet { .. } => RareBranch::FoundingRefused.reached(),
+            Wait::SoundMembers { .. } => RareBranch::TooFewSound.reached(),
+            Wait::Change => RareBranch::AwaitedChange.reached(),
+            _ => {}
+        }
+        (loss.report_at, loss.reported) = (self.now + REPORT_INTERVAL, Some(wait));
     }
 }

@@ -68,7 +68,11 @@ impl Engine {
         let invite = self.invites_members().then_some(self.invite_at);
         let timers =
             [self.status_round_at, self.resend_at, self.checkpoints.deadline(), self.bootstrap_deadline()];
-        [by_role, invite, self.reads_deadline()].into_iter().chain(timers).flatten().min()
+        [by_role, invite, self.reads_deadline(), self.loss_deadline()]
+            .into_iter()
+            .chain(timers)
+            .flatten()
+            .min()
     }
 
     /// This turn left work for another turn, which has to follow at once.

@@ -31,6 +31,7 @@ impl Engine {
         }
         self.on_cached_votes();
         self.on_messages(messages);
+        self.review_loss();
         self.propose_or_demote();
         self.run_timers();
         self.invite_members();
@@ -61,6 +62,7 @@ impl Engine {
                 self.on_status_query(&from, &query);
             }
             Input::Message { from, message } => {
+                self.note_caller(&from, message.header());
                 if !is_acceptable(&from, &message) {
                     tracing::debug!(id = ?message.id(), from = %from.address, "a message was dropped: its connection does not allow it");
                 } else if let Message::Vote(vote) = message {

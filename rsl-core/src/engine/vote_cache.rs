@@ -40,8 +40,8 @@ impl VoteCache {
 
     /// Adds a verified vote. Drops it unless it is newer than the last cached vote of the same sender
     /// [PROTO-49]. Votes of other senders do not count, so that a rival's higher ballot does not hide a vote
-    /// [HARD-305]. A full cache is emptied first [PROTO-50].
-    pub(super) fn push(&mut self, cached: CachedVote) {
+    /// [HARD-305]. If the votes have to wait, a full cache is emptied first [PROTO-50].
+    pub(super) fn push(&mut self, cached: CachedVote, waits: bool) {
         let position = cached.vote.position();
         let sender = cached.vote.header().member;
         let last = self.votes.iter().rev().find(|other| other.vote.header().member == sender);
@@ -57,7 +57,7 @@ impl VoteCache {
         if last.is_some_and(is_old) {
             return;
         }
-        if self.len > self.max_len {
+        if waits && self.len > self.max_len {
             self.clear();
         }
         self.len += cached.vote.encoded().len() as u64;

@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use super::core::Engine;
-use crate::types::{Ballot, Decree, MemberId, Position};
+use crate::types::{Ballot, Decree, MemberId, Position, RareBranch};
 use crate::wire::{Header, Link, Vote, VoteContent};
 
 /// How many votes a primary may have in flight, once that has begun.
@@ -54,6 +54,21 @@ pub(super) struct Newest {
 impl Newest {
     pub(super) fn of(vote: &Vote) -> Newest {
         Newest { position: vote.position(), is_linked: vote.is_linked() }
+    }
+
+    /// Whether the linked vote at this position is an earlier one of the same primary. The log then has it, or its value
+    /// under another ballot. Only a higher ballot replaces votes [V7-12].
+    pub(super) fn includes(&self, vote: Position) -> bool {
+        vote.ballot == self.position.ballot && vote.decree < self.position.decree
+    }
+
+    /// Whether this vote makes up for one that a damaged log has held.
+    pub(super) fn covers(&self, missing: Position) -> bool {
+        let own = self.position;
+        // A later vote with a link may be older than the missing one.
+        let is_newer = own.ballot >= missing.ballot;
+        (own.decree > missing.decree && (is_newer || !self.is_linked))
+            || (own.decree == missing.decree && is_newer)
     }
 
     /// Whether a replica with this newest vote must not lead one with `other` [V7-16].
@@ -157,10 +172,10 @@ impl Engine {
                 Place::Later
             };
         }
-        let is_known = |own: &Vote| own.position() == position;
         if position.ballot < self.promised || position.decree < self.passed {
             Place::Old
-        } else if position != current && self.vote_at(position.decree).is_some_and(is_known) {
+        } else if self.newest().includes(position) {
+            RareBranch::LateVote.reached();
             Place::Known
         } else if position.decree <= current.decree.next() && self.log_matches(vote) {
             Place::Next

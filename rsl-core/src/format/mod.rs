@@ -10,6 +10,7 @@
 //! | `names.rs` | file names |
 //! | `identity.rs` | the identity file |
 //! | `journal.rs` | the journal that many replicas share |
+//! | `progress.rs` | the progress file |
 //! | `small.rs` | `defunct.txt` and the promise file |
 
 mod body;
@@ -17,6 +18,7 @@ mod checkpoint;
 mod identity;
 mod journal;
 mod names;
+mod progress;
 mod record;
 mod scan;
 mod small;
@@ -32,6 +34,7 @@ pub use names::{
     TEMP_DIRECTORY, is_foreign,
 };
 pub(crate) use names::{copy_mark, parse_copy_mark};
+pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
 pub use small::{Promise, PromiseError, decode_defunct, encode_defunct};

@@ -43,11 +43,21 @@ pub enum PromiseError {
 const MAGIC: &[u8] = b"RSLPROM1";
 
 impl Promise {
-    /// The value of `relearn` while a member that has lost its disk returns: everything in this configuration
-    /// is missing. Every version that knows this file then refuses to vote after a restart.
+    /// The value of `relearn` while the directory may have lost anything. Every version that knows this file then refuses to
+    /// vote after a restart. `configuration` is the one in which the loss was found, or 0.
     #[must_use]
     pub const fn all_lost(configuration: u32) -> Position {
         Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
+    }
+
+    /// Like [`all_lost`](Self::all_lost), but the loss is older than this configuration, so the directory may vote there.
+    pub(crate) fn lost_before(configuration: u32) -> Position {
+        Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
+    }
+
+    /// The configuration of [`lost_before`](Self::lost_before).
+    pub(crate) fn known_from(relearn: Position) -> Option<u32> {
+        Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 
     /// The configuration, if `relearn` says that everything is missing.

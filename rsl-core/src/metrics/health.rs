@@ -34,15 +34,17 @@ pub fn health() -> Health {
 
 enum State {
     Ready,
-    /// It gets ready by itself, or its service does not want it to.
-    Waits(&'static str),
+    /// A restart would not help.
+    Waits(String),
     Fails(String),
 }
 
 fn state(reading: &Reading) -> State {
     match &reading.life {
-        Life::Starting | Life::Reloaded => return State::Waits("it restores its state"),
-        Life::Ended { reason: StopReason::Unloaded, .. } => return State::Waits("it was unloaded"),
+        Life::Starting | Life::Reloaded => return State::Waits("it restores its state".to_owned()),
+        Life::Ended { reason: StopReason::Unloaded, .. } => {
+            return State::Waits("it was unloaded".to_owned());
+        }
         Life::Ended { reason, .. } => {
             return State::Fails(format!("it has ended and must be started again ({reason:?})"));
         }
@@ -52,13 +54,14 @@ fn state(reading: &Reading) -> State {
         let seconds = reading.writing_for.as_secs();
         return State::Fails(format!("a write to the log has been running for {seconds} s"));
     }
-    if reading.of_loop.is_none() {
-        return State::Fails("it does not answer".to_owned());
+    let Some(of_loop) = &reading.of_loop else { return State::Fails("it does not answer".to_owned()) };
+    if let Some(wait) = &of_loop.wait {
+        return State::Waits(wait.to_string());
     }
     match reading.role {
         Role::Primary | Role::Secondary => State::Ready,
-        Role::Preparing => State::Waits("it tries to become primary"),
-        Role::Initializing => State::Waits("it catches up with the others"),
-        Role::Inactive => State::Waits("it is not a member, or knows no members"),
+        Role::Preparing => State::Waits("it tries to become primary".to_owned()),
+        Role::Initializing => State::Waits("it catches up with the others".to_owned()),
+        Role::Inactive => State::Waits("it is not a member, or knows no members".to_owned()),
     }
 }

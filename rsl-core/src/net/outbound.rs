@@ -17,6 +17,8 @@ use crate::types::Instant;
 
 /// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+/// The pause between two calls of an absent member, when nothing else is to be sent to it.
+const CALL_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after failed TLS handshakes.
 const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
 
@@ -34,6 +36,19 @@ pub(super) struct Outbound {
 }
 
 impl PacketService {
+    /// When to connect to an address that has no connection. A peer that takes a greeting is called even without a packet: if it
+    /// has lost its disk, it must hear of its set before it founds another one [HARD-395].
+    pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
+        if outbound.connection.is_some() {
+            return None;
+        }
+        if !outbound.queue.is_empty() {
+            return Some(outbound.next_attempt);
+        }
+        let is_called = self.greeting.is_some() && self.announced.peers.contains_key(&address);
+        is_called.then(|| outbound.next_attempt.max(outbound.last_attempt + CALL_PAUSE))
+    }
+
     pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         let has_news = |out: &Outbound| {
             out.connection.as_ref().is_some_and(|open| open.connecting || open.is_readable())
@@ -118,12 +133,14 @@ impl PacketService {
         let Some(outbound) = self.outbound.get_mut(&address) else {
             return;
         };
+        let mut is_call = false;
         // Without a connection, the attempt failed before there was a socket.
         if let Some(connection) = outbound.connection.take() {
             if let Ok(token) = usize::try_from(connection.id.0) {
                 self.outbound_tokens.remove(&token);
             }
             outbound.queue.rewind();
+            is_call = connection.connecting && outbound.queue.is_empty();
             // The pause prevents frequent attempts at a peer that refuses or closes connections [WIRE-26] [HARD-26].
             outbound.next_attempt = if connection.connecting {
                 self.stats.connect_failures += 1;
@@ -139,7 +156,9 @@ impl PacketService {
         if matches!(reason, Closed::Packet(_)) {
             self.stats.malformed_packets += 1;
         }
-        self.report_unreachable(now, address, reason, events);
+        if !is_call {
+            self.report_unreachable(now, address, reason, events);
+        }
     }
 
     fn report_unreachable(
@@ -201,8 +220,10 @@ impl PacketService {
         let addresses: Vec<SocketAddrV4> = self
             .outbound
             .iter()
-            .filter(|(_, out)| {
-                !out.queue.is_empty() || out.connection.as_ref().is_some_and(Connection::has_unsent)
+            .filter(|(address, out)| {
+                !out.queue.is_empty()
+                    || self.dial_at(**address, out).is_some_and(|at| at <= now)
+                    || out.connection.as_ref().is_some_and(Connection::has_unsent)
             })
             .map(|(&address, _)| address)
             .collect();

@@ -19,7 +19,8 @@ impl PacketService {
     /// # Errors
     /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
     pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
-        let passed = matches!(message, Message::StatusResponse(_)).then_some(self.passed);
+        let is_chosen = matches!(message, Message::StatusResponse(answer) if answer.is_chosen());
+        let passed = is_chosen.then(|| message.header().decree);
         let lane = self.lane_answer(to, message);
         let announcement =
             self.announcement.map(|announcement| Announcement { passed, lane, ..announcement });

@@ -25,7 +25,7 @@ use super::{NetSettings, NetStats, PeerHealth};
 use crate::engine::{ConnectionId, PeerLink};
 use crate::limits;
 use crate::threads::event_loop::Place;
-use crate::types::{Decree, Instant, LogLimit, MemberId, Node};
+use crate::types::{Instant, LogLimit, MemberId, Node};
 use crate::wire::{Announcement, EncodeError, Message};
 
 const WAKER: usize = 0;
@@ -66,8 +66,6 @@ pub struct PacketService {
     pub(super) next_peer: u64,
     pub(super) buffer: Vec<u8>,
     pub(super) announcement: Option<Announcement>,
-    /// The last decree that has passed here.
-    pub(super) passed: Decree,
     /// The first message on a new connection to a peer that announces itself, and its packet.
     pub(super) greeting: Option<(Message, Frame)>,
     pub(super) announced: Announced,
@@ -139,7 +137,6 @@ impl PacketService {
             next_peer: 1,
             buffer: vec![0; READ_BUFFER],
             announcement: None,
-            passed: Decree::ZERO,
             greeting: None,
             announced: Announced::default(),
             unfinished: true,
@@ -236,11 +233,6 @@ impl PacketService {
         self.announcement = Some(announcement);
         self.agenda.has_news = true;
         Ok(())
-    }
-
-    /// Sets the last decree that has passed here. Answers to status queries say it to peers that know such a field.
-    pub(crate) const fn set_passed(&mut self, passed: Decree) {
-        self.passed = passed;
     }
 
     /// The announcements of the last turn. There is one entry for each message that can carry one, in the order of

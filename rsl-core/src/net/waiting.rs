@@ -83,11 +83,9 @@ impl PacketService {
     pub(super) fn written(&mut self) {
         let mut deadline = self.accept_ready.then_some(self.accept_after);
         let mut note = |at: Option<Instant>| deadline = deadline.into_iter().chain(at).min();
-        for outbound in self.outbound.values() {
+        for (address, outbound) in &self.outbound {
             note(outbound.queue.deadline());
-            if outbound.connection.is_none() && !outbound.queue.is_empty() {
-                note(Some(outbound.next_attempt));
-            }
+            note(self.dial_at(*address, outbound));
         }
         for inbound in self.inbound.values() {
             note(inbound.queue.deadline());

@@ -1,6 +1,7 @@
 //! The loop: handles network, engine and log in turns.
 
 mod effects;
+mod returning;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub(super) use self::returning::Marks;
 use super::Refused;
 use super::address_check::AddressCheck;
 use super::batch_delay::BatchDelay;
@@ -31,7 +33,7 @@ use crate::engine::{
 };
 use crate::net::{NetEvent, PacketService};
 use crate::storage::LogIndex;
-use crate::types::{Configuration, Decree, Instant, Position};
+use crate::types::{Configuration, Decree, Instant};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,8 +93,8 @@ pub(super) struct Driver<C> {
     pub(super) pipelining: bool,
     /// The reason for ending the replica after its last batch is submitted.
     pub(super) ending: Option<StopReason>,
-    /// The return mark that the directory contains.
-    pub(super) return_mark: Option<Position>,
+    /// What the directory says about its right to vote.
+    pub(super) marks: Marks,
     /// When the files are checked for damage, if they are.
     pub(super) scrub: Option<Schedule>,
 }
@@ -165,6 +167,7 @@ impl<C: Consensus> Driver<C> {
         self.take_events(now, &mut events);
         self.events = events;
         self.check_addresses(now);
+        self.look_for_vouch(now);
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             self.transfers.scrub();
         }
@@ -189,7 +192,6 @@ impl<C: Consensus> Driver<C> {
         if let Some((last, decree)) = self.engine.take_reads() {
             self.shared.reads.found(last, decree);
         }
-        self.net.set_passed(self.engine.passed());
         self.shared.progress.set_version(self.engine.version());
         if self.shared.progress.set_role(self.engine.role()) {
             tracing::info!(role = ?self.engine.role(), "role");
@@ -203,7 +205,7 @@ impl<C: Consensus> Driver<C> {
             self.shared.reads.wake();
         }
         self.identify(now);
-        if let Err(reason) = self.keep_return_mark() {
+        if let Err(reason) = self.keep_marks() {
             return Turned::stop(reason);
         }
         let turned = self.perform(now, effects);
@@ -228,17 +230,6 @@ impl<C: Consensus> Driver<C> {
             }
             self.engine.turn(now, answers, effects);
         }
-    }
-
-    /// Stores in the directory that this replica returns without its history. This must happen before it writes what
-    /// it learns.
-    fn keep_return_mark(&mut self) -> Result<(), StopReason> {
-        let mark = self.engine.return_mark();
-        if mark != self.return_mark {
-            self.files.keep_return_mark(mark).map_err(|error| StopReason::LogFailed(error.to_string()))?;
-            self.return_mark = mark;
-        }
-        Ok(())
     }
 
     /// Handles the messages of other threads.
@@ -274,6 +265,7 @@ impl<C: Consensus> Driver<C> {
                     let token = BootstrapToken(self.next_bootstrap);
                     self.inputs.push(Input::Command(Command::Bootstrap { members, timeout, token }));
                 }
+                LoopMessage::Introduce(newcomers, done) => drop(done.send(self.introduce(&newcomers))),
                 LoopMessage::Read(read) => self.engine.begin_read(read),
                 LoopMessage::FilesDamaged => self.engine.renew_files(),
                 LoopMessage::CopyCheckpoint(decree) => self.engine.copy_checkpoint_at(decree),
@@ -358,6 +350,7 @@ impl<C: Consensus> Driver<C> {
         LoopReading {
             status: self.engine.status(),
             is_pipelining: self.engine.is_pipelining(),
+            wait: self.engine.waits_for(),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),

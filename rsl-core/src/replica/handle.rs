@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::callbacks::inside_callback;
 use super::mailbox::LoopMessage;
+use super::newcomers;
 use super::reading;
 use super::reads::Answer;
 use super::shared::{Life, Shared, Watcher};
@@ -157,11 +158,14 @@ impl Replica {
     }
 
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
-    /// `abort_change_configuration` returns the cookie. Never blocks.
+    /// `abort_change_configuration` returns the cookie.
+    ///
+    /// The call first asks the added members for their status, and waits up to a second for them. One that answers votes as
+    /// soon as it has caught up. Any other one needs an answer from all members first [HARD-395].
     ///
     /// # Errors
-    /// `InvalidParameter` when the set cannot be used or the version is below 3 [HARD-568], `NotPrimary`, or
-    /// `ShuttingDown`.
+    /// `InvalidParameter` when the set cannot be used, the version is below 3 [HARD-568], or a legacy replica is added to a set
+    /// with several votes in flight; `NotPrimary`, or `ShuttingDown`.
     pub fn change_configuration(&self, members: MemberSet, cookie: Cookie) -> Result<(), Refused> {
         let version = self.shared().progress.version();
         if let Err(error) = members.verify(version) {
@@ -170,6 +174,18 @@ impl Replica {
         }
         if !version.has_configuration() {
             return Err(Refused::InvalidParameter);
+        }
+        let (number, present) = self.configuration();
+        let added: Vec<Node> =
+            members.nodes.iter().filter(|node| !present.contains(node.id)).cloned().collect();
+        if self.is_primary() && !added.is_empty() {
+            let tls = self.shared().tls.clone();
+            let answers = newcomers::ask(added, version, &tls);
+            self.ask(|done| LoopMessage::Introduce(answers, done)).unwrap_or(Err(Refused::ShuttingDown))?;
+            if self.configuration().0 != number {
+                // The caller has made its list from members that another change has replaced meanwhile.
+                return Err(Refused::NotPrimary);
+            }
         }
         self.shared().admission.change(Arc::new(members), cookie)?;
         self.shared().mailbox.wake();

@@ -9,7 +9,7 @@ use super::driver::Driver;
 use super::mailbox::LoopMessage;
 use super::start::seed;
 use super::{OtherMember, Setup, StartError};
-use crate::engine::{Consensus, Destination, Origin, Role, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Origin, SetIdentity, Step, View};
 use crate::format::{IDENTITY_FILE, Identity};
 use crate::storage::{Directory, DirectoryError, IdentityAtStart};
 use crate::types::{Ballot, Configuration, Decree, DirectoryId, Instant, MemberId, SetClaim, SetId};
@@ -112,11 +112,6 @@ impl IdentityState {
         self.machine.is_known(member)
     }
 
-    /// Whether all other members know votes that are linked to the one before.
-    fn all_know_links(&self) -> bool {
-        self.machine.all_have(Announcement::LINKS)
-    }
-
     /// Whether the engine may receive a message.
     fn admits(
         &mut self,
@@ -170,11 +165,10 @@ impl<C: Consensus> Driver<C> {
     /// Lets a primary begin to have several votes in flight if the operator wants that, and all other members are connected
     /// and know version 7.
     pub(super) fn allow_pipelining(&mut self) {
-        let leads = self.pipelining && self.engine.role() == Role::Primary;
-        if leads && !self.engine.is_pipelining() {
-            let is_known = self.identity.as_ref().is_some_and(IdentityState::all_know_links);
-            let is_ready = is_known && self.net.links().iter().all(|link| link.connected);
-            self.engine.allow_pipelining(is_ready);
+        // In every role, because a replica proposes its first vote in the turn in which it becomes primary.
+        if self.pipelining && !self.engine.is_pipelining() {
+            let is_ready = |identity: &IdentityState| identity.machine.may_pipeline(&self.net.links());
+            self.engine.allow_pipelining(self.identity.as_ref().is_some_and(is_ready));
         }
     }
 
@@ -195,13 +189,7 @@ impl<C: Consensus> Driver<C> {
         let announcement = if Announcement::fits(message) { announcements.next().flatten() } else { None };
         let view = self.view();
         let Some(identity) = &mut self.identity else { return true };
-        let admitted = identity.admits(now, view, from, message, announcement.as_ref());
-        if let Some(chosen) = announcement.and_then(|announcement| announcement.chosen(message))
-            && admitted
-        {
-            self.engine.note_chosen(chosen);
-        }
-        admitted
+        identity.admits(now, view, from, message, announcement.as_ref())
     }
 
     /// Performs the next steps of the agreement on the set's identity, and gives the network the announcement to

@@ -10,7 +10,7 @@ use super::files::Files;
 use super::mailbox::LoopMessage;
 use super::shared::Shared;
 use crate::engine::{AppendSeq, SaveRequest, StopReason};
-use crate::format::{JournalKey, Record};
+use crate::format::{JournalKey, Progress, Record};
 use crate::storage::{AppendLog, Journal, LogWriteError};
 use crate::threads::Signal;
 use crate::types::{Decree, Instant};
@@ -38,6 +38,8 @@ pub(super) struct Batch {
     pub(super) through: Option<AppendSeq>,
     /// The highest defunct configuration number, written after the records.
     pub(super) defunct: Option<u32>,
+    /// How far the log reaches with these records, written after them.
+    pub(super) progress: Option<Progress>,
     /// The first member set of a bootstrap.
     pub(super) members: Option<SaveRequest>,
 }
@@ -69,6 +71,7 @@ struct Appended {
     /// The lengths of the votes.
     votes: Vec<u64>,
     defunct: Option<u32>,
+    progress: Option<Progress>,
     len: u64,
     started: Instant,
 }
@@ -242,6 +245,7 @@ impl Logging {
             written: Written::default(),
             votes: Vec::new(),
             defunct: None,
+            progress: None,
             len,
             started: self.shared.clock.now(),
         };
@@ -254,6 +258,7 @@ impl Logging {
             }
             appended.written.through = batch.through.or(appended.written.through);
             appended.defunct = batch.defunct.or(appended.defunct);
+            appended.progress = batch.progress.or(appended.progress);
             if let Some(request) = batch.members {
                 let persisted = self.files.persist_members(&request);
                 appended.written.members = Some((request, persisted));
@@ -272,6 +277,12 @@ impl Logging {
         self.shared.progress.remove_unwritten(appended.len);
         if let Some(number) = appended.defunct {
             self.files.write_defunct(number);
+        }
+        if let Some(Err(error)) =
+            appended.progress.map(|progress| self.files.directory().keep_progress(&progress))
+        {
+            // An older file is still true, and a disk that fails shows in the log writes.
+            tracing::debug!(%error, "cannot write the progress file");
         }
         appended.written
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::log_writing::Written;
+use super::newcomers::Newcomer;
 use super::reading::LoopReading;
 use super::{Cookie, PeerHealth, Refused};
 use crate::engine::{Input, Origin, ReadToken, Status, StopReason};
@@ -55,6 +56,8 @@ pub(super) enum LoopMessage {
     CopyCheckpoint(Decree),
     /// Replace the log files and checkpoints so far.
     FilesDamaged,
+    /// The answers of the members that a change adds, and the channel for whether the change may follow.
+    Introduce(Vec<Newcomer>, Sender<Result<(), Refused>>),
     /// Find the decree that a consistent read needs.
     Read(ReadToken),
     /// Copy a checkpoint for the application [XFER-26].

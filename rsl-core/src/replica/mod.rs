@@ -29,6 +29,8 @@
 //! | `start_threads.rs` | creates the threads of a replica, or its tasks on shared threads |
 //! | `offline_replay.rs` | replay mode: executes the history of a directory without writing to it |
 //! | `driver.rs`, `driver/effects.rs` | the loop: passes input to the engine and performs its effects |
+//! | `driver/returning.rs` | the loop's part in deciding whether the directory may vote |
+//! | `newcomers.rs` | asks the members that a change adds |
 //! | `loop_threads.rs` | the two threads that share the loop |
 //! | `hosted_loop.rs` | the loop on threads that it shares with other replicas |
 //! | `journal_thread.rs` | makes the logs of many replicas durable at once |
@@ -99,6 +101,7 @@ mod log_lines;
 mod log_writing;
 mod loop_threads;
 mod mailbox;
+mod newcomers;
 mod offline_replay;
 mod own_journal;
 mod polling;

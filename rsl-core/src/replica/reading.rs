@@ -12,7 +12,7 @@ pub(crate) use super::shared::Life;
 use super::shared::Shared;
 use super::stats::Totals;
 use super::{PeerHealth, Role, Status};
-use crate::engine::CheckpointInfo;
+use crate::engine::{CheckpointInfo, Wait};
 use crate::net::NetStats;
 use crate::net::tls::Tls;
 use crate::storage::{Disk as _, OsDisk};
@@ -68,6 +68,8 @@ pub(crate) struct Reading {
 pub(crate) struct LoopReading {
     pub(crate) status: Status,
     pub(crate) is_pipelining: bool,
+    /// Why the replica does not vote.
+    pub(crate) wait: Option<Wait>,
     pub(crate) health: Vec<PeerHealth>,
     pub(crate) net: NetStats,
     /// The connections whose packets take a lane.

@@ -217,7 +217,7 @@ fn ask(machine: &dyn StateMachine, node: &Node) -> Option<Node> {
 }
 
 /// All addresses of a node's host name.
-fn addresses(node: &Node) -> Vec<Ipv4Addr> {
+pub(super) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
     let Ok(host) = std::str::from_utf8(&node.host_name) else { return Vec::new() };
     let Ok(found) = (host, node.rsl_port).to_socket_addrs() else { return Vec::new() };
     let v4 = found.filter_map(|address| match address {

@@ -15,6 +15,7 @@ use super::reads::FastReads;
 use super::stats::Counters;
 use super::{Config, Setup};
 use crate::engine::{Status, StopReason};
+use crate::net::tls::Tls;
 use crate::types::{Configuration, Decree, Instant, Node, SetId};
 
 /// The replica's monotonic clock.
@@ -45,6 +46,7 @@ impl Clock {
 pub(super) struct Shared {
     pub(super) node: Node,
     pub(super) clock: Clock,
+    pub(super) tls: Tls,
     pub(super) progress: Arc<Progress>,
     pub(super) admission: Admission,
     pub(super) execution: ExecutionQueue,
@@ -115,6 +117,7 @@ impl Shared {
         Shared {
             node: setup.node.clone(),
             clock: Clock::start(),
+            tls: setup.tls.clone(),
             admission: Admission::new(setup.queue_limit.as_bytes(), config.max_vote_len()),
             execution: ExecutionQueue::new(config.execution_queue_limit().as_bytes()),
             reads: FastReads::new(config.fast_read_threshold(), Arc::clone(&progress)),

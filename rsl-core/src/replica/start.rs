@@ -339,6 +339,9 @@ fn parts<C: Consensus>(
     let settings = config.settings(&setup.node, setup.version);
     let mut engine = C::recover(settings, recovered, seed(), shared.clock.now());
     engine.restore_votes(votes);
+    engine.restore_progress(
+        files.directory().progress().map_err(|error| StartError::Restore(error.to_string()))?,
+    );
     if let Some(limit) = setup.majority_timeout {
         engine.set_majority_timeout(limit);
     }

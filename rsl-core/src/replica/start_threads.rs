@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::callback_thread::{CallbackTask, CallbackTasks, CallbackThread, Copies, ThreadGroups};
 use super::copier::Copier;
-use super::driver::Driver;
+use super::driver::{Driver, Marks};
 use super::executor::Executor;
 use super::files::Files;
 use super::hosted_loop::{CALLBACKS, HostedLoop, LOGS};
@@ -196,7 +196,7 @@ fn loop_threads<C: Consensus>(
     callback_tasks: &CallbackTasks,
     loop_parts: LoopParts,
 ) -> LoopThreads<C> {
-    let return_mark = parts.engine.return_mark();
+    let marks = Marks::new(parts.engine.return_mark());
     let index = Arc::clone(parts.log.index());
     let log: Box<dyn AppendLog> = match loop_parts.own_journal {
         Some((journal, key)) => Box::new(OwnJournal {
@@ -238,7 +238,7 @@ fn loop_threads<C: Consensus>(
         accept_all_messages: setup.accept_all_messages,
         pipelining: setup.pipelining,
         ending: None,
-        return_mark,
+        marks,
         scrub: setup.repair_interval.map(|interval| Schedule::new(interval, shared.clock.now())),
     };
     driver.announce();

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::disk::{Disk, DiskFile, OpenMode};
 use crate::engine::LogFileInfo;
@@ -17,6 +17,8 @@ use crate::wire::Vote;
 pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
+    /// No transfer begins at this decree or before it.
+    unserved: OnceLock<Decree>,
 }
 
 /// A served log file.
@@ -169,7 +171,12 @@ impl LogIndex {
     /// Creates an index of these files of `directory`, oldest first.
     #[must_use]
     pub fn new(directory: PathBuf, files: Vec<IndexedLog>) -> LogIndex {
-        LogIndex { directory, files: RwLock::new(files.into()) }
+        LogIndex { directory, files: RwLock::new(files.into()), unserved: OnceLock::new() }
+    }
+
+    /// Serves only the votes after a copied checkpoint. A learner would take those before it for chosen ones [V7-18].
+    pub(super) fn serve_after(&self, copied: Decree) {
+        self.unserved.get_or_init(|| copied);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, VecDeque<IndexedLog>> {
@@ -248,7 +255,8 @@ impl LogIndex {
             None => (decree == Decree::ZERO).then_some((at, 0)),
             Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
         });
-        let Some((first, offset)) = start else { return Vec::new() };
+        let is_served = self.unserved.get().is_none_or(|copied| decree > *copied);
+        let Some((first, offset)) = start.filter(|_| is_served) else { return Vec::new() };
         let later = files.iter().skip(first).enumerate();
         later
             .map(|(at, log)| {

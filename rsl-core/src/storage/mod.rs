@@ -10,6 +10,7 @@
 //! | `mem.rs` | an in-memory file system for tests and simulations |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `identity.rs` | the identity file |
+//! | `progress.rs` | the progress file, and the file with which an operator vouches |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
@@ -24,6 +25,8 @@
 //! | `replay/records.rs` | reads the logs record by record |
 //! | `replay/gap.rs` | handles missing votes that only a damaged checkpoint covers |
 //! | `replay/damage.rs` | ends the history before damage that other members can repair |
+//! | `replay/remains.rs` | reads what the records after that damage prove |
+//! | `replay/loss.rs` | notices missing, emptied and shortened logs |
 //! | `replay/tail.rs` | handles the end of a log, and logs that repeat others |
 //! | `outcome.rs` | the notes of a restart for the operator, and its errors |
 //! | `plan.rs` | [`plan()`]: predicts a restart without changing any file |
@@ -66,6 +69,7 @@ mod os;
 mod outcome;
 mod plan;
 mod preallocation;
+mod progress;
 mod replay;
 mod restore;
 mod retention;
@@ -98,6 +102,7 @@ pub use plan::{Plan, PlannedStart, plan};
 pub use preallocation::Preallocation;
 #[expect(deprecated, reason = "earlier names keep working")]
 pub use preallocation::Room;
+pub use progress::vouch;
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
     restore_or_repair,

@@ -57,11 +57,25 @@ pub enum Note {
         /// The logs after the gap.
         set_aside: Vec<PathBuf>,
     },
-    /// There is a history but no log file: what this replica has accepted since the checkpoint is unknown. It votes only after
-    /// it has heard from all other members [HARD-395].
+    /// There is a history, but the logs are missing or end before the replica's own checkpoint: what it has accepted since is
+    /// unknown [HARD-395].
     LogsMissing {
         /// The newest checkpoint; 0 = none.
         checkpoint: Decree,
+    },
+    /// The logs hold less than the progress file proves, or the newest log is missing [HARD-398].
+    Shortfall {
+        /// The decree of the newest vote in the logs.
+        held: Decree,
+        /// A chosen decree that they have held.
+        proved: Decree,
+    },
+    /// The promise file was damaged, and is replaced. Only [`restore_or_repair`](super::restore_or_repair) does this.
+    PromiseDamaged {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
     },
     /// Complete records follow a record whose length extends beyond the end of the file, so that length is damaged.
     /// All of them are dropped. The replica must learn the votes among them again before it votes [HARD-34]
@@ -102,7 +116,10 @@ impl Note {
             Note::PartialPage { .. } => Some("HARD-33"),
             Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. } => Some("HARD-374"),
             Note::DamagedTail { .. } => Some("HARD-34"),
-            Note::LogsMissing { .. } | Note::LogDamaged { .. } => Some("HARD-395"),
+            Note::LogsMissing { .. } | Note::LogDamaged { .. } | Note::PromiseDamaged { .. } => {
+                Some("HARD-395")
+            }
+            Note::Shortfall { .. } => Some("HARD-398"),
             Note::CheckpointSkipped { clause, .. } => *clause,
             Note::TornTail { .. } | Note::RepeatingLog(_) | Note::SaveFailed(_) | Note::FirstLoadRefused => {
                 None
@@ -151,8 +168,18 @@ impl fmt::Display for Note {
             }
             Note::LogsMissing { checkpoint } => write!(
                 f,
-                "all log files are missing: what this replica has accepted after decree {checkpoint} is unknown. It votes \
+                "log files are missing or empty: what this replica has accepted after decree {checkpoint} is unknown. It votes \
                  only after all other members have answered, and it has learned what they have"
+            ),
+            Note::Shortfall { held, proved } => write!(
+                f,
+                "the end of the log is missing: it ends at decree {held}, and has once reached beyond decree {proved}. The replica \
+                 votes only after all other members have answered, and it has learned what they have"
+            ),
+            Note::PromiseDamaged { path, reason } => write!(
+                f,
+                "{} is damaged ({reason}) and is replaced. The replica votes only after all other members have answered",
+                path.display()
             ),
             Note::RecordsBeyondTorn { path, offset, last } => write!(
                 f,

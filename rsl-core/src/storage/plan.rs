@@ -12,6 +12,7 @@ use super::outcome::{Note, RestoreError};
 use super::replay::Replay;
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
 use crate::engine::{CheckpointInfo, LogFileInfo};
+use crate::format::PROMISE_FILE;
 use crate::types::{Ballot, Configuration, Decree, Position};
 use crate::wire::Vote;
 
@@ -83,9 +84,9 @@ pub fn plan(
 ) -> io::Result<Plan> {
     let read = || {
         let listing = Listing::read(&**disk, directory)?;
-        Ok((listing, read_defunct(&**disk, directory)?, read_promise(&**disk, directory)?))
+        Ok((listing, read_defunct(&**disk, directory)?))
     };
-    let (listing, defunct, known) = match read() {
+    let (listing, defunct) = match read() {
         Ok(found) => found,
         Err(error) => {
             let error: io::Error = error;
@@ -96,7 +97,9 @@ pub fn plan(
             });
         }
     };
-    let mut replay = match Replay::new(disk, directory, &listing, settings, known) {
+    let known = read_promise(&**disk, directory)
+        .map_err(|error| RestoreError::new(directory.join(PROMISE_FILE), error));
+    let mut replay = match known.and_then(|known| Replay::new(disk, directory, &listing, settings, known)) {
         Ok(replay) => replay,
         Err(error) => return Ok(Plan { outcome: Err(error), notes: Vec::new(), defunct }),
     };

@@ -5,7 +5,9 @@ mod choice;
 mod damage;
 mod gap;
 mod links;
+mod loss;
 mod records;
+mod remains;
 mod tail;
 
 use std::collections::VecDeque;
@@ -20,7 +22,7 @@ use super::log_index::IndexedLog;
 use super::outcome::{Note, RestoreError, RestoreReason};
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
 use crate::engine::CheckpointInfo;
-use crate::format::{FileName, LogEnd, Promise};
+use crate::format::{FileName, LogEnd, Progress, Promise};
 use crate::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
 use crate::wire::{EncodeError, Header, Vote, VoteContent};
 pub(super) use damage::Help;
@@ -104,8 +106,10 @@ pub(super) struct Replay<'a> {
     damaged: Option<(Decree, String)>,
     /// What other members can replace.
     help: Help,
-    /// The history ends before damage: the last configuration that the rest of the logs names.
-    pub(super) lost_in: Option<u32>,
+    /// Whether the history ends before damage.
+    pub(super) is_cut: bool,
+    /// What the logs are known to have held.
+    pub(super) progress: Progress,
     /// The decree of the last vote record.
     last_vote: Option<Decree>,
     /// The highest decree of a vote record, also after a gap. Linked votes may go back.
@@ -158,7 +162,8 @@ impl<'a> Replay<'a> {
             unusable: Vec::new(),
             damaged: None,
             help: Help::None,
-            lost_in: None,
+            is_cut: false,
+            progress: Progress::default(),
             last_vote: None,
             highest_vote: Decree::ZERO,
             last_chosen: Decree::ZERO,
@@ -189,6 +194,7 @@ impl<'a> Replay<'a> {
         if let Some(directory) = save_to {
             self.mark_copy(directory)?;
         }
+        self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
         // No log contains the promises that belong to a copied checkpoint [PROTO-14]. This one is added only after
@@ -198,7 +204,6 @@ impl<'a> Replay<'a> {
         self.take_next_vote()?;
         self.leave_log_of_unusable_checkpoint();
         self.require_members()?;
-        self.look_for_lost_logs();
         let position = self.accepted.position();
         let is_linked = self.accepted.is_linked();
         // The engine orders positions in the same way: by decree, then by ballot. A linked vote must not be lower in either.
@@ -206,6 +211,7 @@ impl<'a> Replay<'a> {
             (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
                 || (is_linked && wanted.ballot > position.ballot)
         });
+        self.look_for_loss();
         save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
     }
 

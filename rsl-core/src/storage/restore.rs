@@ -15,8 +15,8 @@ use super::preallocation::Preallocation;
 use super::replay::{Help, Loaded, Replay, ScannedLog};
 use super::retention::Retention;
 use crate::engine::{CheckpointInfo, Recovered};
-use crate::format::{FileName, Promise, Record, read_exact_at};
-use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion};
+use crate::format::{FileName, PROGRESS_FILE, PROMISE_FILE, Progress, Promise, Record, read_exact_at};
+use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion, RareBranch};
 use crate::wire::{Header, Prepare, PrimaryCookie, Vote};
 
 /// The settings of a restart.
@@ -138,8 +138,8 @@ pub fn restore_or_learn(
 }
 
 /// Like [`restore_or_learn`], but damage in a log does not end the start either. The replica keeps the history before it,
-/// sets the damaged files aside (`.unreachable`), and votes only after it has heard from all other members and has learned
-/// what they have.
+/// sets the damaged files aside (`.unreachable`), and votes only when nothing is missing any more. A damaged promise file is
+/// replaced in the same way.
 ///
 /// # Errors
 /// Like [`restore`]. Errors of the device are no damage: the files may be sound.
@@ -162,8 +162,13 @@ fn restore_with(
     let listing = Listing::read(&**directory.disk(), path).map_err(failed)?;
     make_newest_durable(directory, &listing, settings)?;
     let defunct = read_defunct(&**directory.disk(), path).map_err(failed)?;
-    let known = read_promise(&**directory.disk(), path).map_err(failed)?;
-    let mut replay = Replay::new(directory.disk(), path, &listing, settings, known)?.with_help(help);
+    let (known, damaged) = read_or_replace_promise(directory, help)?;
+    let progress =
+        directory.progress().map_err(|error| RestoreError::new(path.join(PROGRESS_FILE), error))?;
+    let mut replay = Replay::new(directory.disk(), path, &listing, settings, known)?
+        .with_help(help)
+        .with_progress(progress);
+    replay.notes.extend(damaged);
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
     sync_used(directory, &replay)?;
@@ -172,7 +177,11 @@ fn restore_with(
     if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
         directory.disk().sync_dir(path).map_err(failed)?;
     }
+    set_aside(directory, &mut replay, known)?;
     let log = open_log(directory, settings, &mut replay)?;
+    if let Some(copied) = replay.last_copy() {
+        log.index().serve_after(copied);
+    }
     if !replay.saved.is_empty() {
         // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
         drop(directory.retain(settings.retention));
@@ -190,6 +199,28 @@ fn restore_with(
         logs: log.index().files(),
     };
     Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
+}
+
+/// Reads the promise file. A damaged one may have held any promise, and the mark of an unfinished return, so a repair replaces
+/// it by that mark.
+fn read_or_replace_promise(
+    directory: &Directory,
+    help: Help,
+) -> Result<(Promise, Option<Note>), RestoreError> {
+    let path = directory.path().join(PROMISE_FILE);
+    match read_promise(&**directory.disk(), directory.path()) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData && help == Help::All => {
+            RareBranch::PromiseRepaired.reached();
+            let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
+            let progress = directory.progress().map_err(|error| RestoreError::new(&path, error))?;
+            let progress = Progress { newest: None, ..progress };
+            let replaced = directory.replace(PROGRESS_FILE, &progress.encode());
+            let replaced = replaced.and_then(|()| directory.replace(PROMISE_FILE, &lost.encode()));
+            replaced.map_err(|error| RestoreError::new(&path, error))?;
+            Ok((lost, Some(Note::PromiseDamaged { path, reason: error.to_string() })))
+        }
+        read => read.map(|known| (known, None)).map_err(|error| RestoreError::new(path, error)),
+    }
 }
 
 /// Makes the newest log durable before the replay relies on its contents. After a failed write, the end of the log
@@ -237,7 +268,6 @@ fn open_log(
     settings: &RestoreSettings,
     replay: &mut Replay<'_>,
 ) -> Result<LogWriter, RestoreError> {
-    set_aside(directory, replay)?;
     let mut logs = std::mem::take(&mut replay.logs);
     if let Some(loaded) = replay.checkpoint.as_ref().filter(|_| replay.ahead) {
         return open_ahead(directory, settings, replay, loaded, logs);
@@ -383,16 +413,24 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others.
-/// Before that, stores the promises that only these logs, unusable records or obsolete logs contain.
-fn set_aside(directory: &Directory, replay: &mut Replay<'_>) -> Result<(), RestoreError> {
-    let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && replay.lost_in.is_none();
-    let lost_all = replay.listing.logs.is_empty() && replay.relearn.is_some();
-    if nothing && !lost_all && !replay.records_after_torn && !replay.promise_only_in_old_logs {
+/// Before that, stores what only these logs, unusable records or obsolete logs prove. `known` is what the promise file holds.
+fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
+    let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
+    let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;
+    if nothing && !is_new_loss && !replay.records_after_torn && !replay.promise_only_in_old_logs {
         return Ok(());
     }
     let failed = |error| RestoreError::new(directory.path(), error);
     let promise = Promise { promised: replay.promised, relearn: replay.relearn };
+    // Without the name of the newest log, the next start might not find the loss again, so the mark comes before that goes.
+    let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
+    if replay.is_lost() {
+        keep(replay.progress)?;
+    }
     directory.remember(promise).map_err(failed)?;
+    if replay.progress.log.take().is_some() {
+        keep(replay.progress)?;
+    }
     let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.repeating).collect();
     // The newest first: an interruption must not leave logs without those before them.
     for log in logs.into_iter().rev() {

@@ -6,6 +6,7 @@ mod identity;
 mod log_limit;
 mod member_id;
 mod members;
+mod rare;
 mod time;
 mod version;
 
@@ -15,5 +16,6 @@ pub use identity::{DirectoryId, IdentifierError, SetClaim, SetId, SetProposal};
 pub use log_limit::LogLimit;
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
 pub use members::{Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, Node};
+pub use rare::RareBranch;
 pub use time::Instant;
 pub use version::ProtocolVersion;

@@ -46,7 +46,7 @@ pub struct Announcement {
     pub rsl_port: u16,
     /// The port where it serves its log.
     pub learn_port: u16,
-    /// In a StatusResponse: the last decree that has passed at the sender.
+    /// In a StatusResponse: the sender has got its vote of this decree chosen. Only earlier releases read it.
     pub passed: Option<Decree>,
     /// The sender's end of a lane that it offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
@@ -96,6 +96,9 @@ impl Announcement {
     }
 
     /// The newest vote of a primary, if this answer of the primary says that it is chosen.
+    #[deprecated(
+        note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
+    )]
     #[must_use]
     pub fn chosen(&self, message: &Message) -> Option<Position> {
         let Message::StatusResponse(response) = message else { return None };

@@ -8,6 +8,7 @@
 //! | `header.rs` | the header of every message |
 //! | `announcement.rs` | the trailer in which a replica describes itself |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
+//! | `numbered.rs` | status queries with a number, and what their answers add |
 //! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |
 //! | [`codec`] | integers, ids, ballots, cookies, member sets; also used by files |
 //! | `checksum.rs` | the 64-bit checksum, incremental and combined |
@@ -28,6 +29,7 @@ mod header;
 mod lane_trailer;
 pub mod learn;
 mod message;
+mod numbered;
 pub mod packet;
 mod traits;
 mod vote;
@@ -47,6 +49,7 @@ pub use message::{
     Bootstrap, Header, Join, LogRange, Message, MessageId, Prepare, PrepareAccepted, PrimaryCookie,
     StatusResponse,
 };
+pub(crate) use numbered::{Doubt, Numbered};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};

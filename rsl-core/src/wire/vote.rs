@@ -271,6 +271,12 @@ impl Vote {
         self.0.link == Some(Link::to(before))
     }
 
+    /// Whether this linked vote may follow `last` in a log. That is the vote which it names, or one with the same value under
+    /// another ballot, which the log's owner had passed [V7-21].
+    pub(crate) fn may_follow(&self, last: &Vote) -> bool {
+        self.is_linked_to(last) || last.ballot() <= self.ballot() || self.chosen_before() == last.decree()
+    }
+
     /// The last decree that the proposer of a linked vote knew to be chosen.
     #[must_use]
     pub fn chosen_before(&self) -> Decree {

@@ -17,7 +17,7 @@ use agreement::{Agreement, Kind, Word};
 pub use strangers::IdentityAlert;
 use strangers::Strangers;
 
-use super::{Origin, Role};
+use super::{Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Message};
 
@@ -174,6 +174,13 @@ impl SetIdentity {
     #[must_use]
     pub fn all_have(&self, feature: u64) -> bool {
         self.ports.keys().all(|member| self.strangers.has_feature(*member, feature))
+    }
+
+    /// Whether a primary may begin to have several votes in flight: all other members are connected, and have announced that
+    /// they know version 7. `links` are the connections to them.
+    #[must_use]
+    pub fn may_pipeline(&self, links: &[PeerLink]) -> bool {
+        self.all_have(Announcement::LINKS) && links.iter().all(|link| link.connected)
     }
 
     /// Whether the member belongs to this set as far as this replica knows, so that its checkpoints can be

@@ -7,7 +7,7 @@ use crate::engine::effect::{Effect, FetchId};
 use crate::engine::receive::MAX_BALLOT_ID;
 use crate::engine::window::Newest;
 use crate::format::Record;
-use crate::types::{Ballot, Decree};
+use crate::types::{Ballot, Decree, RareBranch};
 use crate::wire::{Header, Vote, VoteContent};
 
 /// The result of handling one learned record.
@@ -15,6 +15,8 @@ enum Learned {
     Continue,
     /// The transfer has reached the votes in the cache.
     Done,
+    /// The rest of the source's log depends on its checkpoint.
+    Unproved,
     Failed(&'static str),
 }
 
@@ -29,6 +31,11 @@ impl Engine {
                 Learned::Done => {
                     self.out.push(Effect::CancelFetch(fetch));
                     self.end_learning(true, false);
+                }
+                Learned::Unproved => {
+                    RareBranch::LearnedOverCheckpoint.reached();
+                    self.out.push(Effect::CancelFetch(fetch));
+                    self.end_learning(false, true);
                 }
                 Learned::Failed(why) => {
                     if let Some(left_out) =
@@ -110,11 +117,25 @@ impl Engine {
             learning.pending.clear();
             learning.pending_len = 0;
         }
-        let follows = match learning.pending.back() {
+        let is_linked = match learning.pending.back() {
             Some(last) => vote.is_linked_to(last),
             // The vote before the first linked one has passed, so a vote under a higher ballot has the same value.
             None => fits_own_log || (learning.same_value == Some(before) && vote.chosen_before() == before),
         };
+        // A source that had passed the vote before did not need its re-proposal, so its log lacks what the link names. Up to
+        // its checkpoint, which may be a copy, the log may hold votes that were never chosen instead [V7-18].
+        let skips =
+            !is_linked && learning.reached >= Some(before) && self.follows_passed(&learning.pending, &vote);
+        learning.reached = Some(decree);
+        if skips && before <= learning.checkpoint {
+            self.learner.learning = Some(learning);
+            return Learned::Unproved;
+        }
+        if skips {
+            RareBranch::LearnedOverReproposal.reached();
+            self.keep_own_ballots(&mut learning.pending, &vote);
+        }
+        let follows = is_linked || skips;
         let is_newer = self.newest().is_behind(&Newest::of(&vote));
         if follows && !(is_known && learning.pending.is_empty()) {
             learning.pending_len += vote.encoded().len() as u64;
@@ -139,6 +160,22 @@ impl Engine {
             self.accept(vote, None);
         }
         self.learned(decree)
+    }
+
+    /// Whether a replay would take `vote` after the last pending vote, or after this replica's own one [V7-21].
+    fn follows_passed(&self, pending: &VecDeque<Vote>, vote: &Vote) -> bool {
+        let last = pending.back().or_else(|| self.vote_at(vote.decree().previous()));
+        last.is_some_and(|last| vote.may_follow(last))
+    }
+
+    /// Drops the first pending votes as far as this replica holds their values. Its own copies may have higher ballots, which
+    /// a crash in the middle of the pending votes must not take back.
+    fn keep_own_ballots(&self, pending: &mut VecDeque<Vote>, next: &Vote) {
+        let own = |vote: &Vote| self.vote_at(vote.decree()).filter(|own| own.same_value(vote));
+        let after = pending.iter().skip(1).chain([next]);
+        let held = pending.iter().map_while(own).zip(after).enumerate();
+        let kept = held.filter(|(_, (own, after))| after.may_follow(own)).last().map_or(0, |(at, _)| at + 1);
+        pending.drain(..kept);
     }
 
     fn learn_vote(&mut self, vote: Vote) -> Learned {
@@ -172,6 +209,7 @@ impl Engine {
         if !position.is_next(&current) {
             // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order.
             // This replica never acknowledges it [XFER-16].
+            RareBranch::SyntheticVote.reached();
             let cookie = vote.cookie().clone();
             let filler = if follows_zero {
                 // The value of decree 0 is the same under every ballot [HARD-397].

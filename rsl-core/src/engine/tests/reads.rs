@@ -108,13 +108,36 @@ fn the_primary_says_what_is_chosen() {
     let chosen = |says: Position, by: u64| {
         let mut replica = TestReplica::secondary(at(5, 4, 2), at(5, 4, 2).ballot);
         let question = ask(&mut replica, 1);
-        replica.engine.note_chosen(says);
-        replica.receive(by, status_response(says, question, by, 0));
+        let Message::StatusResponse(mut answer) = status_response(says, question, by, 0) else {
+            unreachable!()
+        };
+        answer.set_chosen();
+        replica.receive(by, Message::StatusResponse(answer));
         (replica.engine.status().passed, replica.engine.take_reads().is_some())
     };
     assert_eq!(chosen(at(5, 4, 2), 2), (Decree(5), true));
     assert_eq!(chosen(at(5, 3, 2), 2).0, Decree(4), "another ballot");
     assert_eq!(chosen(at(4, 4, 2), 2).0, Decree(4), "an earlier decree");
+}
+
+/// A deposed primary passes another value for its decree in the turn in which it answers. The answer is from before that [V7-29].
+#[test]
+fn an_answer_describes_one_moment() {
+    let question =
+        || (3, Message::StatusQuery(crate::wire::Numbered::Read(1).query(crate::types::ProtocolVersion::V6)));
+    let says_chosen = |primary: &mut TestReplica| {
+        let sent = std::mem::take(&mut primary.sent);
+        sent.iter()
+            .any(|(_, message)| matches!(message, Message::StatusResponse(answer) if answer.is_chosen()))
+    };
+    let mut primary = TestReplica::primary(|_| {});
+    primary.receive_all(vec![question()]);
+    assert!(says_chosen(&mut primary));
+    primary.replicate(1, "never chosen");
+    let others = [6, 7].map(|decree| (2, Message::Vote(vote(at(decree, 5, 2), 2, "chosen"))));
+    primary.receive_all([question()].into_iter().chain(others).collect());
+    assert_eq!(primary.engine.status().passed, Decree(6));
+    assert!(!says_chosen(&mut primary));
 }
 
 /// In a set of one member, and in a whole set, reads find what was executed.

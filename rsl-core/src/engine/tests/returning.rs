@@ -1,59 +1,75 @@
-//! Members with an empty directory: the first start of a set, and the return of a member that has lost its
-//! disk.
+//! Directories that are empty or have lost something: when they may vote.
 
 use std::time::Duration;
 
 use super::harness::{
-    Cluster, TestReplica, at, ballot, configuration, members, prepare, recovered, settings, status_response,
-    vote,
+    Cluster, TestReplica, at, ballot, configuration, header, id, members, prepare, recovered, settings,
+    status_response, vote,
 };
-use crate::engine::{Effect, Input, LogFileInfo, Recovered, Role};
-use crate::format::{Promise, Record};
-use crate::types::{Configuration, Decree, Position};
-use crate::wire::{Message, StatusResponse};
+use crate::engine::{
+    ChangeToken, Command, Effect, Engine, FetchOutcome, Input, LogFileInfo, Recovered, Role, Wait,
+};
+use crate::format::{Progress, Promise, Record};
+use crate::types::{Ballot, Configuration, Decree, Position, ProtocolVersion};
+use crate::wire::{Doubt, Message, Numbered, StatusResponse, Vote, VoteContent};
 
 const LONG: Duration = Duration::from_secs(120);
+const SECOND: Duration = Duration::from_secs(1);
+const WIPED: Option<Doubt> = Some(Doubt { run: 7, is_short: false });
 
 /// The recovered state of an empty directory.
 fn empty(set: &Configuration) -> Recovered {
     let logs = vec![LogFileInfo { name: Decree::ZERO, votes: None, len: 0 }];
-    Recovered { logs, ..recovered(set, Position::default(), crate::types::Ballot::EMPTY) }
+    Recovered { logs, ..recovered(set, Position::default(), Ballot::EMPTY) }
 }
 
 fn replica(member: u64, disk: Recovered) -> TestReplica {
     TestReplica::new(settings(member), disk, member)
 }
 
-/// Another member reports its position and its promise.
-fn status(position: Position, promised: u32, query: Position, member: u64) -> Message {
-    let Message::StatusResponse(response) = status_response(position, query, member, 0) else {
+/// Member 1, which holds `held` in a marked directory.
+fn marked(set: &Configuration, held: Position) -> TestReplica {
+    replica(1, Recovered { relearn: Some(Promise::all_lost(0)), ..recovered(set, held, held.ballot) })
+}
+
+/// The last inquiry that the replica has sent.
+fn last_inquiry(replica: &TestReplica) -> Position {
+    let mut sent = replica.sent.iter().rev().map(|(_, message)| message.header().position());
+    sent.find(|query| matches!(Numbered::of(*query), Some(Numbered::Inquiry(_)))).expect("an inquiry")
+}
+
+/// The answer of a member that holds `held` to the last inquiry of `replica`.
+fn answer_of(replica: &TestReplica, member: u64, held: Position, doubt: Option<Doubt>) -> StatusResponse {
+    let Message::StatusResponse(mut answer) = status_response(held, last_inquiry(replica), member, 0) else {
         unreachable!()
     };
-    Message::StatusResponse(StatusResponse { max_ballot: ballot(promised, member), ..response })
+    answer.header.configuration = replica.engine.status().configuration;
+    doubt.into_iter().for_each(|doubt| answer.set_doubt(doubt));
+    answer
 }
 
-/// Serves the pending transfer of votes, and ends it.
-fn learn(replica: &mut TestReplica, records: Vec<Record>) {
-    let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() else { panic!("nothing is fetched") };
-    let outcome = crate::engine::FetchOutcome::VotesEnded { empty: records.is_empty() };
-    replica.give(vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]);
+fn answer(replica: &mut TestReplica, member: u64, held: Position, doubt: Option<Doubt>) {
+    let answer = answer_of(replica, member, held, doubt);
+    replica.receive(member, Message::StatusResponse(answer));
 }
 
-fn votes() -> Vec<Record> {
-    (0..=3).map(|decree| Record::Vote(vote(at(decree, 2, 2), 2, "kept"))).collect()
+fn silent<const N: usize>(members: [u64; N]) -> Option<Wait> {
+    Some(Wait::Answers { silent: members.map(id).to_vec() })
 }
 
-/// Two of five members are not enough to start a new set, but three of five are, and two of three [HARD-395].
+fn second(set: impl IntoIterator<Item = u64>) -> Configuration {
+    Configuration { number: 2, initial_decree: Decree(8), members: members(set) }
+}
+
+/// A set begins with a majority of its founders, and not with fewer [HARD-395].
 #[test]
 fn a_first_start_needs_a_majority() {
-    for (set, present) in [(3, 2), (3, 3), (5, 3), (1, 1)] {
-        let set = configuration(1..=set);
-        let mut cluster = Cluster::of((1..=present).map(|member| (member, replica(member, empty(&set)))));
-        cluster.run_until(LONG, |cluster| cluster.primary().is_some());
-        let primary = cluster.primary().unwrap();
-        cluster.replicas.get_mut(&primary).unwrap().replicate(1, "first");
-        cluster.run(Duration::from_secs(1));
-        assert_eq!(cluster.replicas[&primary].ended(), [(1, None)]);
+    for (set, present) in [(3, 2), (3, 3), (5, 3), (1, 1), (5, 2)] {
+        let founders = configuration(1..=set);
+        let mut cluster =
+            Cluster::of((1..=present).map(|member| (member, replica(member, empty(&founders)))));
+        cluster.run(Duration::from_secs(40));
+        assert_eq!(cluster.primary().is_some(), 2 * present > set, "{present} of {set}");
     }
 }
 
@@ -63,6 +79,7 @@ fn a_first_start_needs_a_majority() {
 fn what_was_acknowledged_survives_an_emptied_member() {
     let mut cluster = Cluster::new(3, |_, _| {});
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
+    cluster.run(SECOND);
     let a = cluster.primary().unwrap();
     let (b, c) = (a % 3 + 1, (a + 1) % 3 + 1);
     cluster.cut = vec![c];
@@ -76,6 +93,7 @@ fn what_was_acknowledged_survives_an_emptied_member() {
     cluster.cut = vec![a];
     cluster.run(LONG);
     assert_eq!(cluster.primary(), None, "B does not vote, C is alone");
+    assert_eq!(cluster.replicas[&b].engine.waits_for(), silent([a]));
     assert!(cluster.replicas[&b].engine.return_mark().is_some());
     cluster.cut.clear();
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
@@ -89,75 +107,176 @@ fn what_was_acknowledged_survives_an_emptied_member() {
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
 }
 
-/// The member learns from each member that answers, and marks its directory before it writes the records. A
-/// restart in between continues the return. In the end the member promises what the others have promised, and
-/// answers a lower Prepare with NotAccepted [HARD-395].
+/// The member marks its directory before it writes what it learns. In the end it promises what the others have promised, and
+/// votes when that is durable [HARD-395].
 #[test]
 fn a_returning_member_remembers_that_it_returns() {
-    let set = configuration(1..=3);
+    let (set, held) = (configuration(1..=3), at(3, 2, 2));
     let mut member = replica(1, empty(&set));
-    assert_eq!(member.engine.return_mark(), None, "nobody has a history yet");
-    member.receive(2, status(at(3, 2, 2), 2, Position::default(), 2));
-    learn(&mut member, votes());
-    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(1)));
-    let held = member.engine.status().accepted;
-    assert_eq!((held, member.engine.role()), (at(3, 2, 2), Role::Initializing));
-    member.sent_messages();
+    assert_eq!(member.engine.return_mark(), None, "it has written nothing yet");
+    member.receive(2, status_response(held, Position::default(), 2, 0));
+    let Some(Effect::Fetch { fetch, .. }) = member.fetches.pop_front() else { panic!("nothing is fetched") };
+    let records = (0..=3).map(|decree| Record::Vote(vote(at(decree, 2, 2), 2, "kept"))).collect();
+    let outcome = FetchOutcome::VotesEnded { empty: false };
+    member.give(vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]);
+    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(0)));
     member.receive(2, prepare(at(3, 3, 2), 2));
     member.receive(2, Message::Vote(vote(at(4, 2, 2), 2, "next")));
-    member.wait(Duration::from_secs(5));
-    member.receive(2, status(held, 2, held, 2));
+    member.wait(5 * SECOND);
     assert!(member.sent_messages().iter().all(|said| said.contains("StatusQuery")), "it only asks");
 
-    let disk = Recovered { relearn: member.engine.return_mark(), ..recovered(&set, held, held.ballot) };
-    let mut member = replica(1, disk);
-    member.receive(2, status(held, 2, held, 2));
-    assert_eq!(member.engine.role(), Role::Initializing);
+    let mut member = marked(&set, held);
+    member.receive(2, status_response(held, held, 2, 0));
+    answer(&mut member, 2, held, None);
     member.hold_disk = true;
-    member.receive(3, status(at(1, 2, 2), 9, held, 3));
-    assert_eq!(member.engine.role(), Role::Secondary);
+    let third = StatusResponse { max_ballot: ballot(9, 3), ..answer_of(&member, 3, at(1, 2, 2), None) };
+    member.receive(3, Message::StatusResponse(third));
     assert_eq!(member.engine.status().promised, ballot(9, 3), "as the third has promised");
-    assert!(member.engine.return_mark().is_some(), "the promise is not durable yet");
+    assert_eq!(member.engine.role(), Role::Initializing, "the promise is not durable yet");
     member.sync();
-    assert_eq!(member.engine.return_mark(), None);
-    member.sent_messages();
-    member.receive(2, prepare(at(3, 8, 2), 2));
-    assert_eq!(member.sent_messages(), ["2: NotAccepted 3@9.3"]);
+    assert_eq!((member.engine.return_mark(), member.engine.role()), (None, Role::Secondary));
 }
 
-/// Two members without a history do not hide the third, which has one. The set finds it when it answers, asks,
-/// or stands for election [HARD-395].
+/// An answer counts only if it repeats the number of an inquiry of this run [V7-29].
 #[test]
-fn a_history_is_found_although_a_majority_has_none() {
-    let set = configuration(1..=3);
-    let (start, old) = (Position::default(), at(3, 2, 2));
-    let query = Message::StatusQuery(super::harness::header(old, 2));
-    for message in [status(old, 2, start, 2), query, prepare(at(3, 3, 2), 2)] {
-        let mut member = replica(1, empty(&set));
-        member.receive(3, status_response(start, start, 3, 0));
-        assert_eq!(member.engine.role(), Role::Secondary);
-        member.sent_messages();
-        member.receive(2, message.clone());
-        assert_eq!(member.engine.role(), Role::Initializing, "{message:?}");
-        assert!(!member.sent_messages().iter().any(|said| said.contains("PrepareAccepted")));
-    }
+fn answers_to_other_questions_do_not_count() {
+    let (set, held) = (configuration(1..=2), at(3, 2, 2));
+    let mut member = marked(&set, held);
+    let earlier_run = TestReplica::new(settings(1), empty(&set), 99);
+    member.receive(2, Message::StatusResponse(answer_of(&earlier_run, 2, held, None)));
+    member.receive(2, status_response(held, held, 2, 0));
+    assert_eq!(member.engine.waits_for(), silent([2]));
+    answer(&mut member, 2, held, None);
+    assert_eq!(member.engine.waits_for(), None);
 }
 
-/// A new configuration starts like a new set. While nobody has voted in it, a member that joins does not wait
-/// for a disconnected one [HARD-395].
+/// A directory that has reached a configuration without being a member of it has nobody to ask, and no right to vote later
+/// [HARD-395].
 #[test]
-fn a_new_configuration_begins_with_a_majority() {
-    let second = Configuration { number: 2, initial_decree: Decree(8), members: members(1..=4) };
-    let accepted = Position::new(Decree(8), crate::types::Ballot::EMPTY);
+fn a_directory_outside_the_configuration_decides_nothing() {
+    let mut member = marked(&configuration(2..=4), at(3, 2, 2));
+    member.wait(LONG);
+    assert_eq!(member.engine.waits_for(), Some(Wait::Membership));
+}
+
+/// The absent member of a new configuration may have chosen decrees with the lost directory [HARD-395].
+#[test]
+fn a_new_configuration_is_no_new_set() {
+    let start = Position::new(Decree(8), Ballot::EMPTY);
+    let mut member = marked(&second(1..=3), start);
+    answer(&mut member, 2, start, None);
+    member.wait(LONG);
+    assert_eq!(member.engine.waits_for(), silent([3]));
+    answer(&mut member, 3, start, WIPED);
+    assert_eq!(member.engine.waits_for(), None, "nobody has voted in it");
+}
+
+/// The newest vote may be a chosen change, after which the member has voted with others [HARD-395].
+#[test]
+fn answers_do_not_count_beyond_a_change() {
+    let (set, held) = (configuration(1..=3), at(3, 2, 2));
+    let content = VoteContent { reconfiguration: Some(members([1, 4, 5])), ..VoteContent::default() };
+    let accepted = Vote::new(header(held, 2), &content).unwrap();
     let disk =
-        Recovered { relearn: Some(Promise::all_lost(0)), ..recovered(&second, accepted, accepted.ballot) };
-    let mut member = replica(4, disk);
-    for other in [1, 2] {
-        let Message::StatusResponse(mut response) = status_response(accepted, accepted, other, 0) else {
-            unreachable!()
-        };
-        response.header.configuration = 2;
-        member.receive(other, Message::StatusResponse(response));
+        Recovered { accepted, relearn: Some(Promise::all_lost(0)), ..recovered(&set, held, held.ballot) };
+    let mut member = replica(1, disk);
+    [2, 3].into_iter().for_each(|other| answer(&mut member, other, held, None));
+    assert_eq!(member.engine.waits_for(), Some(Wait::Change));
+}
+
+/// Members that have lost something themselves prove nothing, unless a damaged log holds its newest vote again [HARD-395].
+#[test]
+fn every_majority_needs_a_sound_member() {
+    let (set, held) = (configuration(1..=3), at(3, 2, 2));
+    let proved = |chosen, newest| Progress { chosen: Decree(chosen), newest, ..Progress::default() };
+    for (progress, wait) in [
+        (proved(0, None), Some(Wait::SoundMembers { lost: vec![id(2)] })),
+        (proved(2, Some(at(3, 5, 2))), Some(Wait::SoundMembers { lost: vec![id(2)] })),
+        (proved(9, Some(at(10, 2, 2))), Some(Wait::History { decree: Decree(9) })),
+        (proved(2, Some(held)), None),
+    ] {
+        let mut member = marked(&set, held);
+        member.engine.restore_progress(progress);
+        answer(&mut member, 2, held, WIPED);
+        answer(&mut member, 3, held, None);
+        assert_eq!(member.engine.waits_for(), wait, "{progress:?}");
+        member.engine.vouch();
+        member.wait(SECOND);
+        assert_eq!(member.engine.waits_for(), None);
     }
-    assert_eq!(member.engine.role(), Role::Secondary, "two of four and itself");
+}
+
+/// A primary may get a vote chosen after a sound member has answered, and then lose its disk [HARD-395].
+#[test]
+fn sound_members_answer_again_after_another_loss() {
+    let held = at(3, 2, 2);
+    let mut member = marked(&configuration(1..=5), held);
+    let early =
+        [3, 4, 5].map(|other| (other, Message::StatusResponse(answer_of(&member, other, held, None))));
+    member.receive_all(early.to_vec());
+    answer(&mut member, 2, held, WIPED);
+    member.receive_all(early.to_vec());
+    assert_eq!(member.engine.waits_for(), silent([3, 4, 5]));
+    [3, 4, 5].into_iter().for_each(|other| answer(&mut member, other, held, None));
+    assert_eq!(member.engine.waits_for(), None);
+}
+
+/// The answer to an inquiry names the vote that the primary is still writing, and waits for it [PROTO-48] [V7-29].
+#[test]
+fn an_inquiry_hears_of_votes_in_flight() {
+    let mut primary = TestReplica::primary(|_| {});
+    primary.hold_disk = true;
+    primary.replicate(1, "in flight");
+    primary.sent.clear();
+    primary.receive(2, Engine::question_for_newcomers(ProtocolVersion::V6));
+    assert_eq!(primary.sent_messages(), [""; 0]);
+    primary.sync();
+    assert_eq!(primary.sent_messages(), ["2: StatusResponse 6@4.1"]);
+}
+
+/// A sole founder listens first, and founds nothing while a set calls it [HARD-395].
+#[test]
+fn a_founder_that_is_called_founds_no_other_set() {
+    let mut founder = replica(1, empty(&configuration([1])));
+    founder.receive(2, Message::StatusQuery(header(Position::default(), 2)));
+    founder.wait(10 * SECOND);
+    assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet { caller: id(2) }));
+    founder.wait(LONG);
+    assert!(founder.engine.is_primary(), "the calls have ended");
+}
+
+/// Those who have left a set of one cannot replace what its member has lost [HARD-395] [HARD-398].
+#[test]
+fn a_sole_member_waits_for_what_it_has_held() {
+    let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
+    member.engine.restore_progress(Progress { chosen: Decree(20), ..Progress::default() });
+    member.wait(LONG);
+    assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
+}
+
+/// The primary names the run that it knew before it proposed the change. That directory needs no answers, also after a restart
+/// [HARD-395] [V7-29].
+#[test]
+fn a_known_directory_votes_at_once() {
+    for is_early in [true, false] {
+        let mut new = replica(4, empty(&configuration(1..=3)));
+        new.receive(1, Engine::question_for_newcomers(ProtocolVersion::V6));
+        let Some((_, Message::StatusResponse(said))) = new.sent.pop() else { panic!("no answer") };
+        let mut primary = TestReplica::primary(|_| {});
+        if is_early {
+            primary.engine.introduce(&said);
+        }
+        primary.command(Command::ChangeConfiguration { members: members([1, 2, 4]), token: ChangeToken(1) });
+        if !is_early {
+            primary.engine.introduce(&said);
+        }
+        primary.receive(2, Message::VoteAccepted(header(at(6, 4, 1), 2)));
+        let joins = primary.sent.iter().filter(|(_, message)| matches!(message, Message::Join(_)));
+        joins.for_each(|(_, join)| new.receive(1, join.clone()));
+        let start = Position::new(Decree(8), Ballot::EMPTY);
+        let relearn = new.engine.return_mark();
+        let restarted =
+            replica(4, Recovered { relearn, ..recovered(&second([1, 2, 4]), start, ballot(5, 0)) });
+        assert_eq!(restarted.engine.waits_for(), silent([1, 2]).filter(|_| !is_early));
+    }
 }

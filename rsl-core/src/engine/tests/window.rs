@@ -258,7 +258,7 @@ fn old_votes_of_a_source_are_limited() {
     let first = vote(at(5, 3, 2), 9, "held");
     let own = linked(at(6, 5, 2), &first, 5);
     replica.receive(2, Message::Vote(own));
-    replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap());
+    replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap(), &LogRange::default());
     let Some(Effect::Fetch { fetch, .. }) = replica.engine.out.pop() else { panic!("it learns") };
     let content = VoteContent { requests: vec![vec![7; 800_000].into()], ..VoteContent::default() };
     let mut before = first;
@@ -273,25 +273,60 @@ fn old_votes_of_a_source_are_limited() {
 }
 
 /// A member that has passed decree 6 takes decree 7 of the next primary, even if it has missed the re-proposal of 6. It may be
-/// the only source of a replica that holds this re-proposal [V7-12] [V7-18].
+/// the only source of a learner. Up to its checkpoint, the same log could hold a vote that was never chosen [V7-12] [V7-18].
 #[test]
 fn a_source_may_lack_the_reproposal_that_its_votes_are_linked_to() {
     let first = vote(at(5, 3, 2), 9, "held");
     let [old_six, other_six, six] = [3, 4, 5].map(|number| linked(at(6, number, 2), &first, 5));
     let seven = linked(at(7, 5, 2), &six, 6);
     let eight = linked(at(8, 5, 2), &seven, 6);
-    for (held, reached) in [(&[&six][..], &eight), (&[&six, &seven], &eight), (&[&other_six], &other_six)] {
+    for (held, checkpoint, reached) in [
+        (&[&six][..], 6, &eight),
+        (&[&six, &seven], 6, &eight),
+        (&[&other_six], 5, &eight),
+        (&[], 5, &eight),
+        (&[&other_six], 6, &other_six),
+        (&[], 6, &old_six),
+    ] {
         let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
         for &vote in held {
             replica.receive(2, Message::Vote(vote.clone()));
         }
-        replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap());
+        let log = LogRange { checkpointed_decree: Decree(checkpoint), ..LogRange::default() };
+        replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap(), &log);
         let Some(Effect::Fetch { fetch, .. }) = replica.engine.out.pop() else { panic!("it learns") };
         let records = [&old_six, &seven, &eight].map(|vote| Record::Vote(vote.clone())).to_vec();
         replica.give(vec![Input::Fetched { fetch, records }]);
         assert_eq!(replica.engine.accepted.position(), reached.position(), "from {held:?}");
-        assert!(!replica.log.contains(&Record::Vote(old_six.clone())), "its own vote is newer");
+        assert_eq!(
+            replica.log.contains(&Record::Vote(old_six.clone())),
+            held.is_empty(),
+            "its own vote is newer"
+        );
     }
+}
+
+/// A copy of the vote that has passed last replaces nothing, however late it comes [V7-12].
+#[test]
+fn a_late_vote_keeps_those_after_it() {
+    let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+    let six = linked(at(6, 3, 2), &vote(at(5, 3, 2), 9, "held"), 5);
+    let seven = linked(at(7, 3, 2), &six, 6);
+    replica.receive_all(vec![(2, Message::Vote(six.clone())), (2, Message::Vote(seven.clone()))]);
+    replica.receive(2, Message::Vote(six));
+    assert_eq!((replica.engine.accepted.position(), replica.log.len()), (seven.position(), 2));
+}
+
+/// The limit of the cache is for votes that have to wait [PROTO-50].
+#[test]
+fn a_secondary_keeps_all_votes_of_a_turn() {
+    let settings = crate::engine::Settings { max_cache_len: 100, ..super::harness::settings(1) };
+    let mut replica = TestReplica::secondary_with(settings, at(5, 3, 2), ballot(3, 2));
+    let first = linked(at(6, 3, 2), &vote(at(5, 3, 2), 9, "held"), 5);
+    let votes =
+        std::iter::successors(Some(first), |last| Some(linked(at(last.decree().0 + 1, 3, 2), last, 5)));
+    replica.receive_all(votes.take(10).map(|vote| (2, Message::Vote(vote))).collect());
+    assert_eq!(replica.sent_messages(), ["2: VoteAccepted 15@3.2"]);
 }
 
 /// The log of a later primary is newer although it is shorter. That primary may need this replica for its majority, so the

@@ -36,6 +36,9 @@ impl<C: Consensus> Driver<C> {
             self.unlogged.push_back((through, first));
             self.note_unlogged();
         }
+        if rest.batch.through.is_some() {
+            rest.batch.progress = self.engine.take_progress();
+        }
         if !rest.applies.is_empty() {
             self.shared.execution.submit(&self.shared, rest.applies);
         }

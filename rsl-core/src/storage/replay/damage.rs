@@ -4,12 +4,9 @@
 
 use super::records::Current;
 use super::{Replay, ScannedLog};
-use crate::format::{
-    FileName, LogEnd, LogScanner, PAGE, Promise, ReadAt, Record, Tail, TailRecord, read_exact_at,
-};
-use crate::storage::disk::OpenMode;
+use crate::format::{LogEnd, PAGE, Promise, ReadAt, Tail, TailRecord, read_exact_at};
 use crate::storage::outcome::{Note, RestoreError, RestoreReason};
-use crate::types::Decree;
+use crate::types::{Position, RareBranch};
 
 /// What a replica can get from other members, if its own files lack it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +21,7 @@ pub(in crate::storage) enum Help {
 }
 
 impl Replay<'_> {
-    /// Whether the replica may continue without the rest of its log.
+    /// Whether the error is one that other members can repair, if there are any.
     fn can_repair(&self, error: &RestoreError) -> bool {
         let is_damage = matches!(
             *error.reason,
@@ -37,68 +34,60 @@ impl Replay<'_> {
                 | RestoreReason::NotNext { .. }
                 | RestoreReason::DecisionWithoutVote(_)
         );
-        self.help == Help::All && is_damage && self.has_others()
+        self.help == Help::All && is_damage
     }
 
-    pub(super) fn has_others(&self) -> bool {
+    fn has_others(&self) -> bool {
         self.voting_configuration.members.nodes.len() > 1
     }
 
     /// Ends the usable history at `offset` of a log, or returns the error again.
     ///
-    /// The rest may contain any vote and promise. So the replica has to hear from all other members before it votes, as after the
-    /// loss of all logs [HARD-395].
-    pub(super) fn end_history<S: ReadAt + ?Sized>(
+    /// The rest may contain any vote and promise, so the directory counts as lost. What the sound records in it prove is kept
+    /// in the progress file [HARD-395].
+    pub(super) fn end_history(
         &mut self,
         error: RestoreError,
         log: Current<'_>,
         offset: u64,
-        scanner: &mut LogScanner<'_, S>,
     ) -> Result<(), RestoreError> {
         if !self.can_repair(&error) {
             return Err(error);
         }
-        self.lost_in = Some(self.voting_configuration.number);
+        let remains = self.read_remains(log.name, offset)?;
+        // Those who have left the set cannot replace what it has chosen since.
+        if remains.members.map_or(!self.has_others(), |members| members <= 1) {
+            return Err(error);
+        }
+        RareBranch::LogRepaired.reached();
+        if !self.is_lost() {
+            // Nothing that is missing in another way may be newer.
+            let is_last = |newest: &Position| {
+                newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
+            };
+            self.progress.newest = remains.newest.filter(is_last);
+        }
+        self.progress.chosen = self.progress.chosen.max(remains.chosen);
+        self.progress.configuration = self.progress.configuration.max(remains.configuration);
+        self.promised = self.promised.max(remains.promised);
+        self.require_relearning(Promise::all_lost(remains.configuration));
+        self.is_cut = true;
         if self.hidden.take().is_some()
             && let Some(before) = self.logs.last_mut()
         {
             // Its last record was damaged, not torn.
             before.is_damaged = true;
         }
-        let path = log.path.to_owned();
-        scanner
-            .records_from(offset, |_, record| self.note_lost(record))
-            .map_err(|error| RestoreError::at(&path, offset, RestoreReason::Io(error)))?;
+        let (name, path) = (log.name, log.path.to_owned());
         if offset == 0 || log.repeats || !self.logs_after_gap.is_empty() {
-            self.logs_after_gap.push(log.name);
+            self.logs_after_gap.push(name);
         } else {
             let end = LogEnd { offset, tail: Tail::Clean, size: offset };
             self.logs.push(ScannedLog { is_damaged: true, ..log.scanned(end) });
         }
+        self.logs_after_gap.extend(self.listing.logs.iter().filter(|later| **later > name));
         self.notes.push(Note::LogDamaged { path, offset, reason: error.reason.to_string() });
         Ok(())
-    }
-
-    /// Sets the logs after the damage aside. Their promises count.
-    pub(super) fn lose_logs(&mut self, later: &[Decree]) -> Result<(), RestoreError> {
-        for &name in later {
-            let path = self.path.join(FileName::Log(name).to_string());
-            let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
-            let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
-            let mut scanner = LogScanner::new(&*file).map_err(failed)?;
-            scanner.records_from(0, |_, record| self.note_lost(record)).map_err(failed)?;
-            self.logs_after_gap.push(name);
-        }
-        self.require_relearning(Promise::all_lost(self.lost_in.unwrap_or_default()));
-        Ok(())
-    }
-
-    fn note_lost(&mut self, record: &Record) {
-        let header = record.header();
-        self.lost_in = self.lost_in.max(Some(header.configuration));
-        if !matches!(record, Record::Decision(_)) {
-            self.promised = self.promised.max(header.ballot);
-        }
     }
 
     /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write

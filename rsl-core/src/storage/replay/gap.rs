@@ -1,26 +1,14 @@
 //! A gap in the logs that only an unusable checkpoint covers, and the records after it [HARD-374].
 
+use super::Replay;
 use super::records::{Current, promise_of_next_configuration};
-use super::{Help, Replay};
 use crate::format::{Promise, Record, copy_mark};
 use crate::storage::directory::Directory;
-use crate::storage::outcome::{Note, RestoreError, RestoreReason};
-use crate::types::{Ballot, Decree, Position};
+use crate::storage::outcome::{RestoreError, RestoreReason};
+use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// A replica always has a log. Without one, a directory that has a history does not say what the replica has accepted
-    /// since the checkpoint: it has to learn that from all others before it votes [HARD-395].
-    pub(super) fn look_for_lost_logs(&mut self) {
-        let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
-        let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
-        if self.help >= Help::Checkpoints && self.listing.logs.is_empty() && has_history && self.has_others()
-        {
-            self.require_relearning(Promise::all_lost(self.voting_configuration.number));
-            self.notes.push(Note::LogsMissing { checkpoint });
-        }
-    }
-
     /// Sets an empty log aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later start
     /// could use that checkpoint [HARD-374] [STOR-17].
     pub(super) fn leave_log_of_unusable_checkpoint(&mut self) {
@@ -77,6 +65,7 @@ impl Replay<'_> {
             && !current.used
         {
             self.promised = self.promised.max(promised);
+            RareBranch::GapInLogs.reached();
             self.logs_after_gap.push(current.name);
             self.hidden = None;
             self.require_relearning(found.position());

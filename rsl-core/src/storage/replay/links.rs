@@ -23,12 +23,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreReason> {
         let (previous, found) = (self.accepted.position(), vote.position());
         let before = found.decree.previous();
-        // The vote before may be here under another ballot than the one that was named, when it had passed.
-        let is_linked = |last: &Vote| {
-            let is_in_order = last.ballot() <= vote.ballot() || vote.chosen_before() == before;
-            vote.is_linked_to(last) || is_in_order
-        };
-        if before > self.executed && !self.unexecuted(before).is_some_and(is_linked) {
+        if before > self.executed && !self.unexecuted(before).is_some_and(|last| vote.may_follow(last)) {
             return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
         }
         while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
@@ -115,6 +110,13 @@ impl Replay<'_> {
                 vote.position()
             )))
         })
+    }
+
+    /// The last decree up to which the logs may hold linked votes that were never chosen, and that no later record replaces.
+    pub(in crate::storage) fn last_copy(&self) -> Option<Decree> {
+        let loaded = self.checkpoint.as_ref().filter(|_| self.last_chosen > Decree::ZERO)?;
+        let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);
+        marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
     }
 
     /// Marks the place of a loaded checkpoint of another member, so that `check_copies` knows it without that file. Call it before

@@ -65,15 +65,14 @@ impl Replay<'_> {
             let later = &selected[at + 1..];
             let is_last = later.iter().all(|&log| listing.size(FileName::Log(log)) == 0);
             self.read_log(name, is_last, target, save_to)?;
-            if self.lost_in.is_some() {
-                self.lose_logs(later)?;
+            if self.is_cut {
                 break;
             }
         }
         if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
             self.read_promises(earlier, true)?;
         }
-        if !self.logs_after_gap.is_empty() && self.lost_in.is_none() {
+        if !self.logs_after_gap.is_empty() && !self.is_cut {
             let name = |log: &Decree| self.path.join(FileName::Log(*log).to_string());
             let set_aside = self.logs_after_gap.iter().map(name).collect();
             self.notes.push(Note::HistoryEnds { last: self.accepted.position(), set_aside });
@@ -123,11 +122,11 @@ impl Replay<'_> {
                 Ok(None) if self.last_vote > reached => current.advanced_to = scanner.offset(),
                 Ok(None) => {}
                 Ok(Some(end)) => break end,
-                Err(error) => return self.end_history(error, current, offset, &mut scanner),
+                Err(error) => return self.end_history(error, current, offset),
             }
         };
         if let Err(error) = self.check_end(&current, &*file, &end, is_last, &mut scanner) {
-            return self.end_history(error, current, end.offset, &mut scanner);
+            return self.end_history(error, current, end.offset);
         }
         if current.repeats {
             self.repeating.push(name);

@@ -7,7 +7,7 @@ use super::{Hidden, Replay};
 use crate::format::{FileName, LogEnd, LogScanner, PAGE, ReadAt, Record, RecordId, Tail, TailRecord};
 use crate::storage::disk::OpenMode;
 use crate::storage::outcome::{Note, RestoreError, RestoreReason};
-use crate::types::{Ballot, Decree, Position};
+use crate::types::{Ballot, Decree, Position, RareBranch};
 
 impl Replay<'_> {
     /// Handles what follows the last intact record of a log.
@@ -152,6 +152,7 @@ impl Replay<'_> {
         if last != accepted {
             self.require_relearning(last);
         }
+        RareBranch::RecordsAfterTorn.reached();
         self.records_after_torn = true;
         self.notes.push(Note::RecordsBeyondTorn { path: path.to_owned(), offset, last: found });
         Ok(())

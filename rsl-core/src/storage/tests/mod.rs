@@ -30,6 +30,7 @@ mod promises;
 mod replaced;
 mod restart;
 mod scenarios;
+mod shortfall;
 mod zeroes;
 
 /// The working directory of these tests.

@@ -1,0 +1,55 @@
+//! `rsl vouch`: lets a directory vote that is empty or has lost something.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use rsl_core::format::FileName;
+use rsl_core::storage::{Listing, OsDisk, read_promise, vouch};
+
+use crate::output;
+
+/// Let a replica vote that waits because its directory is empty or has lost something.
+///
+/// The replica may be running. It learns what the members that answer have, and then votes. That is safe if the member has
+/// never voted. Otherwise acknowledged requests are lost if only absent members have them, and those members must not
+/// return with their directories. Exit code 0: vouched; 1: the directory does not wait, or cannot be written.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The data directory of the replica, which holds its logs.
+    directory: PathBuf,
+}
+
+impl Args {
+    /// Runs the command.
+    #[must_use]
+    pub fn run(self) -> ExitCode {
+        match self.vouch() {
+            Ok(()) => {
+                output::print_line(format_args!(
+                    "vouched for {}: its replica votes as soon as it has caught up",
+                    self.directory.display()
+                ));
+                ExitCode::SUCCESS
+            }
+            Err(error) => {
+                output::print_error(format_args!("rsl vouch: {}: {error}", self.directory.display()));
+                ExitCode::FAILURE
+            }
+        }
+    }
+
+    fn vouch(&self) -> io::Result<()> {
+        let listing = Listing::read(&OsDisk, &self.directory)?;
+        if listing.logs.is_empty() {
+            return Err(io::Error::other("no replica has started in this directory: it has no log file"));
+        }
+        let is_empty = listing.logs.iter().all(|log| listing.size(FileName::Log(*log)) == 0);
+        if !is_empty && read_promise(&OsDisk, &self.directory)?.relearn.is_none() {
+            return Err(io::Error::other(
+                "its replica has found nothing missing, so there is nothing to vouch for",
+            ));
+        }
+        vouch(&OsDisk, &self.directory)
+    }
+}

@@ -1,0 +1,75 @@
+//! The driver's part in deciding whether a directory may vote: its mark, an operator's word, and added members [HARD-395].
+
+use std::time::Duration;
+
+use super::Driver;
+use crate::engine::{Consensus, StopReason};
+use crate::replica::Refused;
+use crate::replica::newcomers::Newcomer;
+use crate::types::{Instant, Position};
+
+/// How often a replica that may not vote looks whether an operator has vouched for it.
+const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What the directory contains.
+#[derive(Debug)]
+pub(in crate::replica) struct Marks {
+    return_mark: Option<Position>,
+    is_vouched: bool,
+    /// When the driver has last looked for an operator's word. `None` before the first turn.
+    looked_at: Option<Instant>,
+}
+
+impl Marks {
+    pub(in crate::replica) const fn new(return_mark: Option<Position>) -> Marks {
+        Marks { return_mark, is_vouched: false, looked_at: None }
+    }
+}
+
+impl<C: Consensus> Driver<C> {
+    /// Tells the engine if an operator has vouched for the directory. The first turn always looks, so that a word for a sound
+    /// directory is removed.
+    pub(super) fn look_for_vouch(&mut self, now: Instant) {
+        let is_due = |at| self.engine.must_relearn() && now.since(at) >= VOUCH_INTERVAL;
+        if self.marks.is_vouched || !self.marks.looked_at.is_none_or(is_due) {
+            return;
+        }
+        self.marks.looked_at = Some(now);
+        self.marks.is_vouched = self.files.directory().is_vouched();
+        if self.marks.is_vouched && self.engine.must_relearn() {
+            tracing::warn!(
+                "an operator has vouched for this directory: it votes although it may lack something"
+            );
+            self.engine.vouch();
+        }
+    }
+
+    /// Stores in the directory whether it may vote. This must happen before the replica writes what it learns, and before it
+    /// votes.
+    pub(super) fn keep_marks(&mut self) -> Result<(), StopReason> {
+        let failed = |error: std::io::Error| StopReason::LogFailed(error.to_string());
+        let mark = self.engine.return_mark();
+        let has_ended = mark.is_none() && self.marks.return_mark.is_some();
+        let is_used = self.marks.is_vouched && !self.engine.must_relearn();
+        if is_used || (has_ended && self.files.directory().is_vouched()) {
+            self.files.directory().forget_vouch().map_err(failed)?;
+            self.marks.is_vouched = false;
+        }
+        if mark != self.marks.return_mark {
+            self.files.keep_return_mark(mark).map_err(failed)?;
+            self.marks.return_mark = mark;
+        }
+        Ok(())
+    }
+
+    /// Takes the answers of the members that the next change adds. Refuses one that cannot read the logs of the set.
+    pub(super) fn introduce(&mut self, newcomers: &[Newcomer]) -> Result<(), Refused> {
+        let legacy = newcomers.iter().find(|newcomer| !newcomer.knows_links && self.engine.is_pipelining());
+        if let Some(member) = legacy.map(|newcomer| newcomer.answer.header.member) {
+            tracing::error!(%member, "configuration change refused: a legacy member cannot join a set that has several votes in flight");
+            return Err(Refused::InvalidParameter);
+        }
+        newcomers.iter().for_each(|newcomer| self.engine.introduce(&newcomer.answer));
+        Ok(())
+    }
+}
