@@ -143,12 +143,12 @@ impl Engine {
 
     /// What this replica says about its directory in answer to an inquiry.
     pub(super) fn doubt(&self) -> Option<Doubt> {
-        let is_short = match &self.loss {
+        let has_history = match &self.loss {
             Some(loss) if self.holds_all(loss) => return None,
-            Some(loss) => self.is_short(loss),
+            Some(loss) => self.has_history(loss),
             None => self.relearn.map(|_| true)?,
         };
-        Some(Doubt { run: self.run, is_short })
+        Some(Doubt { run: self.run, has_history })
     }
 
     /// Notes the answer to the inquiry with this number.

@@ -13,8 +13,8 @@ const INQUIRIES: u64 = READS + (1 << 61);
 /// The age of a vote that is chosen.
 const CHOSEN: i64 = i64::MIN;
 /// The states of a directory that may have lost something. The roles end at 4.
-const UNCERTAIN: u32 = 16;
-const SHORT: u32 = 17;
+const WITHOUT_HISTORY: u32 = 16;
+const WITH_HISTORY: u32 = 17;
 
 /// A numbered question. The numbers are below 2^61.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,8 +51,8 @@ impl Numbered {
 pub(crate) struct Doubt {
     /// The random number of its run. The loss happened before that run began.
     pub(crate) run: u64,
-    /// Its files prove that it has held more than it holds.
-    pub(crate) is_short: bool,
+    /// Its files prove that it has had a history in this configuration, so the set is not new.
+    pub(crate) has_history: bool,
 }
 
 impl StatusResponse {
@@ -67,12 +67,13 @@ impl StatusResponse {
 
     /// `None` if the sender knows of no loss. A legacy replica never does.
     pub(crate) fn doubt(&self) -> Option<Doubt> {
-        let doubt = Doubt { run: self.last_received_ago.cast_unsigned(), is_short: self.state == SHORT };
-        matches!(self.state, UNCERTAIN | SHORT).then_some(doubt)
+        let doubt =
+            Doubt { run: self.last_received_ago.cast_unsigned(), has_history: self.state == WITH_HISTORY };
+        matches!(self.state, WITHOUT_HISTORY | WITH_HISTORY).then_some(doubt)
     }
 
     pub(crate) const fn set_doubt(&mut self, doubt: Doubt) {
-        self.state = if doubt.is_short { SHORT } else { UNCERTAIN };
+        self.state = if doubt.has_history { WITH_HISTORY } else { WITHOUT_HISTORY };
         self.last_received_ago = doubt.run.cast_signed();
     }
 }

@@ -95,8 +95,13 @@ impl Engine {
     }
 
     /// The files of this directory prove more than it holds.
-    pub(super) fn is_short(&self, loss: &Loss) -> bool {
+    fn is_short(&self, loss: &Loss) -> bool {
         self.accepted.decree() < loss.proved.chosen || self.configuration.number < loss.proved.configuration
+    }
+
+    /// The files of this directory prove that it has been in use in this configuration, or beyond what it holds.
+    pub(super) fn has_history(&self, loss: &Loss) -> bool {
+        self.is_short(loss) || self.configuration.number <= loss.proved.configuration
     }
 
     /// The directory holds the newest vote of its damaged log again. It may only lack a promise.
@@ -114,7 +119,8 @@ impl Engine {
             let checkpoint = self.checkpoints.current().0;
             checkpoint > Decree::ZERO && self.accepted.decree().follows(checkpoint)
         };
-        is_at_start && loss.members_with(|answer| answer.doubt.is_some_and(|doubt| doubt.is_short)).is_empty()
+        let had_one = |answer: &Answer| answer.doubt.is_some_and(|doubt| doubt.has_history);
+        is_at_start && !self.has_history(loss) && !loss.answers.values().any(had_one)
     }
 
     /// A majority of the founders has answered, and none of them knows of an election with one of the others.

@@ -15,7 +15,7 @@ use crate::wire::{Doubt, Message, Numbered, StatusResponse, Vote, VoteContent};
 
 const LONG: Duration = Duration::from_secs(120);
 const SECOND: Duration = Duration::from_secs(1);
-const WIPED: Option<Doubt> = Some(Doubt { run: 7, is_short: false });
+const WIPED: Option<Doubt> = Some(Doubt { run: 7, has_history: false });
 
 /// The recovered state of an empty directory.
 fn empty(set: &Configuration) -> Recovered {
@@ -252,6 +252,21 @@ fn a_sole_member_waits_for_what_it_has_held() {
     member.engine.restore_progress(Progress { chosen: Decree(20), ..Progress::default() });
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
+}
+
+/// A checkpoint without logs begins a set, unless the directory is known to have had logs after it [HARD-395] [HARD-398].
+#[test]
+fn a_used_directory_does_not_begin_again() {
+    for (configuration_noted, begins) in [(0, true), (1, false)] {
+        let checkpoint = Some(crate::engine::CheckpointInfo { decree: Decree(4), size: 512 });
+        let disk = recovered(&configuration([1]), at(5, 2, 1), ballot(2, 1));
+        let mut member = replica(1, Recovered { checkpoint, relearn: Some(Promise::all_lost(1)), ..disk });
+        member
+            .engine
+            .restore_progress(Progress { configuration: configuration_noted, ..Progress::default() });
+        member.wait(LONG);
+        assert_eq!(member.engine.is_primary(), begins);
+    }
 }
 
 /// The primary names the run that it knew before it proposed the change. That directory needs no answers, also after a restart

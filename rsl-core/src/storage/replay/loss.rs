@@ -55,7 +55,11 @@ impl Replay<'_> {
     /// A replica with a history has a log record, and saves a checkpoint only when the vote after it is in the log [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
-        let is_own = self.checkpoint.as_ref().is_some_and(|loaded| !loaded.copied);
+        // The header of versions 1 and 2 does not say who has saved the checkpoint.
+        let is_own = self
+            .checkpoint
+            .as_ref()
+            .is_some_and(|loaded| !loaded.copied && loaded.version.has_configuration());
         let is_beyond = is_own && self.ahead && !self.has_replaced && self.accepted.ballot() != Ballot::EMPTY;
         is_beyond || (has_history && !self.has_log_from(Decree::ZERO))
     }
