@@ -99,7 +99,10 @@ impl<C: Consensus> TestReplica<C> {
             aborted: Vec::new(),
             stopped: None,
         };
+        // These tests play the peers themselves, and answer no inquiry.
+        replica.core.vouch();
         replica.give(Vec::new());
+        replica.wait(Duration::from_millis(500));
         replica
     }
 

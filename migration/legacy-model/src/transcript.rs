@@ -64,6 +64,10 @@ pub(super) fn describe(message: &Message) -> String {
         Message::PrepareAccepted(promise) => {
             format!("{name} {}, has accepted {}", header.position(), describe_vote(&promise.vote))
         }
+        Message::StatusQuery(query) if query.member.is_empty() => format!("{name} (numbered)"),
+        Message::StatusResponse(status) if status.state > Role::Initializing as u32 => {
+            format!("{name} {}, is new or has lost something", header.position())
+        }
         Message::StatusResponse(status) => {
             let roles = [Role::Inactive, Role::Primary, Role::Secondary, Role::Preparing, Role::Initializing];
             let role = roles.into_iter().find(|role| *role as u32 == status.state).unwrap();

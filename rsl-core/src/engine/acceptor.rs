@@ -198,8 +198,11 @@ impl Engine {
             return;
         }
         // Only this replica may ask for promises of its own ballots [PROTO-7].
-        if self.role == Role::Initializing || position.ballot.member == self.settings.member {
+        if position.ballot.member == self.settings.member {
             return;
+        }
+        if self.role == Role::Initializing {
+            return self.keep_prepare(from, prepare);
         }
         let question =
             Question::AcceptMessage { from: prepare.header.member, cookie: prepare.cookie.clone() };

@@ -60,6 +60,8 @@ pub(super) struct Loss {
     valid_from: u64,
     /// When each replica last sent a message, and the highest configuration that it has named.
     callers: BTreeMap<MemberId, (Instant, u32)>,
+    /// The last Prepare in this configuration. Its candidate would repeat it only after seconds.
+    prepare: Option<(Origin, Prepare)>,
     /// Nothing is missing any more. The loss ends when this append is durable.
     ends_at: Option<AppendSeq>,
     /// When to tell the operator what this replica waits for, and what it was told last.
@@ -87,6 +89,7 @@ impl Loss {
             asked: run,
             valid_from: run,
             callers: BTreeMap::new(),
+            prepare: None,
             ends_at: None,
             report_at: now + REPORT_AFTER,
             reported: None,
@@ -215,6 +218,7 @@ impl Engine {
         let number = self.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
+            loss.prepare = None;
             loss.configuration = number;
             // A sole founder has listened for callers since its start.
             if number > 1 || self.configuration.members.nodes.len() > 1 {
@@ -236,9 +240,24 @@ impl Engine {
                 Err(wait) => self.report_wait(wait),
             }
         }
-        self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
-        if !self.must_relearn() && self.role == Role::Initializing && !self.learner.is_busy() {
-            self.continue_round();
+        let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
+        if self.must_relearn() || self.role != Role::Initializing || self.learner.is_busy() {
+            return;
+        }
+        let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.promised;
+        match ended.and_then(|loss| loss.prepare).filter(is_open) {
+            Some((from, prepare)) => {
+                self.become_secondary();
+                self.on_prepare(&from, prepare);
+            }
+            None => self.continue_round(),
+        }
+    }
+
+    /// Keeps a Prepare until the directory may vote.
+    pub(super) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
+        if let Some(loss) = &mut self.loss {
+            loss.prepare = Some((*from, prepare));
         }
     }
 

@@ -137,6 +137,16 @@ fn a_returning_member_remembers_that_it_returns() {
     assert_eq!((member.engine.return_mark(), member.engine.role()), (None, Role::Secondary));
 }
 
+/// A Prepare that comes a moment too early is answered when the directory may vote [HARD-395].
+#[test]
+fn an_early_prepare_is_kept() {
+    let held = at(3, 2, 2);
+    let mut member = marked(&configuration(1..=2), held);
+    member.receive(2, prepare(at(3, 3, 2), 2));
+    answer(&mut member, 2, held, None);
+    assert_eq!(member.sent_messages().last().unwrap(), "2: PrepareAccepted 3@3.2");
+}
+
 /// An answer counts only if it repeats the number of an inquiry of this run [V7-29].
 #[test]
 fn answers_to_other_questions_do_not_count() {
@@ -168,6 +178,7 @@ fn a_new_configuration_is_no_new_set() {
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), silent([3]));
     answer(&mut member, 3, start, WIPED);
+    answer(&mut member, 2, start, None);
     assert_eq!(member.engine.waits_for(), None, "nobody has voted in it");
 }
 
@@ -289,7 +300,7 @@ fn a_known_directory_votes_at_once() {
         let joins = primary.sent.iter().filter(|(_, message)| matches!(message, Message::Join(_)));
         joins.for_each(|(_, join)| new.receive(1, join.clone()));
         let start = Position::new(Decree(8), Ballot::EMPTY);
-        let relearn = new.engine.return_mark();
+        let relearn = new.engine.return_mark().or(Some(Promise::all_lost(0)));
         let restarted =
             replica(4, Recovered { relearn, ..recovered(&second([1, 2, 4]), start, ballot(5, 0)) });
         assert_eq!(restarted.engine.waits_for(), silent([1, 2]).filter(|_| !is_early));
