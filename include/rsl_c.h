@@ -803,7 +803,7 @@ rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
                                                 void *cookie,
                                                 uint32_t timeout_ms);
 
-// Proposes another member set. Never blocks. After RSL_OK the cookie comes back in exactly one
+// Proposes another member set, after up to a second for the added members to answer. After RSL_OK the cookie comes back in exactly one
 // notify_configuration_changed or abort_change_configuration. It stays in this process; what peers should see goes into
 // the cookie of the set.
 //

@@ -99,7 +99,7 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
     })
 }
 
-/// Proposes another member set. Never blocks. After RSL_OK the cookie comes back in exactly one
+/// Proposes another member set, after up to a second for the added members to answer. After RSL_OK the cookie comes back in exactly one
 /// notify_configuration_changed or abort_change_configuration. It stays in this process; what peers should see goes into
 /// the cookie of the set.
 ///

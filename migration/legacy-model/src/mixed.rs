@@ -11,6 +11,9 @@ fn run(count: usize, models: u32, version: ProtocolVersion) {
     cluster.cut = cluster.primary();
     cluster.replicate("second");
     cluster.cut = None;
+    // A legacy primary does not step down before it hears of its successor.
+    let primaries = |cluster: &Cluster| (0..count).filter(|index| cluster.status(*index).is_primary).count();
+    cluster.until("one primary", 120, |cluster| primaries(cluster) == 1);
     cluster.replicate("third");
     let seen =
         (0..count).all(|index| ["first", "second", "third"].iter().all(|text| cluster.has(index, text)));

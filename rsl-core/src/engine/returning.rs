@@ -168,20 +168,21 @@ impl Engine {
         if known.is_some_and(|known| known.doubt.is_none() && !newest.is_behind(&known.newest)) {
             return;
         }
-        match doubt {
-            None if number < loss.valid_from => return,
-            Some(doubt) if known.and_then(|known| known.doubt).is_none_or(|known| known.run != doubt.run) => {
-                // That member may have been a primary which counted an acknowledgement that this one has forgotten. Only
-                // answers from after its loss are sure to show what it has got chosen.
-                loss.valid_from = loss.asked + 1;
-                loss.answers.retain(|_, answer| answer.doubt.is_some());
-                loss.answers.insert(header.member, answer);
-                RareBranch::AskedAgain.reached();
-                return self.inquire(Destination::AllPeers);
-            }
-            None | Some(_) => {}
+        if doubt.is_none() && number < loss.valid_from {
+            return self.inquire(Destination::Peer(header.member));
         }
         loss.answers.insert(header.member, answer);
+        let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
+        if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
+            // That member may have been a primary which counted an acknowledgement that this one has forgotten. Only
+            // answers from after its loss are sure to show what it has got chosen.
+            loss.valid_from = loss.asked + 1;
+            let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
+            for (member, _) in void {
+                RareBranch::AskedAgain.reached();
+                self.inquire(Destination::Peer(member));
+            }
+        }
     }
 
     /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.

@@ -209,6 +209,7 @@ fn every_majority_needs_a_sound_member() {
         let mut member = marked(&set, held);
         member.engine.restore_progress(progress);
         answer(&mut member, 2, held, WIPED);
+        member.wait(SECOND);
         answer(&mut member, 3, held, None);
         assert_eq!(member.engine.waits_for(), wait, "{progress:?}");
         member.engine.vouch();
@@ -301,8 +302,9 @@ fn a_known_directory_votes_at_once() {
         joins.for_each(|(_, join)| new.receive(1, join.clone()));
         let start = Position::new(Decree(8), Ballot::EMPTY);
         let relearn = new.engine.return_mark().or(Some(Promise::all_lost(0)));
-        let restarted =
+        let mut restarted =
             replica(4, Recovered { relearn, ..recovered(&second([1, 2, 4]), start, ballot(5, 0)) });
+        restarted.wait(SECOND);
         assert_eq!(restarted.engine.waits_for(), silent([1, 2]).filter(|_| !is_early));
     }
 }
