@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::format::{LOCK_FILE, OWNER_FILE, PROMISE_FILE};
-use rsl_core::storage::{Note, PlannedStart};
+use rsl_core::format::{LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE};
+use rsl_core::storage::{LegacyBarrier, Note, OsDisk, PlannedStart, read_promise};
 use rsl_core::types::{Ballot, ProtocolVersion};
 use serde_json::json;
 
@@ -115,6 +115,7 @@ impl Args {
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
         }
+        report.no_way_back.splice(0..0, guard(&dir));
         if let Some(problem) = journal_problem(&self.dir) {
             // The logs alone do not tell where a start ends.
             report.start = None;
@@ -187,6 +188,10 @@ fn changes(dir: &WorkingDir, start: &PlannedStart) -> Vec<String> {
 /// holds when it comes back, as long as the protocol version stays.
 fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> Vec<String> {
     let mut reasons = Vec::new();
+    if dir.is_guarded() {
+        // That is all that a legacy replica finds, and `guard` explains it.
+        return reasons;
+    }
     if legacy.outcome != Outcome::Started {
         let why = legacy.notes.join("; ");
         reasons.push(format!("a legacy replica does not start here now ({}): {why}", legacy.outcome.name()));
@@ -207,10 +212,28 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
     if theirs != number {
         reasons.push(format!("a legacy replica finds configuration {theirs}, this library {number}"));
     }
-    if dir.others.iter().any(|name| name == PROMISE_FILE) {
+    if read_promise(&OsDisk, &dir.path).is_ok_and(|promise| promise.promised > legacy.state.promised) {
         reasons.push(format!("{PROMISE_FILE} holds a promise that a legacy replica does not read"));
     }
     reasons
+}
+
+/// Why the guard file is there, or should be.
+fn guard(dir: &WorkingDir) -> Option<String> {
+    match (LegacyBarrier::find(&OsDisk, &dir.path), dir.is_guarded()) {
+        (Ok(Some(why)), true) => {
+            Some(format!("{LEGACY_GUARD_FILE} keeps a legacy replica from starting: {why}"))
+        }
+        (Ok(Some(why)), false) => Some(format!("a legacy replica must not start here: {why}")),
+        (Ok(None), true) => Some(format!(
+            "{LEGACY_GUARD_FILE} keeps a legacy replica from starting, but is no longer needed; the next start of this library \
+             removes it, and so does `rsl convert DIR --leave-journal`"
+        )),
+        (Err(error), true) => Some(format!(
+            "{LEGACY_GUARD_FILE} keeps a legacy replica from starting; cannot tell why: {error}"
+        )),
+        (Ok(None) | Err(_), false) => None,
+    }
 }
 
 /// No log follows a checkpoint that was just copied, or one whose logs were lost.

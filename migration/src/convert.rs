@@ -20,9 +20,10 @@ use crate::output;
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
 ///
 /// All files are checked first. If there is a problem, nothing is written. Each file is replaced after its new
-/// version is complete. Stop the replica first: a running replica of this library is detected, a legacy one is not.
+/// version is complete, and the result is checked as a start would read it.
+/// Stop the replica first: a running replica of this library is detected, a legacy one is not.
 /// Exit code 0: done, or nothing to do; 1: something cannot be converted, with one line for each problem; 2: the
-/// directory cannot be used.
+/// directory cannot be used, or the result fails its check.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
 pub struct Args {

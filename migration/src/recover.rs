@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::format::Identity;
-use rsl_core::storage::{Directory, Disk, OsDisk, PlannedStart, Survivor, data_directory};
-use rsl_core::types::{DirectoryId, Node, SetId};
+use rsl_core::format::{Identity, PROGRESS_FILE, Progress, Promise};
+use rsl_core::storage::{Directory, Disk, OsDisk, PlannedStart, Survivor, data_directory, read_identity};
+use rsl_core::types::{Decree, DirectoryId, Node, SetId};
 
 use crate::convert::List;
 use crate::inspect::dir::WorkingDir;
@@ -22,7 +22,8 @@ use crate::output;
 ///
 /// Looks at the directories, says what each one has, and chooses the one that knows most. With --members and --into it makes
 /// a directory for each member of a new set: the same state, new members, and a new set identity, so that replicas of this
-/// library never accept an old member that returns. The old directories stay as they are. Without --into, or with --dry-run,
+/// library never accept an old member that returns. Each is checked as a start would read it. The old directories stay as
+/// they are. Without --into, or with --dry-run,
 /// nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
 /// cannot be read.
 #[derive(Debug, clap::Args)]
@@ -74,17 +75,22 @@ impl Args {
                 Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
             }
         }
+        let set_of =
+            |survivor: &Survivor| read_identity(&OsDisk, survivor.path()).ok().flatten()?.claim.settled;
+        let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();
+        if let Some(other) = sets.iter().find(|set| **set != sets[0]) {
+            output::print_line(format_args!(
+                "problem  the directories belong to different sets, {} and {other}",
+                sets[0]
+            ));
+            return Ok(false);
+        }
         let Some(best) = Survivor::best(&survivors) else {
             output::print_line("no directory can be used: restore a backup (docs/RECOVERY.md)");
             return Ok(false);
         };
         let last = best.start().accepted.decree();
-        if let Some(missing) = best.start().relearn {
-            output::print_line(format_args!(
-                "Lost: votes up to decree {}, which this member had accepted and no longer has.",
-                missing.decree
-            ));
-        }
+        survivors.iter().for_each(|survivor| warn_about_losses(survivor, last));
         output::print_line(format_args!("\nThe new set continues from {}.", best.path().display()));
         output::print_line(format_args!(
             "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
@@ -94,6 +100,10 @@ impl Args {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
         };
+        if let Some(problem) = best.problem(nodes) {
+            output::print_line(format_args!("problem  {problem}"));
+            return Ok(false);
+        }
         self.warn_about_old_addresses(best.start(), nodes);
         if self.dry_run {
             output::print_line("Nothing was written, because of --dry-run.");
@@ -115,6 +125,25 @@ impl Args {
                 ));
             }
         }
+    }
+}
+
+/// Says what a directory shows of votes after `last` that it no longer has.
+fn warn_about_losses(survivor: &Survivor, last: Decree) {
+    let (path, relearn) = (survivor.path().display(), survivor.start().relearn);
+    if relearn.and_then(Promise::lost_in).is_some() {
+        output::print_line(format_args!(
+            "Warning: {path} was learning what it had lost. It may have acknowledged more than it has now."
+        ));
+    }
+    let missing =
+        relearn.filter(|missing| Promise::lost_in(*missing).is_none()).map(|missing| missing.decree);
+    let progress =
+        fs::read(survivor.path().join(PROGRESS_FILE)).ok().and_then(|bytes| Progress::decode(&bytes.into()));
+    if let Some(held) = missing.max(progress.map(|progress| progress.chosen)).filter(|held| *held > last) {
+        output::print_line(format_args!(
+            "Lost: votes up to decree {held}, which {path} had accepted and no longer has."
+        ));
     }
 }
 
@@ -154,13 +183,7 @@ fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     for (node, directory) in &directories {
         let staged = stage.path().join(node.id.to_string());
-        match from.make_member(&disk, &staged, nodes) {
-            Err(problem) if problem.kind() == io::ErrorKind::InvalidInput => {
-                output::print_line(format_args!("problem  {problem}"));
-                return Ok(false);
-            }
-            made => made?,
-        }
+        from.make_member(&disk, &staged, nodes)?;
         let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
         let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
         let opened = Directory::open(Arc::clone(&disk), &staged).map_err(io::Error::other)?;

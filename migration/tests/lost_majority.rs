@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use migration::host::ports::lease;
 use migration::host::{Cluster, HostSettings, Member, Template};
+use migration::inspect::dir::WorkingDir;
+use migration::inspect::restart::{Members, plan_start};
 use rsl_core::format::Promise;
 use rsl_core::types::{Ballot, Decree, Position};
 use serde_json::Value;
@@ -13,7 +15,8 @@ use serde_json::Value;
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn start(base: &Path, members: &[Member], controls: &[u16]) -> Cluster {
+/// Starts as many of the members as there are control ports.
+fn start(base: &Path, members: &[Member], controls: &[u16], options: &[&str]) -> Cluster {
     let all = members.iter().zip(controls).map(|(member, control)| HostSettings {
         member: member.clone(),
         dir: base.join(&member.id),
@@ -21,7 +24,7 @@ fn start(base: &Path, members: &[Member], controls: &[u16]) -> Cluster {
         members: members.to_vec(),
         control_port: *control,
         log_dir: base.to_owned(),
-        extra: Vec::new(),
+        extra: options.iter().map(|option| (*option).to_owned()).collect(),
     });
     std::fs::create_dir_all(base).unwrap();
     Cluster::start(&Template::rsl_replica(Path::new(RSL)), all.collect(), PATIENCE).unwrap()
@@ -69,7 +72,7 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let old = [member(101, 0), member(102, 1), member(103, 2)];
     let controls: Vec<u16> = leases[6..].iter().map(|lease| lease.first()).collect();
     let old_base = base.path().join("old");
-    let mut cluster = start(&old_base, &old, &controls[..3]);
+    let mut cluster = start(&old_base, &old, &controls[..3], &[]);
     replicate(&mut cluster);
     state(&mut cluster, 2, 40);
     cluster.kill(2);
@@ -97,6 +100,7 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let (dry, text) = recover(&[&words[..], &["--dry-run"]].concat());
     assert!(dry.status.success() && !into.exists(), "{text}");
     assert!(text.contains(&format!("continues from {left}.")), "the other one knows less: {text}");
+    assert!(text.contains(&format!("Lost: votes up to decree {}", missing.decree)), "{text}");
     let (none, text) = recover(&[&empty]);
     assert_eq!(none.status.code(), Some(1), "{text}");
     let (done, text) = recover(&words);
@@ -104,11 +108,61 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let (again, _) = recover(&words);
     assert_eq!(again.status.code(), Some(2), "what is there is not written over");
 
-    let mut cluster = start(&into, &new, &controls[3..]);
+    let mut cluster = start(&into, &new, &controls[3..], &[]);
     for place in 0..3 {
         assert_eq!(state(&mut cluster, place, 80), wanted);
     }
     replicate(&mut cluster);
     let after: Vec<_> = (0..3).map(|place| state(&mut cluster, place, 120)).collect();
     assert!(after.iter().all(|state| *state == after[0]), "{after:?}");
+}
+
+/// Both tools keep the links of a change of members, and two of the three new members are enough [V7-21].
+#[test]
+fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight() {
+    let base = tempfile::tempdir().unwrap();
+    let leases = lease(9).unwrap();
+    let member = |id: usize, place: usize| Member::on_loopback(id.to_string(), leases[place].first());
+    let (old, new) =
+        ([member(101, 0), member(102, 1), member(103, 2)], [member(201, 3), member(202, 4), member(203, 5)]);
+    let controls: Vec<u16> = leases[6..].iter().map(|lease| lease.first()).collect();
+    let mut cluster = start(&base.path().join("old"), &old, &controls, &["--pipelining"]);
+    let left = base.path().join("old/103");
+    let mut count = 0;
+    for number in [1, 2] {
+        let deadline = Instant::now() + PATIENCE;
+        let is_linked = || {
+            let start = plan_start(&WorkingDir::open(&left).unwrap(), &Members::Assumed).unwrap().outcome;
+            start.is_ok_and(|start| start.accepted.is_linked() && start.voting_configuration.number == number)
+        };
+        while !is_linked() {
+            assert!(Instant::now() < deadline, "configuration {number} has no linked vote");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        replicate(&mut cluster);
+        count += 40;
+        if number == 1 {
+            let (primary, command) =
+                (cluster.primary().unwrap(), format!("changeconfig {} 01", Member::list(&old)));
+            cluster.control(primary).unwrap().ask(&command, PATIENCE).unwrap();
+        }
+    }
+    let wanted = state(&mut cluster, 2, count);
+    (0..3).for_each(|place| cluster.kill(place));
+
+    let (recovered, converted) = (base.path().join("recovered"), base.path().join("converted"));
+    let list = Member::list(&new);
+    let (done, text) =
+        recover(&[left.to_str().unwrap(), "--into", recovered.to_str().unwrap(), "--members", &list]);
+    assert!(done.status.success(), "{text}{}", String::from_utf8_lossy(&done.stderr));
+    let done = Command::new(RSL).arg("convert").arg(&left).args(["--members", &list]).output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+    std::fs::create_dir(&converted).unwrap();
+    new.iter().for_each(|member| copy(&left, &converted.join(&member.id)));
+    for made in [recovered, converted] {
+        let mut cluster = start(&made, &new, &controls[..2], &[]);
+        assert_eq!(state(&mut cluster, 0, count), wanted);
+        replicate(&mut cluster);
+        (0..2).for_each(|place| cluster.kill(place));
+    }
 }

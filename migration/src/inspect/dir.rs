@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rsl_core::format::{
-    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LegacyName, TEMP_DIRECTORY, decode_defunct,
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LegacyName, TEMP_DIRECTORY,
+    decode_defunct,
 };
 
 /// What a file is by its name.
@@ -67,7 +68,7 @@ impl WorkingDir {
                 _ if name == TEMP_DIRECTORY && !is_file => {
                     dir.temp = Some(names(&path.join(TEMP_DIRECTORY))?)
                 }
-                _ if name == IDENTITY_FILE || name == JOURNAL_FILE => {}
+                _ if name == IDENTITY_FILE || name == JOURNAL_FILE || name == LEGACY_GUARD_FILE => {}
                 _ => dir.others.push(name),
             }
         }
@@ -92,6 +93,12 @@ impl WorkingDir {
             return Some(nothing.to_owned());
         }
         Some(format!("{nothing}; name one of the directories in it that do: {}", members.join(", ")))
+    }
+
+    /// Whether the file exists that keeps a legacy replica from starting.
+    #[must_use]
+    pub fn is_guarded(&self) -> bool {
+        self.path.join(LEGACY_GUARD_FILE).exists()
     }
 
     /// The path of a log.
@@ -133,6 +140,9 @@ impl WorkingDir {
     /// # Errors
     /// The name without a number.
     pub fn legacy_numbers(&self) -> Result<(Vec<u64>, Vec<u64>), String> {
+        if self.is_guarded() {
+            return Err(LEGACY_GUARD_FILE.to_owned());
+        }
         let (mut checkpoints, mut logs) = (self.checkpoints.clone(), self.logs.clone());
         for name in &self.others {
             match LegacyName::parse(name) {

@@ -1,11 +1,13 @@
 //! `rsl legacy-model`: the host around the model of the old library. A failed assertion of the model ends the process at
 //! once, as in legacy.
 
+use crate::inspect::dir::WorkingDir;
 use crate::output;
 use legacy_model::{LegacyModel, NoStart};
 use rsl_core::engine::{Consensus, Effect, Input, Recovered, Role, Settings, Status, StopReason};
-use rsl_core::storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored};
-use rsl_core::types::{Instant, ProtocolVersion};
+use rsl_core::replica::{Config, StartError};
+use rsl_core::storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored, data_directory};
+use rsl_core::types::{Instant, MemberId, ProtocolVersion};
 
 /// Exit code of a failed assertion [API-118].
 const ASSERTION: i32 = 1;
@@ -61,6 +63,17 @@ impl Consensus for MortalModel {
     fn is_primary(&self) -> bool {
         self.model.is_primary()
     }
+}
+
+/// Fails where legacy does because of a file name, such as that of the guard file. It comes first, because opening the directory
+/// would repeat the writes of a journal and remove the guard [STOR-5].
+pub(super) fn check_names(config: &Config, member: MemberId) -> Result<(), StartError> {
+    let path = data_directory(config.working_dir(), member, config.member_id_in_working_dir())?;
+    // The start creates a missing directory, and reports one that cannot be read.
+    let Ok(dir) = WorkingDir::open(&path) else { return Ok(()) };
+    let refused =
+        |name| StartError::Restore(format!("{}: a name without a number", path.join(name).display()));
+    dir.legacy_numbers().map(drop).map_err(refused)
 }
 
 /// Legacy's restart; where it dies, the process does.

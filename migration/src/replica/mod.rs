@@ -240,6 +240,10 @@ impl Args {
         }
         let started =
             config.map_err(|error| ("Could not load config", error.to_string())).and_then(|config| {
+                if !C::HAS_IDENTITY {
+                    legacy::check_names(&config, node.id)
+                        .map_err(|error| (error.title(), error.to_string()))?;
+                }
                 let mut setup = self.setup(config, node, members.clone());
                 if let Some(lanes) = lanes {
                     setup = setup.lanes(lanes);

@@ -178,7 +178,7 @@ impl World<'_> {
                     process.log.index().trim(serve_from);
                     check_served(node, process)?;
                     // What cannot be deleted stays.
-                    drop(process.directory.retain(retention));
+                    drop(process.directory.retain_from(retention, serve_from));
                 }
                 Effect::PersistDefunct { through, after } => process.defunct.push((through, after)),
                 Effect::Voted { .. } => {}

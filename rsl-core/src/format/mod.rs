@@ -30,8 +30,8 @@ pub use identity::{Identity, IdentityError};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
 pub(crate) use journal::{FileNote, journal_id};
 pub use names::{
-    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LOCK_FILE, LegacyName, OWNER_FILE, PROMISE_FILE,
-    TEMP_DIRECTORY, is_foreign,
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LOCK_FILE, LegacyName,
+    OWNER_FILE, PROMISE_FILE, TEMP_DIRECTORY, is_foreign,
 };
 pub(crate) use names::{copy_mark, parse_copy_mark};
 pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};

@@ -18,6 +18,9 @@ pub const PROMISE_FILE: &str = "promise.dat";
 pub const IDENTITY_FILE: &str = "identity.dat";
 /// The file that names the journal with the newest records of the directory. A clean end removes it.
 pub const JOURNAL_FILE: &str = "journal.dat";
+/// The file that exists while a legacy replica must not start. That takes it for a log, finds no number in the name, and fails
+/// before it changes anything [STOR-5].
+pub const LEGACY_GUARD_FILE: &str = "journal.log";
 /// The sub-directory for temporary files. A start empties it [STOR-3].
 pub const TEMP_DIRECTORY: &str = "Temp";
 /// The file that a replica locks while it uses the directory [DEC-26].
@@ -79,7 +82,7 @@ impl std::fmt::Display for FileName {
 /// [HARD-57].
 #[must_use]
 pub fn is_foreign(name: &str) -> bool {
-    pattern(name).is_some() && FileName::parse(name).is_none()
+    pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
 }
 
 /// The legacy search pattern, `*.log` or `*.codex`, that a name matches on a file system that ignores case. A

@@ -131,9 +131,10 @@ impl Files {
         self.directory.keep_return_mark(mark)
     }
 
-    /// Deletes the files that are not needed according to the retention settings.
+    /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
+    /// logs in it are still needed.
     pub(super) fn clean_up(&self) {
-        for failure in self.directory.retain(self.settings.retention) {
+        for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
             tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
         }
     }

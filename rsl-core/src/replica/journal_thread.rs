@@ -10,10 +10,12 @@ use std::thread::Builder;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::Setup;
 use super::hosted_loop::TRANSFERS;
 use crate::format::{JournalKey, JournalMark};
 use crate::storage::{
-    Disk, EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, LockError, SpareJournal, journal_path_from,
+    Directory, DirectoryError, Disk, EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, LockError,
+    SpareJournal, data_directory, give_up_damaged_journal, journal_path_from, set_damaged_journal_aside,
 };
 use crate::threads::{Sleeper, wake, wake_together};
 
@@ -65,11 +67,15 @@ impl Sleeper for JournalThread {
 }
 
 impl JournalThread {
-    /// The journal in this directory. The first call opens it.
+    /// The journal in this directory. The first call opens it; see [`open`].
     ///
     /// # Errors
     /// When another process uses the directory, or the disk fails.
-    pub(super) fn of(disk: &Arc<dyn Disk>, directory: &Path) -> Result<&'static JournalThread, LockError> {
+    pub(super) fn of(
+        disk: &Arc<dyn Disk>,
+        directory: &Path,
+        repairs: bool,
+    ) -> Result<&'static JournalThread, LockError> {
         let directory = std::path::absolute(directory)?;
         let mut journals = JOURNALS.lock();
         let known =
@@ -77,7 +83,7 @@ impl JournalThread {
         if let Some(known) = known {
             return Ok(*known);
         }
-        let (journal, earlier) = open(disk, &directory)?;
+        let (journal, earlier) = open(disk, &directory, repairs)?;
         let thread = &*Box::leak(Box::new(JournalThread {
             disk: Arc::clone(disk),
             directory,
@@ -183,10 +189,44 @@ impl JournalThread {
     }
 }
 
-/// Opens a journal. A new one gets a random id.
-pub(super) fn open(disk: &Arc<dyn Disk>, directory: &Path) -> Result<(Journal, EarlierRuns), LockError> {
+/// Opens a journal. A new one gets a random id. With `repairs`, a new one takes the place of a damaged one.
+pub(super) fn open(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    repairs: bool,
+) -> Result<(Journal, EarlierRuns), LockError> {
+    if repairs && let Some(damage) = set_damaged_journal_aside(&**disk, directory)? {
+        tracing::error!(alert = true, "the journal is set aside: {damage}");
+    }
     let id = (super::start::seed() >> 33) as u32;
     Journal::open_with_id(Arc::clone(disk), &std::path::absolute(directory)?, JOURNAL_SIZE, id)
+}
+
+/// Opens the data directory, with the records of its journal. If that is damaged and the setup allows repairs, the replica learns
+/// them from the other members instead.
+pub(super) fn open_directory(
+    setup: &Setup,
+    mut earlier: Option<&mut EarlierRuns>,
+) -> Result<Directory, DirectoryError> {
+    let (disk, id) = (&setup.disk.0, setup.node.id);
+    let (working, add_member_id) = (setup.config.working_dir(), setup.config.member_id_in_working_dir());
+    let mut open =
+        || Directory::open_after(Arc::clone(disk), working, id, add_member_id, earlier.as_deref_mut());
+    let error = match open() {
+        Ok(directory) => return Ok(directory),
+        Err(error) => error,
+    };
+    let is_damage =
+        matches!(&error, DirectoryError::Io { source, .. } if source.kind() == io::ErrorKind::InvalidData);
+    let path = data_directory(working, id, add_member_id)?;
+    if !(is_damage
+        && setup.repair_interval.is_some()
+        && give_up_damaged_journal(disk, &path, setup.members.as_ref())?)
+    {
+        return Err(error);
+    }
+    tracing::error!(alert = true, %error, "the replica starts without its journal, and learns before it votes");
+    open()
 }
 
 /// Syncs the logs of a full journal file in the background. The file then arrives as a spare one. If a log cannot be synced,

@@ -117,7 +117,7 @@ impl Reload {
 fn launch<C: Consensus + 'static>(reload: &Reload, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Reload { setup, machine, restore, .. } = reload;
     let config = &setup.config;
-    let (working, add_member_id) = (config.working_dir(), config.member_id_in_working_dir());
+    let (working, repairs) = (config.working_dir(), setup.repair_interval.is_some());
     let disk = &setup.disk.0;
     if setup.own_journal.is_some() || setup.journal.is_some() {
         // The journal may be in there.
@@ -125,12 +125,12 @@ fn launch<C: Consensus + 'static>(reload: &Reload, shared: &Arc<Shared>) -> Resu
         disk.create_dir(working).map_err(failed)?;
     }
     let (mut own_journal, journal) = match (&setup.own_journal, &setup.journal) {
-        (Some((disk, path)), _) => (Some(open_own_journal(&disk.0, path)?), None),
-        (None, path) => (None, path.as_deref().map(|path| open_journal(disk, path)).transpose()?),
+        (Some((disk, path)), _) => (Some(open_own_journal(&disk.0, path, repairs)?), None),
+        (None, path) => (None, path.as_deref().map(|path| open_journal(disk, path, repairs)).transpose()?),
     };
     let mut shared_earlier = journal.as_ref().map(|journal| journal.earlier.lock());
     let earlier = own_journal.as_mut().map(|(_, earlier)| earlier).or(shared_earlier.as_deref_mut());
-    let directory = Directory::open_after(Arc::clone(disk), working, setup.node.id, add_member_id, earlier)?;
+    let directory = journal_thread::open_directory(setup, earlier)?;
     let recovered = shared_earlier.as_deref_mut().map(EarlierRuns::take_recovered);
     drop(shared_earlier);
     if let Some(journal) = &journal {
@@ -188,8 +188,12 @@ fn launch<C: Consensus + 'static>(reload: &Reload, shared: &Arc<Shared>) -> Resu
     spawn(reload, shared, parts, loop_parts, loop_place)
 }
 
-fn open_journal(disk: &Arc<dyn Disk>, path: &Path) -> Result<&'static JournalThread, DirectoryError> {
-    JournalThread::of(disk, path).map_err(|error| journal_failed(path, error))
+fn open_journal(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    repairs: bool,
+) -> Result<&'static JournalThread, DirectoryError> {
+    JournalThread::of(disk, path, repairs).map_err(|error| journal_failed(path, error))
 }
 
 fn journal_failed(path: &Path, error: LockError) -> DirectoryError {
@@ -199,8 +203,12 @@ fn journal_failed(path: &Path, error: LockError) -> DirectoryError {
     }
 }
 
-fn open_own_journal(disk: &Arc<dyn Disk>, path: &Path) -> Result<(Journal, EarlierRuns), DirectoryError> {
-    journal_thread::open(disk, path).map_err(|error| journal_failed(path, error))
+fn open_own_journal(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    repairs: bool,
+) -> Result<(Journal, EarlierRuns), DirectoryError> {
+    journal_thread::open(disk, path, repairs).map_err(|error| journal_failed(path, error))
 }
 
 /// Stores in the directory that this run makes its records durable through the journal of `mark`. Returns the key of the run.

@@ -176,19 +176,25 @@ impl<'a> Scratch<'a> {
             // logs are deleted [HARD-41] [HARD-370].
             self.directory.remember(Promise { promised, relearn: None })?;
         }
+        let is_linked = reader.header().next_vote.link().is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
         // An unreadable or damaged file of this name is replaced: the new one is complete.
         let size = match verify(self.directory, decree) {
             Ok(size) => size,
             Err(_) => {
-                self.directory.disk.rename(&self.path, &name)?;
+                let rename = || self.directory.disk.rename(&self.path, &name);
+                if is_linked { self.directory.guarded(rename) } else { rename() }?;
                 self.published = true;
                 size
             }
         };
         // An existing file needs this sync as well: an earlier process may have renamed it without one.
         self.directory.disk.sync_dir(self.directory.path())?;
+        if !is_linked && let Err(error) = self.directory.update_guard() {
+            // The checkpoint is published all the same, and the next start corrects the guard.
+            tracing::warn!(%error, "cannot update the guard against legacy programs");
+        }
         Ok(CheckpointInfo { decree, size })
     }
 }

@@ -7,14 +7,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
-use super::directory::Listing;
+use super::directory::{Directory, LOSS_FILES, Listing};
 use super::disk::{Disk, OpenMode};
-use super::journal::{read_journal_mark, recover_from_journal};
+use super::guard::LegacyBarrier;
+use super::history::{History, open_log, owner, require_equal, wrong_result};
+use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
-use super::new_set::Survivor;
+use super::new_set::require_members;
 use super::rewrite::{change_checkpoint, change_set, changed_header};
-use crate::format::{FileName, IDENTITY_FILE, JOURNAL_FILE, LogScanner, Record, Step, Tail};
-use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
+use crate::format::{
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LogScanner, PROGRESS_FILE,
+    Record, Step, Tail, copy_mark,
+};
+use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use crate::wire::{Header, Prepare, PrimaryCookie};
 
 /// What is to be changed in a directory.
 #[non_exhaustive]
@@ -40,10 +46,27 @@ impl fmt::Debug for Conversion<'_> {
 /// One file that is changed.
 #[derive(Debug)]
 enum Change {
-    Cut { log: Decree, at: u64, bytes: u64, tail: &'static str },
-    Checkpoint { decree: Decree, from: ProtocolVersion, to: Option<ProtocolVersion>, members: MemberSet },
-    Log { log: Decree, votes: usize },
-    Identity,
+    Cut {
+        log: Decree,
+        at: u64,
+        bytes: u64,
+        tail: &'static str,
+    },
+    Checkpoint {
+        decree: Decree,
+        from: ProtocolVersion,
+        to: Option<ProtocolVersion>,
+        members: MemberSet,
+    },
+    Log {
+        log: Decree,
+        votes: usize,
+    },
+    FirstRecord(Decree),
+    /// A file that is only true for the old set.
+    OldSet(&'static str),
+    Progress,
+    Guard,
     Journal,
 }
 
@@ -61,7 +84,10 @@ impl fmt::Display for Change {
                 write!(f, "{}: members of {votes} reconfiguration votes", FileName::Log(*log))
             }
             Change::Journal => write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal"),
-            Change::Identity => write!(f, "{IDENTITY_FILE}: removed, the directory begins a new set"),
+            Change::Guard => write!(f, "{LEGACY_GUARD_FILE}: removed, a legacy replica may start here"),
+            Change::FirstRecord(log) => write!(f, "{}: started", FileName::Log(*log)),
+            Change::OldSet(name) => write!(f, "{name}: removed, the directory begins a new set"),
+            Change::Progress => write!(f, "{PROGRESS_FILE}: removed, a log becomes shorter"),
         }
     }
 }
@@ -72,6 +98,8 @@ pub struct ConversionPlan {
     changes: Vec<Change>,
     /// New members of the logged reconfigurations.
     sets: BTreeMap<Decree, MemberSet>,
+    /// What a start finds before the changes. `None` if the journal is the only one.
+    before: Option<History>,
     /// What prevents the conversion, one line for each problem.
     pub problems: Vec<String>,
 }
@@ -107,27 +135,64 @@ impl<'a> Conversion<'a> {
         if read_journal_mark(&**self.disk, self.dir)?.is_some() {
             // First of all: a later start would repeat the journal's writes in logs that have changed.
             plan.changes.push(Change::Journal);
+            if self.changes_history() && missing_from_logs(&**self.disk, self.dir)? > 0 {
+                plan.problems.push("the newest records are only in the journal".to_owned());
+            }
         }
         let listing = Listing::read(&**self.disk, self.dir)?;
+        if listing.has(LEGACY_GUARD_FILE) && LegacyBarrier::find(&**self.disk, self.dir)?.is_none() {
+            plan.changes.push(Change::Guard);
+        }
+        if !self.changes_history() {
+            return Ok(plan);
+        }
+        let history = match History::of_owner(self.disk, self.dir) {
+            Ok(history) => history,
+            Err(error) => {
+                return Ok(ConversionPlan {
+                    problems: vec![format!("this library does not start: {error}")],
+                    ..plan
+                });
+            }
+        };
         if self.truncate {
             for log in &listing.logs {
                 self.plan_cut(*log, &mut plan);
             }
+            let cuts = plan.changes.iter().position(|change| matches!(change, Change::Cut { .. }));
+            if let Some(first) = cuts.filter(|_| self.members.is_none() && listing.has(PROGRESS_FILE)) {
+                plan.changes.insert(first, Change::Progress);
+            }
         }
         if self.members.is_some() || !self.log_members.is_empty() {
-            let survivor = Survivor::examine(self.disk, self.dir, &mut |state| state.verify_rest().is_ok())?;
-            let is_read = |log: Decree| survivor.start().logs.iter().any(|file| file.name == log);
+            let is_read = |log: Decree| history.start.logs.iter().any(|file| file.name == log);
             self.plan_log_members(&listing.logs, &is_read, &mut plan)?;
-        }
-        if self.members.is_some() && listing.entries.iter().any(|entry| entry.name == IDENTITY_FILE) {
-            plan.changes.push(Change::Identity);
         }
         if self.members.is_some() || self.checkpoint_version.is_some() {
             for decree in &listing.checkpoints {
                 self.plan_checkpoint(*decree, &mut plan);
             }
         }
+        if self.members.is_some() {
+            // A start that finds no record after the checkpoint would take the logs for lost, and wait for the other members.
+            plan.changes
+                .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
+            let old = [IDENTITY_FILE, DEFUNCT_FILE].into_iter().chain(LOSS_FILES);
+            plan.changes.extend(old.filter(|name| listing.has(name)).map(Change::OldSet));
+            if plan.problems.is_empty() {
+                plan.problems.extend(history.unreached());
+            }
+        }
+        plan.before = Some(history);
         Ok(plan)
+    }
+
+    /// Whether there is more to do than to leave the journal.
+    fn changes_history(&self) -> bool {
+        self.truncate
+            || self.members.is_some()
+            || self.checkpoint_version.is_some()
+            || !self.log_members.is_empty()
     }
 
     fn path(&self, name: FileName) -> PathBuf {
@@ -248,28 +313,97 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Makes the planned changes. The caller holds the lock of the directory.
+    /// Makes the planned changes, then reads the directory as a start would, and compares. The caller holds its lock.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When the disk fails, or a start does not find what it should.
     pub fn perform(&self, plan: &ConversionPlan) -> io::Result<()> {
+        let disk = &**self.disk;
+        let directory =
+            Directory::locked_by_caller(Arc::clone(self.disk), self.dir).map_err(io::Error::other)?;
+        let member = owner(disk, self.dir);
+        let start = plan.before.as_ref().map(|before| &before.start);
+        if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
+            && let Some(checkpoint) = start.checkpoint
+        {
+            // Until now the mark of the loss has told a start that the checkpoint may be ahead of the logs [V7-21].
+            directory.replace(&copy_mark(checkpoint.decree), &[])?;
+        }
         for change in &plan.changes {
             match change {
                 Change::Cut { log, .. } => {
-                    cut_log(&**self.disk, &self.path(FileName::Log(*log))).map_err(io::Error::other)?;
+                    cut_log(disk, &self.path(FileName::Log(*log))).map_err(io::Error::other)?;
                 }
                 Change::Log { log, .. } => {
                     update_log(self.disk, self.dir, *log, &plan.sets).map_err(io::Error::other)?;
                 }
-                Change::Journal => recover_from_journal(&**self.disk, self.dir)?,
-                Change::Identity => self.disk.remove(&self.dir.join(IDENTITY_FILE))?,
+                Change::FirstRecord(_) => {
+                    let version = plan.before.as_ref().and_then(|before| before.version);
+                    self.write_first_record(&directory, member, version)?;
+                }
+                Change::Journal => recover_from_journal(disk, self.dir)?,
+                // These follow after all others.
+                Change::Guard => {}
+                Change::OldSet(name) if LOSS_FILES.contains(name) => {}
+                Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
+                Change::Progress => disk.remove(&self.dir.join(PROGRESS_FILE))?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));
                     let change = if self.members.is_some() { change_set } else { change_checkpoint };
                     change(self.disk, &path, *to, members.clone()).map_err(io::Error::other)?;
                 }
             }
+            disk.sync_dir(self.dir)?;
         }
-        self.disk.sync_dir(self.dir)
+        // Last: after an interruption the directory must not vote among its old members.
+        if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
+        self.check(plan).map_err(wrong_result)
+    }
+
+    /// Starts the log with the next vote of the checkpoint. A placeholder is never logged, so a promise takes its place.
+    fn write_first_record(
+        &self,
+        directory: &Directory,
+        member: MemberId,
+        version: Option<ProtocolVersion>,
+    ) -> io::Result<()> {
+        let (found, mut log) = open_log(directory, member, version)?;
+        if let Some((version, node)) = version.zip(self.members.iter().flatten().next())
+            && found.accepted.ballot() == Ballot::EMPTY
+        {
+            let ballot = Ballot::new(found.promised.id.saturating_add(1), node.id);
+            let header = Header::new(
+                version,
+                node.id,
+                found.accepted.decree(),
+                found.voting_configuration.number,
+                ballot,
+            );
+            let promise = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
+            log.append(&promise, None).and_then(|()| log.flush()).map_err(io::Error::other)?;
+        }
+        log.close()
+    }
+
+    fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
+        let Some(before) = &plan.before else { return History::of_owner(self.disk, self.dir).map(drop) };
+        let Some(members) = &self.members else {
+            let after = History::of_owner(self.disk, self.dir)?;
+            require_equal("the promise", after.start.promised, before.start.promised)?;
+            require_equal("what has to be learned again", after.start.relearn, before.start.relearn)?;
+            return after.require_same_as(before);
+        };
+        // A start depends on whether the checkpoint is the member's own.
+        for node in members {
+            let after = History::of_new_member(self.disk, self.dir, node.id)?;
+            after.require_same_as(before)?;
+            let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
+            let sets = proposed.chain([&after.start.voting_configuration.members]);
+            // Without a checkpoint or a logged change, the start names the members.
+            for set in sets.filter(|set| !set.nodes.is_empty() && self.log_members.is_empty()) {
+                require_members(set, members)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -3,19 +3,23 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file};
+use super::guard;
 use super::journal::{self, EarlierRuns};
 use crate::format::{
-    DEFUNCT_FILE, FileName, JOURNAL_FILE, JournalMark, PROMISE_FILE, Promise, PromiseError, TEMP_DIRECTORY,
-    copy_mark, decode_defunct, encode_defunct, is_foreign, parse_copy_mark,
+    DEFUNCT_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise, PromiseError,
+    TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct, is_foreign, parse_copy_mark,
 };
 use crate::types::{Ballot, Decree, MemberId, Position};
 
 /// The maximum size of a promise file.
 const MAX_PROMISE_FILE: usize = 4096;
+
+/// The files that say what a directory may have lost, and what an operator has said about that.
+pub(super) const LOSS_FILES: [&str; 3] = [PROGRESS_FILE, VOUCH_FILE, PROMISE_FILE];
 
 /// Why a directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +70,11 @@ fn create_leaf(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError> {
     disk.create_dir(path).map_err(|source| DirectoryError::Io { path: path.to_owned(), source })
 }
 
+/// Adds the path to an error of the system.
+fn failed(path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
+    move |source| DirectoryError::Io { path: path.to_owned(), source }
+}
+
 /// The directory that contains a path.
 pub(super) fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
@@ -87,11 +96,11 @@ pub struct Directory {
     path: PathBuf,
     temp: PathBuf,
     next_temp: AtomicU64,
-    /// Held while the promise file is read and replaced, because two checkpoints may be written at the same time.
-    promise: Mutex<()>,
+    /// Held while the promise file, the guard or a reason for it changes, because several threads do that.
+    changing: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
-    _lock: Box<dyn DirLock>,
+    _lock: Option<Box<dyn DirLock>>,
 }
 
 impl std::fmt::Debug for Directory {
@@ -138,7 +147,7 @@ impl Directory {
 
     /// Opens `path`: creates it and `Temp` if they are missing, takes the lock, and deletes the files in `Temp`
     /// [STOR-2] [STOR-3]. If the last run used a [`Journal`](super::Journal), the records that only the journal contains are
-    /// written to the log.
+    /// written to the log. The guard against legacy programs is created or removed as the other files demand.
     ///
     /// # Errors
     /// When another replica uses the directory, the disk fails, or the journal cannot be read.
@@ -151,21 +160,31 @@ impl Directory {
         path: &Path,
         earlier: Option<&mut EarlierRuns>,
     ) -> Result<Directory, DirectoryError> {
-        let failed = |path: &Path| {
-            let path = path.to_owned();
-            move |source| DirectoryError::Io { path, source }
-        };
+        let mut directory = Directory::lock(disk, path)?;
+        let disk = &*directory.disk;
+        // First, because the journal may be unreadable.
+        guard::update(disk, path).map_err(failed(path))?;
+        journal::recover(disk, path, earlier).map_err(failed(path))?;
+        // A directory without replica files is new, or an earlier start ended before its name was durable.
+        let listing = Listing::read(disk, path).map_err(failed(path))?;
+        directory.is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
+        if directory.is_new {
+            sync_name(disk, path).map_err(failed(parent(path)))?;
+        }
+        Ok(directory)
+    }
+
+    /// Takes the lock and prepares `Temp`. The logs may still lack records of a journal.
+    pub(super) fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         create_leaf(&*disk, path)?;
         let lock = disk.lock(path)?;
-        journal::recover(&*disk, path, earlier).map_err(failed(path))?;
+        Ok(Directory { _lock: Some(lock), ..Directory::locked_by_caller(disk, path)? })
+    }
+
+    /// Like [`lock`](Self::lock), for a tool that has the lock already.
+    pub(super) fn locked_by_caller(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
-        // A directory without replica files is new, or an earlier start ended before its name was durable.
-        let listing = Listing::read(&*disk, path).map_err(failed(path))?;
-        let is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
-        if is_new {
-            sync_name(&*disk, path).map_err(failed(parent(path)))?;
-        }
         for entry in disk.list(&temp).map_err(failed(&temp))? {
             if entry.is_file {
                 let file = temp.join(&entry.name);
@@ -177,10 +196,42 @@ impl Directory {
             path: path.to_owned(),
             temp,
             next_temp: AtomicU64::new(1),
-            promise: Mutex::new(()),
-            is_new,
-            _lock: lock,
+            changing: Mutex::new(()),
+            is_new: false,
+            _lock: None,
         })
+    }
+
+    fn changing(&self) -> MutexGuard<'_, ()> {
+        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs a change after which a legacy program must not start.
+    pub(super) fn guarded(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _changing = self.changing();
+        guard::raise(&*self.disk, &self.path)?;
+        change()
+    }
+
+    /// Creates or removes the guard against legacy programs, as the other files demand; see [`LegacyBarrier`](super::LegacyBarrier).
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn update_guard(&self) -> io::Result<()> {
+        let _changing = self.changing();
+        guard::update(&*self.disk, &self.path)
+    }
+
+    /// Removes every sign that the directory has lost something, for the first member of a new set.
+    pub(super) fn forget_loss(&self) -> io::Result<()> {
+        for name in LOSS_FILES {
+            match self.disk.remove(&self.path.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
+        }
+        self.disk.sync_dir(&self.path)?;
+        self.update_guard()
     }
 
     /// The free disk space for files in this directory, in bytes.
@@ -234,9 +285,12 @@ impl Directory {
     /// # Errors
     /// When the disk fails or the file is damaged. Then the file stays unchanged.
     pub fn remember(&self, promise: Promise) -> io::Result<()> {
-        let _guard = self.promise.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = self.changing();
         let known = read_promise(&*self.disk, &self.path)?;
         let merged = known.merge(promise);
+        if merged.relearn.is_some() {
+            guard::raise(&*self.disk, &self.path)?;
+        }
         if merged == known {
             // An earlier process may have renamed the file without a sync [HARD-63].
             return self.disk.sync_dir(&self.path);
@@ -253,18 +307,31 @@ impl Directory {
         if let Some(mark) = mark {
             return self.remember(Promise { promised: Ballot::EMPTY, relearn: Some(mark) });
         }
-        let _guard = self.promise.lock().unwrap_or_else(PoisonError::into_inner);
+        self.remove_mark_if(|mark| Promise::lost_in(mark).is_some())
+    }
+
+    /// Removes the mark of votes that had to be learned again. Call it when the log has them durably.
+    ///
+    /// # Errors
+    /// Like [`remember`](Self::remember).
+    pub fn finish_relearning(&self) -> io::Result<()> {
+        self.remove_mark_if(|mark| Promise::lost_in(mark).is_none())
+    }
+
+    fn remove_mark_if(&self, is_over: impl FnOnce(Position) -> bool) -> io::Result<()> {
+        let _changing = self.changing();
         let known = read_promise(&*self.disk, &self.path)?;
-        if known.relearn.and_then(Promise::lost_in).is_none() {
+        if !known.relearn.is_some_and(is_over) {
             return Ok(());
         }
         let rest = Promise { relearn: None, ..known };
-        if rest != Promise::default() {
-            return self.replace(PROMISE_FILE, &rest.encode());
+        if rest == Promise::default() {
+            self.disk.remove(&self.path.join(PROMISE_FILE))?;
+            self.disk.sync_dir(&self.path)?;
+        } else {
+            self.replace(PROMISE_FILE, &rest.encode())?;
         }
-        // Without the file, a legacy replica can take the directory over again.
-        self.disk.remove(&self.path.join(PROMISE_FILE))?;
-        self.disk.sync_dir(&self.path)
+        guard::update(&*self.disk, &self.path)
     }
 
     /// Stores where the records of this run are made durable. Call it before the first record.
@@ -272,7 +339,7 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn use_journal(&self, mark: &JournalMark) -> io::Result<()> {
-        self.replace(JOURNAL_FILE, &mark.encode())
+        self.guarded(|| self.replace(JOURNAL_FILE, &mark.encode()))
     }
 
     /// Notes that all logs are synced, so that the next start needs no journal.
@@ -281,7 +348,8 @@ impl Directory {
     /// When the disk fails. Then the next start reads the journal.
     pub fn leave_journal(&self) -> io::Result<()> {
         self.disk.remove(&self.path.join(JOURNAL_FILE))?;
-        self.disk.sync_dir(&self.path)
+        self.disk.sync_dir(&self.path)?;
+        self.update_guard()
     }
 
     /// Replaces a small file atomically: after a crash the file is the old or the new one.
@@ -352,6 +420,11 @@ impl Listing {
     /// The decrees of checkpoints that the logs before them do not lead to, such as those of another member.
     pub(super) fn copy_marks(&self) -> impl Iterator<Item = Decree> + '_ {
         self.entries.iter().filter_map(|entry| parse_copy_mark(&entry.name))
+    }
+
+    /// Whether the directory has an entry of this name.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.entries.iter().any(|entry| entry.name == name)
     }
 
     /// The directory entry of a log or checkpoint.

@@ -203,6 +203,11 @@ impl LogIndex {
         self.read().iter().map(IndexedLog::info).collect()
     }
 
+    /// The name of the oldest file. Execution and learners may read every log from there on.
+    pub(crate) fn oldest(&self) -> Decree {
+        self.read().front().map_or(Decree::ZERO, |log| log.name)
+    }
+
     /// Adds a file after its first record has become durable [XFER-28]. Closes the previous file.
     pub(super) fn add(&self, log: IndexedLog, disk: &Arc<dyn Disk>) {
         let mut files = self.write();

@@ -158,19 +158,21 @@ pub fn update_log(
     Ok(changed)
 }
 
-/// The same reconfiguration vote with other members. Its relinquish flag and payload are 0, and its checksum is
-/// computed.
+/// The same reconfiguration vote with other members. Its relinquish flag is 0, as is its payload unless it is linked, and its
+/// checksum is computed. No vote is linked to it: the next one belongs to another configuration [V7-9] [V7-19].
 pub(super) fn with_members(vote: &Vote, members: &MemberSet) -> Result<Vote, LogUpdateError> {
     let cookie = vote.reconfiguration().map(|old| old.cookie.clone()).unwrap_or_default();
     let members = MemberSet { nodes: members.nodes.clone(), cookie };
     let version = vote.version();
     members.verify(version).map_err(|error| LogUpdateError::Members { decree: vote.decree(), error })?;
     let old = vote.header();
-    let header = Header::new(version, old.member, old.decree, old.configuration, old.ballot);
+    let payload = if vote.is_linked() { old.payload } else { 0 };
+    let header =
+        Header { payload, ..Header::new(version, old.member, old.decree, old.configuration, old.ballot) };
     let content = VoteContent {
         reconfiguration: Some(Arc::new(members)),
         cookie: vote.cookie().clone(),
         ..VoteContent::default()
     };
-    Ok(Vote::new(header, &content)?)
+    Ok(Vote::with_link(header, &content, vote.link())?)
 }

@@ -33,6 +33,8 @@
 //! | `offline_replay.rs` | [`offline_replay()`]: executes the history up to a decree without writing to it |
 //! | `rewrite.rs` | creates and changes checkpoint files while no replica uses them |
 //! | `log_update.rs` | truncates and changes log files while no replica uses them |
+//! | `guard.rs` | the file that keeps a legacy program from starting, and the reasons for it |
+//! | `history.rs` | what a start finds, for tools that check their result |
 //! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
 //! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
 //! | `tests/` | the tests |
@@ -48,14 +50,16 @@
 //! | `rsl execute` | [`CheckpointWriter`]; the [`LogIndex`] for chosen votes that are only on disk |
 //! | threads of the learn port | the [`LogIndex`] and checkpoint files, only for reading |
 //! | `transfer` | [`copy_checkpoint`] |
-//! | `clean-up` | [`Directory::retain`] |
+//! | `clean-up` | [`Directory::retain_from`] |
 
 mod checkpoint_reader;
 mod checkpoint_writer;
 mod conversion;
 mod directory;
 mod disk;
+mod guard;
 mod header_check;
+mod history;
 mod identity;
 mod journal;
 mod log_index;
@@ -82,10 +86,11 @@ pub use checkpoint_writer::{CheckpointWriter, CopyRequest, NewCheckpoint, Publis
 pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file, write_anew};
+pub use guard::LegacyBarrier;
 pub use identity::{IdentityAtStart, read_identity};
 pub use journal::{
-    EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, journal_path_from,
-    missing_from_logs, read_journal_mark, recover_from_journal,
+    EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
+    journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,
 };
 pub use log_index::{IndexedLog, LogIndex, ReadBackError, Segment};
 pub use log_update::{LogUpdateError, cut_log, log_end, update_log};

@@ -1,4 +1,7 @@
 //! A new replica set from the directories that are left of an old one: `rsl recover` and `rsl convert --members`.
+//!
+//! Recovery changes no record. It appends what a primary would have logged if it had been elected and had then changed the
+//! members. So every link stays true, and the new configuration number voids all old promises, also at legacy members.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,40 +9,41 @@ use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
 use super::conversion::Conversion;
-use super::directory::Listing;
-use super::disk::{Disk, OpenMode, read_file};
-use super::plan::{PlannedStart, plan};
-use super::restore::RestoreSettings;
-use super::retention::Retention;
-use crate::types::{MemberId, Node, ProtocolVersion};
+use super::directory::{Directory, Listing};
+use super::disk::{Disk, OpenMode};
+use super::history::{History, open_log, owner, require_equal, wrong_result};
+use super::plan::PlannedStart;
+use crate::format::{FileName, Record, copy_mark, read_exact_at};
+use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use crate::wire::{EncodeError, Header, Link, Vote, VoteContent};
+
+/// The number of bytes that are copied at a time.
+const PIECE: usize = 1024 * 1024;
 
 /// A directory with which a replica would start.
 #[derive(Debug)]
 pub struct Survivor {
     path: PathBuf,
-    start: PlannedStart,
+    history: History,
 }
 
 impl Survivor {
-    /// Reads a directory as a start would. `usable` is that of [`plan()`].
+    /// Reads a directory as a start would. `usable` is that of [`plan()`](super::plan()).
     ///
     /// # Errors
-    /// When no replica would start there.
+    /// When no replica would start there, or a journal has records that the logs lack.
     pub fn examine(
         disk: &Arc<dyn Disk>,
         path: &Path,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<Survivor> {
-        let settings = RestoreSettings {
-            member: MemberId::EMPTY,
-            version: ProtocolVersion::V6,
-            initial_members: Some(Arc::default()),
-            retention: Retention::default(),
-            refuse_damaged_tail: false,
-            zeroes_ahead: 0,
-        };
-        let start = plan(disk, path, &settings, usable)?.outcome.map_err(io::Error::other)?;
-        Ok(Survivor { path: path.to_owned(), start })
+        if super::missing_from_logs(&**disk, path)? > 0 {
+            return Err(io::Error::other("the newest records are only in the journal"));
+        }
+        Ok(Survivor {
+            path: path.to_owned(),
+            history: History::read(disk, path, owner(&**disk, path), usable)?,
+        })
     }
 
     /// The directory.
@@ -51,36 +55,170 @@ impl Survivor {
     /// Where a replica would start.
     #[must_use]
     pub const fn start(&self) -> &PlannedStart {
-        &self.start
+        &self.history.start
     }
 
-    /// The one that knows most.
+    /// The one that has every chosen vote that any of them has.
+    ///
+    /// What one of them has executed is chosen, so only those count that have executed as much, or whose votes continue that
+    /// state. They are all in one configuration, and only there do ballots compare: the newest vote decides, as in an election
+    /// [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
+        let chosen = survivors.iter().map(|one| one.start().executed).max()?;
+        let next = chosen.next();
+        let furthest = survivors.iter().filter(|one| one.start().executed == chosen).map(|one| &one.history);
+        // After a copied checkpoint the log may continue with votes of a deposed primary, so the checkpoint's vote goes first.
+        let successors: Vec<&Vote> = furthest
+            .filter_map(|one| {
+                one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
+            })
+            .collect();
+        let continues =
+            |vote: &Vote| vote.is_linked() && successors.iter().any(|known| known.link() == vote.link());
         survivors
             .iter()
-            .max_by_key(|survivor| (survivor.start.accepted.ballot(), survivor.start.accepted.decree()))
+            .filter(|one| one.start().executed == chosen || one.history.vote_at(next).is_some_and(continues))
+            .max_by_key(|one| {
+                let PlannedStart { accepted, relearn, .. } = one.start();
+                (accepted.ballot(), accepted.decree(), one.history.unreached().is_none(), relearn.is_none())
+            })
     }
 
-    /// Makes the directory `to` for a member of a new set. The result is the same for all members.
+    /// Why no new set with these members can begin here.
+    #[must_use]
+    pub fn problem(&self, members: &[Node]) -> Option<String> {
+        let set = MemberSet { nodes: members.to_vec(), ..MemberSet::default() };
+        let unusable = set.verify(self.history.version.unwrap_or(ProtocolVersion::V6)).err();
+        self.history.unreached().or(unusable.map(|error| error.to_string()))
+    }
+
+    /// Makes the directory `to` for a member of a new set, and checks it as a start would. The result is the same for all members.
+    /// Every vote of the survivor counts as chosen, and one more decree changes the members. Files of versions 1 and 2 name no
+    /// members: there the start does.
     ///
     /// # Errors
-    /// When the disk fails, or the members cannot be given.
+    /// When the disk fails, the result is wrong, or (as `InvalidInput`) there is a [`problem`](Self::problem).
     pub fn make_member(&self, disk: &Arc<dyn Disk>, to: &Path, members: &[Node]) -> io::Result<()> {
-        disk.create_dir(to)?;
-        for name in Listing::read(&**disk, &self.path)?.history() {
-            let file = disk.open(&to.join(&name), OpenMode::Create)?;
-            file.write_at(0, &read_file(&**disk, &self.path.join(&name), usize::MAX)?)?;
-            file.sync()?;
+        if let Some(problem) = self.problem(members) {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
         }
-        give_members(disk, to, members)
+        let directory = Directory::open(Arc::clone(disk), to).map_err(io::Error::other)?;
+        if Listing::read(&**disk, to)?.history().next().is_some() {
+            return Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                format!("{} has a history", to.display()),
+            ));
+        }
+        self.copy_into(&directory)?;
+        let (recovered, mut log) = open_log(&directory, MemberId::EMPTY, self.history.version)?;
+        let version = self.history.version.filter(|version| version.has_configuration());
+        let records = version.map(|version| self.change_to(members, version, recovered.promised));
+        let records = records.transpose().map_err(io::Error::other)?.unwrap_or_default();
+        log.without_zeroes();
+        records.iter().try_for_each(|record| log.append(record, None)).map_err(io::Error::other)?;
+        log.flush().map_err(io::Error::other)?;
+        log.close()?;
+        directory.forget_loss()?;
+        self.check(disk, to, members, records.last().map(|decision| decision.position().decree))
+            .map_err(wrong_result)
+    }
+
+    /// Copies the files that a start reads, durably. What the member had promised to others, or wanted to learn from them, is left
+    /// out: they are gone, and a member that waits for them would never vote.
+    fn copy_into(&self, directory: &Directory) -> io::Result<()> {
+        let start = self.start();
+        let checkpoint = start.checkpoint.map(|info| (FileName::Checkpoint(info.decree), info.size));
+        let logs = start.logs.iter().map(|log| (FileName::Log(log.name), log.len));
+        let mut piece = vec![0; PIECE];
+        for (name, length) in checkpoint.into_iter().chain(logs) {
+            let from = directory.disk.open(&self.path.join(name.to_string()), OpenMode::Read)?;
+            let to = directory.disk.open(&directory.file(name), OpenMode::Create)?;
+            for offset in (0..length).step_by(PIECE) {
+                let piece = &mut piece[..usize::try_from(length - offset).unwrap_or(PIECE).min(PIECE)];
+                read_exact_at(&*from, offset, piece)?;
+                to.write_at(offset, piece)?;
+            }
+            to.sync()?;
+        }
+        // With the mark, every member reads the directory in the same way, whatever its id [V7-21].
+        if let Some(checkpoint) = start.checkpoint {
+            directory.replace(&copy_mark(checkpoint.decree), &[])?;
+        }
+        directory.disk.sync_dir(directory.path())
+    }
+
+    /// The records of a primary that is elected above `promised`, completes the history, and changes the members.
+    fn change_to(
+        &self,
+        members: &[Node],
+        version: ProtocolVersion,
+        promised: Ballot,
+    ) -> Result<Vec<Record>, EncodeError> {
+        let PlannedStart { accepted, voting_configuration, .. } = self.start();
+        let owner = members.first().map_or(MemberId::EMPTY, |node| node.id);
+        let mut ballot = Ballot::new(promised.max(accepted.ballot()).id.saturating_add(1), owner);
+        let mut number = voting_configuration.number.max(accepted.header().configuration);
+        let header = |decree: Decree, number, ballot, is_linked: bool| Header {
+            payload: if is_linked { decree.previous().0 } else { 0 },
+            ..Header::new(version, owner, decree, number, ballot)
+        };
+        let decision = |vote: &Vote| {
+            Record::Decision(header(vote.decree(), vote.header().configuration, vote.ballot(), false))
+        };
+        let again = header(accepted.decree(), number, ballot, accepted.is_linked());
+        let mut last = if accepted.ballot() == Ballot::EMPTY {
+            Vote::new(again, &VoteContent::default())?
+        } else {
+            accepted.repropose(again, accepted.cookie().clone())?
+        };
+        let mut records = vec![Record::Vote(last.clone())];
+        let mut cookie = voting_configuration.members.cookie.clone();
+        if let Some(proposed) = accepted.reconfiguration() {
+            cookie = proposed.cookie.clone();
+            records.push(decision(&last));
+            // A decision raises the promise by one [PROTO-73].
+            (number, ballot) = (number.saturating_add(1), Ballot::new(ballot.id.saturating_add(2), owner));
+            last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
+            records.push(Record::Vote(last.clone()));
+        }
+        let link = last.link().map(|_| Link::to(&last));
+        let set = Arc::new(MemberSet { nodes: members.to_vec(), cookie });
+        let content = VoteContent { reconfiguration: Some(set), ..VoteContent::default() };
+        let change =
+            Vote::with_link(header(last.decree().next(), number, ballot, link.is_some()), &content, link)?;
+        let decided = decision(&change);
+        records.extend([Record::Vote(change), decided]);
+        Ok(records)
+    }
+
+    /// Reads a new directory as a start would. `changed_at` is the decree of the appended change.
+    fn check(
+        &self,
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        members: &[Node],
+        changed_at: Option<Decree>,
+    ) -> io::Result<()> {
+        let made = History::of_new_member(disk, dir, MemberId::EMPTY)?;
+        let Some(decree) = changed_at else { return made.require_same_as(&self.history) };
+        require_equal("the last executed decree", made.start.executed, decree)?;
+        require_members(&made.start.voting_configuration.members, members)?;
+        made.require_contents_of(&self.history)
     }
 }
 
-/// Makes a directory the start of a new set with these members, as `rsl convert --members` does.
+/// Fails unless a set has these members. Which of the other ports a file keeps depends on its version.
+pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<()> {
+    let named =
+        |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };
+    require_equal("the list of members", named(&found.nodes), named(meant))
+}
+
+/// Makes a directory the start of a new set with these members, as `rsl convert --members` does. No replica may use it.
 ///
 /// # Errors
-/// When the disk fails, or the members cannot be given.
+/// When the disk fails, the result is wrong, or (as `InvalidInput`) the members cannot be given.
 pub fn give_members(disk: &Arc<dyn Disk>, dir: &Path, members: &[Node]) -> io::Result<()> {
     let mut conversion = Conversion::new(disk, dir);
     conversion.members = Some(members.to_vec());

@@ -9,7 +9,7 @@ use super::checkpoint_reader::CheckpointReader;
 use super::directory::{Listing, read_defunct, read_promise};
 use super::disk::Disk;
 use super::outcome::{Note, RestoreError};
-use super::replay::Replay;
+use super::replay::{Help, Replay};
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
 use crate::engine::{CheckpointInfo, LogFileInfo};
 use crate::format::PROMISE_FILE;
@@ -82,6 +82,17 @@ pub fn plan(
     settings: &RestoreSettings,
     usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
 ) -> io::Result<Plan> {
+    Ok(plan_for(disk, directory, settings, Help::None, &mut SimulatedApplication { usable }).0)
+}
+
+/// Like [`plan`], with any application. Also returns the votes between the executed state and the newest vote.
+pub(super) fn plan_for(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    settings: &RestoreSettings,
+    help: Help,
+    target: &mut dyn RestoreTarget,
+) -> (Plan, Vec<Vote>) {
     let read = || {
         let listing = Listing::read(&**disk, directory)?;
         Ok((listing, read_defunct(&**disk, directory)?))
@@ -90,20 +101,18 @@ pub fn plan(
         Ok(found) => found,
         Err(error) => {
             let error: io::Error = error;
-            return Ok(Plan {
-                outcome: Err(RestoreError::new(directory, error)),
-                notes: Vec::new(),
-                defunct: 0,
-            });
+            let outcome = Err(RestoreError::new(directory, error));
+            return (Plan { outcome, notes: Vec::new(), defunct: 0 }, Vec::new());
         }
     };
     let known = read_promise(&**disk, directory)
         .map_err(|error| RestoreError::new(directory.join(PROMISE_FILE), error));
     let mut replay = match known.and_then(|known| Replay::new(disk, directory, &listing, settings, known)) {
-        Ok(replay) => replay,
-        Err(error) => return Ok(Plan { outcome: Err(error), notes: Vec::new(), defunct }),
+        Ok(replay) => replay.with_help(help),
+        Err(error) => return (Plan { outcome: Err(error), notes: Vec::new(), defunct }, Vec::new()),
     };
-    let result = replay.run(&mut SimulatedApplication { usable }, None);
+    let result = replay.run(target, None);
+    let unpassed = std::mem::take(&mut replay.unpassed).into();
     let notes = std::mem::take(&mut replay.notes);
     let outcome = result.map(|()| {
         let exists = replay.logs.iter().any(|log| log.indexed.name == replay.accepted.decree());
@@ -120,5 +129,5 @@ pub fn plan(
             accepted: replay.accepted,
         }
     });
-    Ok(Plan { outcome, notes, defunct })
+    (Plan { outcome, notes, defunct }, unpassed)
 }

@@ -72,7 +72,7 @@ pub(super) struct Replay<'a> {
     /// The last accepted vote, or an empty vote with the empty ballot.
     pub(super) accepted: Vote,
     /// The votes between the last executed decree and the accepted vote, if that is linked.
-    unpassed: VecDeque<Vote>,
+    pub(super) unpassed: VecDeque<Vote>,
     pub(super) promised: Ballot,
     /// Invariant: `executed <= accepted.decree()` once a vote is accepted.
     pub(super) executed: Decree,

@@ -184,7 +184,10 @@ fn restore_with(
     }
     if !replay.saved.is_empty() {
         // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
-        drop(directory.retain(settings.retention));
+        drop(directory.retain_from(settings.retention, log.index().oldest()));
+    }
+    if known.relearn.is_some() && replay.relearn.is_none() {
+        directory.finish_relearning().map_err(failed)?;
     }
     let recovered = Recovered {
         accepted: replay.accepted,

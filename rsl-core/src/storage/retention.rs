@@ -47,11 +47,17 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
 }
 
 impl Directory {
-    /// Deletes obsolete files. Call it after a new checkpoint is durable.
+    /// Like [`retain_from`](Self::retain_from), where nothing reads the logs that the checkpoints cover.
+    pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
+        self.retain_from(retention, Decree(u64::MAX))
+    }
+
+    /// Deletes obsolete files. Call it after a new checkpoint is durable. The logs from `needed` on stay: a copied checkpoint
+    /// can be ahead of the execution.
     ///
     /// # Errors
     /// None: the files that could not be deleted or listed are returned [STOR-58] [HARD-362].
-    pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
+    pub fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
         let listing = match Listing::read(&*self.disk, self.path()) {
             Ok(listing) => listing,
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
@@ -61,6 +67,7 @@ impl Directory {
         let marks = listing.copy_marks().filter(|mark| listing.logs.first().is_some_and(|log| log > mark));
         names
             .into_iter()
+            .filter(|name| !matches!(name, FileName::Log(log) if *log >= needed))
             .map(|name| self.file(name))
             .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
             .filter_map(|path| self.disk.remove(&path).err().map(|error| DeleteError { path, error }))

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use super::checkpoint_reader::{CheckpointError, CheckpointReader};
 use super::directory::parent;
 use super::disk::{Disk, DiskFile, OpenMode};
+use super::history::{checksum_of, require_equal, wrong_result};
 use super::log_update::{LogUpdateError, with_members};
 use crate::format::{BodyLayout, CheckpointHeader, FileName, HeaderEncodeError};
 use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, MemberSetError, ProtocolVersion};
-use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent};
+use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 
 /// The number of bytes of a raw body that are buffered before a write.
 const RAW: u64 = 1 << 20;
@@ -64,6 +65,8 @@ pub struct CheckpointRewrite {
     layout: BodyLayout,
     block: Vec<u8>,
     size: u64,
+    /// The checksum of the state so far.
+    state: Checksum,
     finished: bool,
 }
 
@@ -95,7 +98,17 @@ impl CheckpointRewrite {
         file.set_len(layout.start())?;
         let (path, block) = (path.to_owned(), Vec::new());
         let size = layout.start();
-        Ok(CheckpointRewrite { disk, file, path, header, layout, block, size, finished: false })
+        Ok(CheckpointRewrite {
+            disk,
+            file,
+            path,
+            header,
+            layout,
+            block,
+            size,
+            state: Checksum::new(),
+            finished: false,
+        })
     }
 
     /// Creates a file with the header of the open checkpoint `like`.
@@ -131,10 +144,10 @@ impl CheckpointRewrite {
         Ok(())
     }
 
-    /// Writes the rest of the state, then the header. Each is synced.
+    /// Writes the rest of the state, then the header. Each is synced. Then reads the file as a start would.
     ///
     /// # Errors
-    /// When the device fails. Then the file is not a checkpoint.
+    /// When the device fails, or the file does not read as it was written. Then the file is not a checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
         self.put_block()?;
         if self.header.version.has_string_ids() {
@@ -144,8 +157,16 @@ impl CheckpointRewrite {
         let header = self.header.encode().map_err(io::Error::other)?;
         self.file.write_at(0, &header)?;
         self.file.sync()?;
+        self.check(&header).map_err(wrong_result)?;
         self.finished = true;
         Ok(())
+    }
+
+    fn check(&self, header: &[u8]) -> io::Result<()> {
+        let mut reader = CheckpointReader::new(Arc::clone(&self.file)).map_err(io::Error::other)?;
+        let found = reader.header().encode().map_err(io::Error::other)?;
+        require_equal("the checksum of the header", checksum(&found), checksum(header))?;
+        require_equal("the checksum of the state", checksum_of(&mut reader)?.value(), self.state.value())
     }
 }
 
@@ -153,6 +174,7 @@ impl Write for CheckpointRewrite {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = bytes.len().min(self.block_data() - self.block.len());
         self.block.extend_from_slice(&bytes[..count]);
+        self.state.update(&bytes[..count]);
         if self.block.len() == self.block_data() {
             self.put_block()?;
         }

@@ -16,13 +16,15 @@ const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 pub(in crate::replica) struct Marks {
     return_mark: Option<Position>,
     is_vouched: bool,
+    /// The directory no longer names votes that have to be learned again.
+    has_relearned: bool,
     /// When the driver has last looked for an operator's word. `None` before the first turn.
     looked_at: Option<Instant>,
 }
 
 impl Marks {
     pub(in crate::replica) const fn new(return_mark: Option<Position>) -> Marks {
-        Marks { return_mark, is_vouched: false, looked_at: None }
+        Marks { return_mark, is_vouched: false, has_relearned: false, looked_at: None }
     }
 }
 
@@ -58,6 +60,10 @@ impl<C: Consensus> Driver<C> {
         if mark != self.marks.return_mark {
             self.files.keep_return_mark(mark).map_err(failed)?;
             self.marks.return_mark = mark;
+        }
+        if !self.marks.has_relearned && !self.engine.must_relearn() {
+            self.files.directory().finish_relearning().map_err(failed)?;
+            self.marks.has_relearned = true;
         }
         Ok(())
     }

@@ -9,11 +9,13 @@
 //! | `writer.rs` | commits blocks and changes files |
 //! | `reader.rs` | reads the files, and tells an interrupted write from damage |
 //! | `recovery.rs` | repeats the writes that the logs of a directory lack |
+//! | `repair.rs` | sets a damaged journal aside, and marks the directories that needed it |
 //! | `journaled_log.rs` | a log file that both its replica and the journal sync |
 
 mod journaled_log;
 mod reader;
 mod recovery;
+mod repair;
 mod writer;
 
 pub(super) use journaled_log::JournaledLog;
@@ -21,4 +23,5 @@ pub(super) use recovery::recover;
 pub use recovery::{
     EarlierRuns, journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal,
 };
+pub use repair::{give_up_damaged_journal, set_damaged_journal_aside};
 pub use writer::{FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal};

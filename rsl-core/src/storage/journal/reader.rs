@@ -12,6 +12,10 @@ use crate::storage::{Disk, DiskFile, OpenMode};
 
 /// The suffix of journal files. The number before it only makes the name unique.
 pub(super) const SUFFIX: &str = ".journal";
+/// Added to the name of a file that is set aside.
+pub(super) const SET_ASIDE: &str = ".unreachable";
+/// The empty file that exists while the files of a damaged journal are set aside.
+pub(super) const UNFINISHED: &str = "damaged";
 /// The beginning of a block: it says that there is one, and of which journal file.
 pub(super) const HEAD: usize = 16;
 /// Tools and restarting replicas read a journal in use. A change of files meanwhile looks like damage, but not every time.
@@ -24,6 +28,8 @@ pub(super) struct Contents {
     pub(super) files: Vec<PathBuf>,
     /// The number of the newest file; 0 without one.
     pub(super) newest: u64,
+    /// Whether damaged files were set aside at some time.
+    pub(super) was_damaged: bool,
     /// The entries of the runs that have not ended in order, as they were written.
     pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
 }
@@ -45,7 +51,12 @@ impl Contents {
 
     fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
         let (mut used, mut unused) = (BTreeMap::new(), Vec::new());
-        let paths = disk.list(directory)?.into_iter().map(|entry| directory.join(entry.name));
+        let entries = disk.list(directory)?;
+        if entries.iter().any(|entry| entry.name == UNFINISHED) {
+            return Err(invalid(directory, "the journal is damaged, and its repair was interrupted"));
+        }
+        let was_damaged = entries.iter().any(|entry| entry.name.ends_with(SET_ASIDE));
+        let paths = entries.into_iter().map(|entry| directory.join(entry.name));
         for path in paths.filter(|path| name_of(path).is_some()) {
             let file = disk.open(&path, OpenMode::Read)?;
             match block_at(&*file, 0, |_| true)? {
@@ -54,7 +65,7 @@ impl Contents {
             }
         }
         let newest = used.last_key_value().map_or(0, |(number, _)| *number);
-        let mut contents = Contents { newest, ..Contents::default() };
+        let mut contents = Contents { newest, was_damaged, ..Contents::default() };
         for (path, file) in unused {
             // A file that waits to be used again has older blocks only.
             if has_block_after(&*file, 0, |number| number > newest)? {
@@ -80,7 +91,7 @@ impl Contents {
     pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
         // A journal without an id has no block before its first record, so nothing can be concluded from an empty one.
-        id == 0 || (id == journal_id(self.newest) && mark.since <= self.newest)
+        if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
     }
 
     /// The entries of a run.

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::reader::{Contents, invalid};
 use crate::format::{
     FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner, Step,
+    journal_id,
 };
 use crate::storage::disk::{Disk, DiskFile, OpenMode, read_file};
+use crate::storage::guard;
 use crate::types::Decree;
 
 /// The maximum size of `journal.dat`.
@@ -91,13 +93,33 @@ fn journal_at(directory: &Path, path: &str) -> PathBuf {
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) when the file is damaged.
 pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option<JournalMark>> {
-    match read_file(disk, &directory.join(JOURNAL_FILE), MAX_MARK) {
+    let path = directory.join(JOURNAL_FILE);
+    match read_file(disk, &path, MAX_MARK) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(invalid(&path, "the file is too long"))
+        }
         Err(error) => Err(error),
         Ok(bytes) => match JournalMark::decode(&bytes.into()) {
             Ok(mark) => Ok(Some(mark)),
-            Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+            Err(error) => Err(invalid(&path, &format!("the file is damaged ({error})"))),
         },
+    }
+}
+
+/// Whether the journal of a directory, or its `journal.dat`, is damaged. A journal that shows no trace of the one that the directory
+/// names is not: its disk may not be mounted.
+pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+    let lacks_files = || {
+        let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
+        let contents = Contents::read(disk, &journal_at(directory, &mark.journal))?;
+        let is_there = contents.was_damaged || journal_id(contents.newest) == journal_id(mark.since);
+        io::Result::Ok(is_there && !contents.knows(&mark))
+    };
+    match lacks_files() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        result => result,
     }
 }
 
@@ -123,7 +145,8 @@ fn entries_of(
         None => {
             let contents = Contents::read(disk, &journal).map_err(explain)?;
             if !contents.knows(&mark) {
-                return Err(explain(invalid(&journal, "the files of the last run are missing")));
+                let fault = if contents.was_damaged { "were damaged and set aside" } else { "are missing" };
+                return Err(explain(invalid(&journal, &format!("the files of the last run {fault}"))));
             }
             contents.of(mark.key)
         }
@@ -187,6 +210,7 @@ pub(in crate::storage) fn recover(
     }
     disk.remove(&directory.join(JOURNAL_FILE))?;
     disk.sync_dir(directory)?;
+    guard::update(disk, directory)?;
     earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
 }
 

@@ -1,6 +1,7 @@
 //! The shared journal: power failures, full files, damage, and directories that were used without it.
 
 mod damage;
+mod repair;
 
 use super::*;
 use crate::format::JournalKey;

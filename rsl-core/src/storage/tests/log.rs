@@ -280,3 +280,15 @@ fn a_gap_is_a_broken_belief() {
     let (_directory, mut restored) = restored(&disk);
     append(&mut restored.log, &[vote(0, 1), vote(2, 1)]);
 }
+
+/// A copied checkpoint covers logs that the application has not executed yet [STOR-56] [STOR-57].
+#[test]
+fn logs_stay_until_they_are_executed() {
+    let disk = disk();
+    for first in [0, 10, 20, 30] {
+        put_log(&disk, first, &votes(first..=first + 9));
+    }
+    put_checkpoint(&disk, 35);
+    assert!(open(&disk).retain_from(Retention { max_checkpoints: 1, max_logs: 1 }, Decree(10)).is_empty());
+    assert_eq!(names(&disk), ["10.log", "20.log", "30.log", "35.codex"]);
+}

@@ -15,6 +15,7 @@ use crate::wire::{Header, Prepare, PrimaryCookie, Vote, VoteContent};
 mod after_damage;
 mod checkpoints;
 mod damage;
+mod guard;
 mod header_bits;
 mod identity;
 mod initial_state;
@@ -22,6 +23,7 @@ mod journal;
 mod linked;
 mod log;
 mod lost;
+mod new_set;
 mod offline;
 mod offline_replay;
 #[cfg(feature = "runtime")]

@@ -213,7 +213,7 @@ fn an_unusable_checkpoint_over_a_gap() {
         assert_eq!(restored.recovered.logs.len(), 1);
         assert_eq!(
             names(&disk),
-            ["0.log", "1.codex", "10.log.unreachable", "9.codex", "9.copied", "promise.dat"]
+            ["0.log", "1.codex", "10.log.unreachable", "9.codex", "9.copied", "journal.log", "promise.dat"]
         );
     }
     // After the decree is logged again with the same or a higher ballot, nothing is left to learn.

@@ -1,0 +1,41 @@
+//! A secondary executes slowly, so that chosen votes wait in its logs. A checkpoint that it copies meanwhile must not let it
+//! delete them [STOR-56] [STOR-57].
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use migration::host::{Cluster, HostSettings, Template};
+use rsl_core::storage::{Listing, OsDisk};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_done() {
+        assert!(Instant::now() < deadline, "{what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn a_copied_checkpoint_leaves_the_logs_that_are_not_executed() {
+    let base = tempfile::tempdir().unwrap();
+    let options = ["--inMemoryExecutionQueueSizeMB", "1"];
+    let (all, _leases) = HostSettings::three_on_loopback(base.path(), 6, &options).unwrap();
+    let dirs: Vec<_> = all.iter().map(|settings| settings.dir.clone()).collect();
+    let listing = |place: usize| Listing::read(&OsDisk, &dirs[place]).unwrap();
+    let mut cluster =
+        Cluster::start(&Template::rsl_replica(Path::new(env!("CARGO_BIN_EXE_rsl"))), all, PATIENCE).unwrap();
+    let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
+    let slow = (primary + 1) % 3;
+    let mut ask = |place, command| cluster.control(place).unwrap().ask(command, PATIENCE).unwrap();
+    ask(slow, "canbecome 0");
+    ask(slow, "exec-delay 1000");
+    assert_eq!(ask(primary, "replicate-random 150 100000 1")["executed"], 150);
+    let has_late_checkpoint = |place| listing(place).checkpoints.last().is_some_and(|decree| decree.0 > 100);
+    wait_until("the others have no checkpoint", || has_late_checkpoint(primary));
+    ask(slow, "copystate");
+    wait_until("no checkpoint is copied", || has_late_checkpoint(slow));
+    ask(slow, "exec-delay 0");
+    wait_until("it does not catch up", || ask(slow, "status")["count"] == 150);
+}

@@ -1,0 +1,234 @@
+//! What a start finds in a directory, in a form that a tool can compare before and after it writes.
+
+use std::io::{self, Read, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::checkpoint_reader::CheckpointReader;
+use super::directory::Directory;
+use super::disk::Disk;
+use super::identity::read_identity;
+use super::log_writer::LogWriter;
+use super::outcome::Note;
+use super::plan::{PlannedStart, plan_for};
+use super::replay::Help;
+use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer, restore};
+use super::retention::Retention;
+use crate::engine::{LogFileInfo, Recovered};
+use crate::format::FileName;
+use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use crate::wire::{Checksum, Vote};
+
+/// The result of a start that writes nothing.
+#[derive(Debug)]
+pub(super) struct History {
+    pub(super) start: PlannedStart,
+    pub(super) notes: Vec<Note>,
+    /// The accepted votes after the executed state, oldest first.
+    pub(super) tail: Vec<Vote>,
+    /// The next vote of the loaded checkpoint.
+    pub(super) saved_next: Option<Vote>,
+    /// The protocol version in force. `None` in an empty directory.
+    pub(super) version: Option<ProtocolVersion>,
+    /// The checksum of the loaded state and of all requests after it, executed or not, with their decrees.
+    contents: u64,
+}
+
+impl History {
+    /// Reads `dir` as the start of `member` would. `usable` is that of [`plan()`](super::plan()).
+    pub(super) fn read(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        member: MemberId,
+        usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
+    ) -> io::Result<History> {
+        History::read_with(disk, dir, member, Help::None, usable)
+    }
+
+    /// Reads `dir` as the start of a member of a new set would. Fails if that would not vote at once.
+    pub(super) fn of_new_member(disk: &Arc<dyn Disk>, dir: &Path, member: MemberId) -> io::Result<History> {
+        let history = History::read_with(disk, dir, member, Help::Checkpoints, &mut |_| true)?;
+        require_equal("what has to be learned again", history.start.relearn, None)?;
+        Ok(history)
+    }
+
+    fn read_with(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        member: MemberId,
+        help: Help,
+        usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
+    ) -> io::Result<History> {
+        let mut recorder = Recorder::new(usable);
+        let (plan, mut tail) =
+            plan_for(disk, dir, &settings(member, ProtocolVersion::V6), help, &mut recorder);
+        let start = plan.outcome.map_err(io::Error::other)?;
+        // A placeholder was never proposed.
+        if start.accepted.ballot().id > 0
+            && (start.accepted.decree() > start.executed || start.executed == Decree::ZERO)
+        {
+            tail.push(start.accepted.clone());
+        }
+        for vote in &tail {
+            recorder.execute(vote);
+        }
+        let Recorder { sum, version, .. } = recorder;
+        let name = start.checkpoint.map(|info| dir.join(FileName::Checkpoint(info.decree).to_string()));
+        let saved =
+            name.map(|name| CheckpointReader::open(&**disk, &name)).transpose().map_err(io::Error::other)?;
+        let saved = saved.as_ref().map(CheckpointReader::header);
+        // A conversion may have given members to a checkpoint whose votes are of an earlier version.
+        let version = version
+            .filter(|version| version.has_configuration())
+            .or(saved.map(|header| header.version))
+            .or(version);
+        let saved_next = saved.map(|header| header.next_vote.clone());
+        Ok(History { start, notes: plan.notes, tail, saved_next, version, contents: sum.value() })
+    }
+
+    /// Reads `dir` as the start of its own member would, whose application loads every sound checkpoint.
+    pub(super) fn of_owner(disk: &Arc<dyn Disk>, dir: &Path) -> io::Result<History> {
+        History::read(disk, dir, owner(&**disk, dir), &mut |_| true)
+    }
+
+    /// The accepted vote for a decree that is not executed.
+    pub(super) fn vote_at(&self, decree: Decree) -> Option<&Vote> {
+        self.tail.iter().find(|vote| vote.decree() == decree)
+    }
+
+    /// Whether the history ends with a checkpoint that no log record follows.
+    pub(super) fn lacks_record(&self) -> bool {
+        let PlannedStart { checkpoint, accepted, promised, logs, .. } = &self.start;
+        let has_history =
+            checkpoint.is_some_and(|info| info.decree > Decree::ZERO || *promised > Ballot::EMPTY);
+        let holds_it = |log: &LogFileInfo| {
+            (accepted.ballot() == Ballot::EMPTY && log.len > 0)
+                || log.votes.is_some_and(|(_, last)| last >= accepted.decree())
+        };
+        has_history && !logs.iter().any(holds_it)
+    }
+
+    /// Fails unless this history has the state and the requests of `before`.
+    pub(super) fn require_contents_of(&self, before: &History) -> io::Result<()> {
+        require_equal("the checksum of state and requests", self.contents, before.contents)
+    }
+
+    /// Fails unless a start ends here where it ends in `before`, with the same state and requests.
+    pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
+        let (now, then) = (&self.start, &before.start);
+        require_equal("the last executed decree", now.executed, then.executed)?;
+        require_equal("the newest vote", now.accepted.position(), then.accepted.position())?;
+        self.require_contents_of(before)
+    }
+
+    /// Why no new set may begin here: the files hold more than a start reaches, and nobody is left to learn it from.
+    pub(super) fn unreached(&self) -> Option<String> {
+        let holds_more = |note: &&Note| match note {
+            Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),
+            _ => matches!(note, Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. }),
+        };
+        let note = self.notes.iter().find(holds_more)?;
+        Some(format!(
+            "{note}; a new set would lack what follows. See \"A majority is gone\" in docs/RECOVERY.md"
+        ))
+    }
+}
+
+/// Fails unless a start finds what a tool has meant to write.
+pub(super) fn require_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    found: T,
+    meant: T,
+) -> io::Result<()> {
+    if found == meant {
+        return Ok(());
+    }
+    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what} is {found:?} instead of {meant:?}")))
+}
+
+/// The error for a result that fails its check.
+pub(super) fn wrong_result(error: io::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the result must not be used: {error}"))
+}
+
+/// The member that a directory belongs to. Legacy directories do not say.
+pub(super) fn owner(disk: &dyn Disk, dir: &Path) -> MemberId {
+    read_identity(disk, dir).ok().flatten().map_or(MemberId::EMPTY, |identity| identity.member)
+}
+
+/// Opens the log for appending as a start does, which may begin a new file.
+pub(super) fn open_log(
+    directory: &Directory,
+    member: MemberId,
+    version: Option<ProtocolVersion>,
+) -> io::Result<(Recovered, LogWriter)> {
+    let settings = settings(member, version.unwrap_or(ProtocolVersion::V6));
+    let restored =
+        restore(directory, &settings, &mut Recorder::new(&mut |_| true)).map_err(io::Error::other)?;
+    Ok((restored.recovered, restored.log))
+}
+
+fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSettings {
+    RestoreSettings {
+        member,
+        version,
+        // A caller names some; which ones makes no difference to the history.
+        initial_members: Some(Arc::default()),
+        retention: Retention::default(),
+        refuse_damaged_tail: false,
+        zeroes_ahead: 0,
+    }
+}
+
+/// The checksum of all that a reader yields.
+pub(super) fn checksum_of(reader: &mut dyn Read) -> io::Result<Checksum> {
+    let (mut sum, mut piece) = (Checksum::new(), vec![0; 64 * 1024]);
+    loop {
+        match reader.read(&mut piece)? {
+            0 => return Ok(sum),
+            count => sum.update(&piece[..count]),
+        }
+    }
+}
+
+/// An application whose state is a checksum.
+struct Recorder<'a> {
+    usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool,
+    sum: Checksum,
+    version: Option<ProtocolVersion>,
+}
+
+impl<'a> Recorder<'a> {
+    fn new(usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool) -> Recorder<'a> {
+        Recorder { usable, sum: Checksum::new(), version: None }
+    }
+}
+
+impl RestoreTarget for Recorder<'_> {
+    fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
+        let Some(state) = state else { return true };
+        if !(self.usable)(state) {
+            return false;
+        }
+        let Ok(sum) = state.rewind().and_then(|()| checksum_of(state)) else { return false };
+        self.sum = sum;
+        true
+    }
+
+    fn execute(&mut self, vote: &Vote) -> bool {
+        // Decree 0 is accepted, but never executed [HARD-369].
+        for request in vote.requests().filter(|_| vote.decree() > Decree::ZERO) {
+            self.sum.update(&vote.decree().0.to_le_bytes());
+            self.sum.update(&(request.len() as u64).to_le_bytes());
+            self.sum.update(&request);
+        }
+        self.version = Some(vote.version());
+        false
+    }
+
+    fn reconfigured(&mut self, _: &Configuration) {}
+
+    fn save(&mut self, _: &mut dyn Write) -> SaveAnswer {
+        SaveAnswer::Refused
+    }
+}
