@@ -22,7 +22,7 @@ const SEEDS: u64 = 20_000;
 /// How the names of the tests in [`optimised_tests`] begin.
 const OPTIMISED: &str = "nightly_";
 /// The programs of `rsl-core/tests` that have such tests.
-const OPTIMISED_PROGRAMS: [&str; 3] = ["checked_load", "model_check", "version_7_model"];
+const OPTIMISED_PROGRAMS: [&str; 2] = ["checked_load", "model_check"];
 
 /// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
 /// passed.

@@ -1,17 +1,20 @@
-//! Replicas of the model with a network between them, as a `stateright` model.
+//! Replicas with a network between them, as a `stateright` model.
 //!
-//! The network is a set of messages: each may arrive in any order, or never, and some once more. A step of one replica
-//! depends on that replica alone, so it is computed once and looked up afterwards.
+//! The network is a set of messages. Each may arrive in any order or never, and some arrive again at any later time.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rsl_core::engine::Role;
-use rsl_core::types::{Ballot, MemberSet};
+use rsl_core::types::Instant;
 use rsl_core::wire::Message;
 use stateright::{Model, Property};
 
-use super::replica::{Facts, Replica, Start, Told, Weakness, members, restart};
+use super::book::{Book, Event, Local, Packet};
+use super::facts::{Facts, History};
+use super::replica::{Remains, Start, Told, Weakness, members};
+use super::run::Run;
+use super::store::Files;
 
 /// What may happen at most how often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,76 +22,32 @@ pub(crate) struct Bounds {
     /// Status rounds: each leads to a candidacy or to learning.
     pub(crate) rounds: u8,
     pub(crate) requests: u8,
+    /// Changes to the next set.
     pub(crate) changes: u8,
     pub(crate) crashes: u8,
-    /// Replicas that lose their disk and come back empty.
-    pub(crate) losses: u8,
-    /// Messages that stay under way although they have arrived.
-    pub(crate) repeats: u8,
+    /// Replicas that come back with an empty directory.
+    pub(crate) lost_disks: u8,
+    /// Replicas that come back without their logs.
+    pub(crate) lost_logs: u8,
+    /// Copies of messages that arrive later; also of those from before the first state.
+    pub(crate) copies: u8,
 }
 
-/// One replica in one state, and how to get there.
-struct Local {
-    member: u64,
-    disk: Arc<Start>,
-    at_start: Arc<Facts>,
-    told: Vec<Told>,
-    /// So many of them before the rules were weakened.
-    strong: usize,
-    facts: Facts,
-    role: Role,
-    is_primary: bool,
-    initializing: bool,
-    queries: bool,
-    /// The member a pending transfer asks.
-    fetches_from: Option<u64>,
-}
-
-impl Local {
-    fn replica(&self, weakness: Weakness) -> Replica {
-        let mut replica = Replica::start(self.member, &self.disk, &self.at_start);
-        for (count, told) in self.told.iter().enumerate() {
-            replica.weakness = if count < self.strong { Weakness::None } else { weakness };
-            replica.tell(told);
-        }
-        replica.weakness = weakness;
-        replica.sent.clear();
-        replica
-    }
-}
-
-/// What happens to one replica. Numbers are those of the book.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Event {
-    Deliver(usize),
-    Sync,
-    /// A status round with the answer of a replica in that state.
-    Round(usize),
-    Request(u8),
+/// What happens, without faults, before the first state. Member 1 leads after each.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Before {
+    Request,
     Change,
-    /// It crashes, keeping what was not synced or not, and starts again.
-    Crash(bool),
-    /// It loses its disk, and starts again.
-    Lose,
-    /// The pending transfer ends with the records of a replica in that state.
-    Serve(usize),
+    /// Every member saves a checkpoint.
+    Checkpoint,
+    /// This member misses what follows.
+    Away(u64),
 }
 
-/// All replica states and messages that were met, by number, and the steps between them.
-#[derive(Default)]
-struct Book {
-    locals: Vec<Arc<Local>>,
-    local_numbers: BTreeMap<String, usize>,
-    messages: Vec<(u64, u64, Message)>,
-    message_numbers: BTreeMap<(u64, u64, Vec<u8>), usize>,
-    steps: BTreeMap<(usize, Event), (usize, Vec<usize>)>,
-    /// The rules are weakened once the first member leads.
-    weak: bool,
-}
-
-/// A state of the whole cluster.
+/// A state of the whole cluster. The numbers are those of the book.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
+    /// Member 1 is the first.
     nodes: Vec<usize>,
     network: BTreeSet<usize>,
     left: Bounds,
@@ -97,454 +56,473 @@ pub(crate) struct State {
 /// What can happen next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// A message arrives, and may arrive again.
-    Deliver(usize, bool),
-    Sync(usize),
-    /// The first starts a status round (as if its time had come), the second answers.
-    Round(usize, usize),
-    Request(usize),
-    Change(usize),
-    Crash(usize, bool),
-    Lose(usize),
-    Serve(usize),
+    /// A packet arrives; with `copy`, it also stays in the network.
+    Deliver {
+        packet: usize,
+        copy: bool,
+    },
+    /// A copy of a packet from before the first state arrives.
+    Late(usize),
+    Sync(u64),
+    /// `member` starts a status round as if its time had come, or continues one, and `peer` answers. With `copy`, the
+    /// answer also stays in the network.
+    Round {
+        member: u64,
+        peer: u64,
+        copy: bool,
+    },
+    Request(u64),
+    Change(u64),
+    /// The same, but the primary hears from the added members first.
+    IntroduceAndChange(u64),
+    Restart(u64, Remains),
+    Serve(u64),
+}
+
+/// What some members have done by themselves after a restart.
+struct Sequel {
+    facts: Vec<Facts>,
+    serves: bool,
+}
+
+/// The rules that the sequels of a state break.
+#[derive(Clone, Default)]
+struct Verdict {
+    unsafe_because: Option<String>,
+    stuck_because: Option<String>,
 }
 
 /// The model.
 pub(crate) struct Cluster {
-    /// Member numbers are the index plus one.
-    size: u64,
-    set: Arc<MemberSet>,
-    next_set: Vec<u64>,
+    /// The members of each configuration, from number 1 on.
+    sets: Vec<Vec<u64>>,
     bounds: Bounds,
+    before: &'static [Before],
     weakness: Weakness,
-    /// Appends are durable at once: fewer states.
-    syncs_at_once: bool,
-    /// Version 7 is allowed, and so many requests are chosen before the check begins.
-    pipelining: Option<u8>,
+    pipelining: bool,
+    has_sequels: bool,
     book: Mutex<Book>,
+    /// The first state, and the packets from before it.
+    first: OnceLock<(State, BTreeSet<usize>)>,
+    /// By the states of the replicas after their restart.
+    sequels: Mutex<HashMap<Vec<usize>, Arc<Sequel>>>,
+    /// The same for all replicas, with the number of changes that were not asked for.
+    verdicts: Mutex<HashMap<(Vec<usize>, u8), Verdict>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn place(member: u64) -> usize {
+    usize::try_from(member - 1).unwrap()
 }
 
 impl Cluster {
-    pub(crate) fn new(size: u64, bounds: Bounds) -> Cluster {
+    /// `sets`: the members of each configuration, numbered from 1.
+    pub(crate) fn new(sets: &[&[u64]], bounds: Bounds) -> Cluster {
+        let sets: Vec<_> = sets.iter().map(|set| set.to_vec()).collect();
+        let mut book = Book::default();
+        (book.sets, book.has_crashes) = (sets.clone(), bounds.crashes > 0);
         Cluster {
-            size,
-            set: members(1..=size),
-            next_set: (1..size).collect(),
+            sets,
             bounds,
+            before: &[],
             weakness: Weakness::None,
-            syncs_at_once: false,
-            pipelining: None,
-            book: Mutex::default(),
+            pipelining: false,
+            has_sequels: false,
+            book: Mutex::new(book),
+            first: OnceLock::new(),
+            sequels: Mutex::default(),
+            verdicts: Mutex::default(),
         }
     }
 
-    pub(crate) fn weakened(mut self, weakness: Weakness) -> Cluster {
-        self.weakness = weakness;
+    pub(crate) fn after(self, before: &'static [Before]) -> Cluster {
+        Cluster { before, ..self }
+    }
+
+    pub(crate) fn weakened(self, weakness: Weakness) -> Cluster {
+        Cluster { weakness, ..self }
+    }
+
+    /// Appends are durable at once: fewer states.
+    pub(crate) fn syncs_at_once(self) -> Cluster {
+        lock(&self.book).syncs_at_once = true;
         self
     }
 
-    pub(crate) fn syncs_at_once(mut self) -> Cluster {
-        self.syncs_at_once = true;
-        self
+    /// Primaries activate version 7, with the first vote that they propose after their election.
+    pub(crate) fn pipelining(self) -> Cluster {
+        Cluster { pipelining: true, ..self }
     }
 
-    /// Allows several votes in flight. The first request activates that, and the second one is the first linked vote.
-    pub(crate) fn pipelining_after(mut self, requests: u8) -> Cluster {
-        self.pipelining = Some(requests);
-        self
+    /// In every state all replicas crash. Then all of them, and all but each one, restart and run without further faults.
+    pub(crate) fn with_sequels(self) -> Cluster {
+        Cluster { has_sequels: true, ..self }
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn members(&self) -> std::ops::RangeInclusive<u64> {
+        1..=self.sets.iter().flatten().copied().max().unwrap()
     }
 
-    fn local(&self, number: usize) -> Arc<Local> {
-        Arc::clone(&self.book().locals[number])
+    /// The members that the change from this configuration to the next one adds.
+    fn added_after(&self, configuration: u32) -> Vec<u64> {
+        let (set, next) = (&self.sets[configuration as usize - 1], &self.sets[configuration as usize]);
+        next.iter().copied().filter(|member| !set.contains(member)).collect()
     }
 
-    fn locals(&self, state: &State) -> Vec<Arc<Local>> {
-        let book = self.book();
-        state.nodes.iter().map(|number| Arc::clone(&book.locals[*number])).collect()
+    fn locals(&self, nodes: &[usize]) -> Vec<Arc<Local>> {
+        let book = lock(&self.book);
+        nodes.iter().map(|number| Arc::clone(&book.locals[*number])).collect()
     }
 
-    fn weakness(&self) -> Weakness {
-        if self.book().weak { self.weakness } else { Weakness::None }
+    fn history<T>(&self, state: &State, look: impl FnOnce(&History<'_>) -> T) -> T {
+        let locals = self.locals(&state.nodes);
+        look(&History { replicas: locals.iter().map(|local| &local.facts).collect(), sets: &self.sets })
     }
 
-    /// The number of the state that `replica` is in, after it was started from `disk` and `at_start`, and told `told`.
-    fn enter(
-        &self,
-        replica: &Replica,
-        disk: Arc<Start>,
-        at_start: Arc<Facts>,
-        told: Vec<Told>,
-        strong: usize,
-    ) -> usize {
-        let member = replica.member;
-        let key = format!("{member}{}", replica.key());
-        let mut book = self.book();
-        let strong = if book.weak { strong } else { told.len() };
-        if let Some(number) = book.local_numbers.get(&key) {
-            return *number;
-        }
-        let number = book.locals.len();
-        book.locals.push(Arc::new(Local {
-            member,
-            disk,
-            at_start,
-            told,
-            strong,
-            facts: replica.facts.clone(),
-            role: replica.engine.role(),
-            is_primary: replica.engine.is_primary(),
-            initializing: replica.is_initializing(),
-            queries: replica.query.is_some(),
-            fetches_from: replica.fetch.as_ref().map(|(_, from, ..)| *from),
-        }));
-        book.local_numbers.insert(key, number);
-        number
+    fn some_replica(&self, state: &State, is: impl Fn(&Facts) -> bool) -> bool {
+        self.history(state, |history| history.replicas.iter().any(|facts| is(facts)))
     }
 
-    /// What becomes of a replica, and the messages it sends; the same for the same state and event.
-    fn step(&self, from: usize, event: Event) -> Option<(usize, Vec<usize>)> {
-        if let Some(known) = self.book().steps.get(&(from, event)) {
-            return Some(known.clone());
-        }
-        let local = self.local(from);
-        let (to, sent) = match event {
-            Event::Crash(keeps) => self.crash(&local, keeps),
-            Event::Lose => self.lose(&local),
-            _ => {
-                let mut replica = local.replica(self.weakness());
-                let mut told = local.told.clone();
-                for next in self.told(&local, &mut replica, event)? {
-                    replica.tell(&next);
-                    told.push(next);
-                }
-                if self.syncs_at_once {
-                    while !replica.facts.unsynced.is_empty() {
-                        replica.tell(&Told::Synced);
-                        told.push(Told::Synced);
-                    }
-                }
-                let sent = std::mem::take(&mut replica.sent);
-                let (disk, at_start) = (Arc::clone(&local.disk), Arc::clone(&local.at_start));
-                (self.enter(&replica, disk, at_start, told, local.strong), sent)
-            }
-        };
-        let mut book = self.book();
-        let sent = sent.into_iter().filter(|(to, _)| *to <= self.size).map(|(to, message)| {
-            let key = (local.member, to, message.encode().unwrap().to_vec());
-            if let Some(number) = book.message_numbers.get(&key) {
-                return *number;
-            }
-            // Through real bytes.
-            let message = Message::decode(&message.encode().unwrap()).unwrap();
-            let number = book.messages.len();
-            book.messages.push((local.member, to, message));
-            book.message_numbers.insert(key, number);
-            number
-        });
-        let sent: Vec<usize> = sent.collect();
-        book.steps.insert((from, event), (to, sent.clone()));
-        Some((to, sent))
-    }
-
-    /// What a replica is told by an event; `None`: the event cannot happen.
-    fn told(&self, local: &Local, replica: &mut Replica, event: Event) -> Option<Vec<Told>> {
-        Some(match event {
-            Event::Deliver(number) => {
-                let (from, _, message) = self.book().messages[number].clone();
-                vec![Told::Message { from, message: Box::new(message) }]
-            }
-            Event::Sync => vec![Told::Synced],
-            Event::Request(value) => vec![Told::Request(u64::from(value))],
-            Event::Change => vec![Told::Change(self.next_set.clone())],
-            Event::Serve(source) => {
-                let (_, _, request, _) = replica.fetch.clone()?;
-                vec![Told::Fetched(self.local(source).replica(self.weakness()).serve(&request))]
-            }
-            Event::Round(peer) => {
-                let mut told = Vec::new();
-                if !local.initializing {
-                    replica.query = None;
-                    told.push(Told::Promote);
-                    replica.tell(&Told::Promote);
-                }
-                let query = replica.query.clone()?;
-                let mut source = self.local(peer).replica(self.weakness());
-                source.tell(&Told::Message { from: local.member, message: Box::new(query) });
-                let is_answer =
-                    |(_, message): &&(u64, Message)| matches!(message, Message::StatusResponse(_));
-                let (_, message) = source.sent.iter().find(is_answer)?.clone();
-                let answer = Told::Message { from: self.local(peer).member, message: Box::new(message) };
-                // The promotion is told already; tell it again from the beginning.
-                *replica = local.replica(self.weakness());
-                told.push(answer);
-                told
-            }
-            Event::Crash(_) | Event::Lose => return None,
+    fn first(&self) -> &(State, BTreeSet<usize>) {
+        self.first.get_or_init(|| {
+            let Run { replicas, messages, .. } = self.prologue();
+            let mut book = lock(&self.book);
+            let nodes = replicas.into_iter().map(|mut replica| {
+                replica.tell(Told::Weaken(self.weakness));
+                book.local(replica)
+            });
+            let state = State { nodes: nodes.collect(), network: BTreeSet::new(), left: self.bounds };
+            let earlier = messages.into_iter().filter(|(.., message)| !is_status(message));
+            (state, earlier.map(|(from, to, message)| book.packet(from, to, message)).collect())
         })
     }
 
-    fn crash(&self, local: &Local, keeps: bool) -> (usize, Vec<(u64, Message)>) {
-        let mut facts = local.facts.clone();
-        let unsynced = std::mem::take(&mut facts.unsynced);
-        if keeps {
-            facts.durable.extend(unsynced.into_iter().map(|(_, record)| record));
+    fn prologue(&self) -> Run {
+        let start = |member| Start {
+            member,
+            first: self.sets[0].contains(&member).then(|| members(self.sets[0].clone())),
+            pipelining: self.pipelining,
+            weakness: Weakness::None,
+            now: Instant(1_000_000_000),
+            runs: 0,
+            files: Files::new(),
+            facts: Facts::default(),
+        };
+        let mut run = Run::start(self.members().map(start).collect(), 100);
+        run.lead(&self.sets);
+        for before in self.before {
+            match *before {
+                Before::Request => assert!(run.serves()),
+                Before::Change => {
+                    let configuration = run.replicas[0].engine.status().configuration;
+                    run.change(&self.sets[configuration as usize], &self.added_after(configuration));
+                }
+                Before::Checkpoint => run.checkpoint(),
+                Before::Away(member) => run.away.push(member),
+            }
+            run.lead(&self.sets);
         }
-        self.start_again(local.member, facts)
+        run.return_all();
+        run
     }
 
-    /// What was acknowledged and said stays in the books of the observer.
-    fn lose(&self, local: &Local) -> (usize, Vec<(u64, Message)>) {
-        let mut facts = local.facts.clone();
-        facts.lose_disk(local.member);
-        if self.bounds.crashes > 0 {
-            // Whoever asked for that promise may have crashed before it was durable there.
-            facts.forget_promises();
+    /// Applies an event to a member. Gives the packets that it sends.
+    fn apply(&self, state: &mut State, member: u64, event: Event) -> Vec<usize> {
+        let (to, sent) = lock(&self.book).step(state.nodes[place(member)], event);
+        state.nodes[place(member)] = to;
+        state.network.extend(&sent);
+        sent
+    }
+
+    fn deliver(&self, state: &mut State, packet: usize) -> Vec<usize> {
+        let to = lock(&self.book).packets[packet].to;
+        self.apply(state, to, Event::Deliver(packet))
+    }
+
+    /// A query and its answer are one step, unless the answer waits for the peer's disk.
+    fn round(&self, state: &mut State, member: u64, peer: u64, copy: bool) {
+        let local = |state: &State| Arc::clone(&lock(&self.book).locals[state.nodes[place(member)]]);
+        if local(state).role == Role::Secondary {
+            self.apply(state, member, Event::Promote);
         }
-        self.start_again(local.member, facts)
-    }
-
-    fn start_again(&self, member: u64, mut facts: Facts) -> (usize, Vec<(u64, Message)>) {
-        let mut disk = restart(member, &self.set, &facts.durable, self.weakness());
-        disk.recovered.relearn = facts.return_mark;
-        disk.pipelining = self.pipelining.is_some();
-        let disk = Arc::new(disk);
-        // Requests of the run before are gone with it.
-        facts.ended.clear();
-        let held = facts.durable.iter().map(|record| record.position().ballot).max().unwrap_or_default();
-        if disk.recovered.promised < held {
-            facts.broken =
-                Some(format!("PROTO-14: starts with {}, {held} was durable", disk.recovered.promised));
-        }
-        let mut replica = Replica::start(member, &disk, &facts);
-        let sent = std::mem::take(&mut replica.sent);
-        (self.enter(&replica, disk, Arc::new(facts), Vec::new(), 0), sent)
-    }
-
-    fn after(&self, state: &State, node: usize, event: Event) -> Option<State> {
-        let (to, sent) = self.step(state.nodes[node], event)?;
-        let mut next = state.clone();
-        next.nodes[node] = to;
-        next.network.extend(sent);
-        Some(next)
-    }
-
-    /// Everything that is under way arrives, until nothing changes.
-    fn settle(&self, mut state: State) -> State {
-        loop {
-            let mut actions = Vec::new();
-            self.actions(&state, &mut actions);
-            let quiet =
-                |action: &Action| matches!(action, Action::Deliver(..) | Action::Sync(_) | Action::Serve(_));
-            let mut next = actions.into_iter().filter(quiet);
-            match next.find_map(|action| self.next_state(&state, action)) {
-                Some(next) => state = next,
-                None => return state,
+        for (_, query) in local(state).queries.iter().filter(|((receiver, _), _)| *receiver == peer) {
+            let query = lock(&self.book).packet(member, peer, query.clone());
+            let mut answers = self.deliver(state, query);
+            answers.retain(|packet| is_status(&lock(&self.book).packets[*packet].message));
+            for answer in answers {
+                if !copy {
+                    state.network.remove(&answer);
+                }
+                self.deliver(state, answer);
             }
         }
     }
 
-    /// The votes that a majority has acknowledged, by configuration, decree and ballot, with their values.
-    fn chosen<'a>(&self, locals: &'a [Arc<Local>]) -> Vec<&'a (u32, u64, Ballot, String)> {
-        let mut acks: BTreeMap<_, usize> = BTreeMap::new();
-        for vote in locals.iter().flat_map(|local| &local.facts.acked) {
-            *acks.entry(vote).or_default() += 1;
-        }
-        acks.retain(|(configuration, ..), count| {
-            let size = if *configuration <= 1 { self.set.nodes.len() } else { self.next_set.len() };
-            *count > size / 2
+    fn restart(&self, state: &mut State, member: u64, remains: Remains) {
+        let left = match remains {
+            Remains::Appended | Remains::Synced => &mut state.left.crashes,
+            Remains::NoLogs => &mut state.left.lost_logs,
+            Remains::Nothing => &mut state.left.lost_disks,
+        };
+        *left -= 1;
+        // A status answer travels on a connection of the process that has asked.
+        state.network.retain(|packet| {
+            let Packet { to, message, .. } = &lock(&self.book).packets[*packet];
+            *to != member || !is_status(message)
         });
-        acks.into_keys().collect()
+        self.apply(state, member, Event::Restart(remains));
     }
 
-    fn is_chosen_once(&self, state: &State) -> bool {
-        let locals = self.locals(state);
-        let mut values = BTreeMap::new();
-        self.chosen(&locals)
-            .into_iter()
-            .all(|(_, decree, _, value)| *values.entry(decree).or_insert(value) == value)
+    /// Lets these restarted replicas run.
+    fn sequel(&self, nodes: Vec<usize>) -> Arc<Sequel> {
+        let mut sequels = lock(&self.sequels);
+        let sequel = sequels.entry(nodes).or_insert_with_key(|nodes| {
+            let mut starts: Vec<Start> =
+                self.locals(nodes).iter().map(|local| local.script.start()).collect();
+            starts.iter_mut().for_each(|start| start.facts.forgive_lost_promises());
+            let mut run = Run::start(starts, 200);
+            let are_all = nodes.len() == self.members().count();
+            let serves = run.serves() && (!are_all || run.all_vote(&self.sets));
+            Arc::new(Sequel {
+                facts: run.replicas.into_iter().map(|replica| replica.facts).collect(),
+                serves,
+            })
+        });
+        Arc::clone(sequel)
     }
 
-    /// A later primary never begins before a chosen decree. This shows a lost request without a second one that replaces it.
-    fn keeps_chosen(&self, state: &State) -> bool {
-        self.chosen(&self.locals(state))
-            .is_sorted_by_key(|(configuration, _, ballot, _)| (*configuration, *ballot))
+    /// Whether these members have to serve: in every set that may be in force, the sound ones are a majority, or all are there
+    /// and every majority has a sound one.
+    fn must_serve(&self, present: &[u64], locals: &[Arc<Local>], changes_left: u8) -> bool {
+        let oldest = self.before.iter().filter(|before| matches!(before, Before::Change)).count();
+        let newest = oldest + usize::from(self.bounds.changes - changes_left);
+        self.sets[oldest..=newest].iter().all(|set| {
+            let there = || set.iter().filter(|member| present.contains(member));
+            let sound = there().filter(|member| locals[place(**member)].facts.is_sound()).count();
+            let quorum = set.len() / 2 + 1;
+            sound >= quorum || (there().count() == set.len() && sound > set.len() - quorum)
+        })
     }
 
-    fn agrees(&self, state: &State) -> bool {
-        let locals = self.locals(state);
-        let mut executed: BTreeMap<u64, &str> = BTreeMap::new();
-        let mut values = locals.iter().flat_map(|local| &local.facts.executed);
-        values.all(|(decree, value)| *executed.entry(*decree).or_insert(value) == value)
+    fn verdict(&self, state: &State) -> Verdict {
+        let restarted = |node: &usize| lock(&self.book).step(*node, Event::Restart(Remains::Synced)).0;
+        let key = (state.nodes.iter().map(restarted).collect(), state.left.changes);
+        lock(&self.verdicts)
+            .entry(key)
+            .or_insert_with_key(|(nodes, changes)| self.judge(nodes, *changes))
+            .clone()
     }
 
-    /// The first broken rule of a state.
-    pub(crate) fn broken(&self, state: &State) -> Option<String> {
-        self.locals(state).iter().find_map(|local| local.facts.broken.clone())
+    fn judge(&self, nodes: &[usize], changes_left: u8) -> Verdict {
+        let locals = self.locals(nodes);
+        let mut verdict = Verdict::default();
+        for absent in self.members().map(Some).chain([None]) {
+            let present: Vec<u64> = self.members().filter(|member| Some(*member) != absent).collect();
+            let sequel = self.sequel(present.iter().map(|member| nodes[place(*member)]).collect());
+            let mut replicas: Vec<&Facts> = locals.iter().map(|local| &local.facts).collect();
+            present.iter().zip(&sequel.facts).for_each(|(member, facts)| replicas[place(*member)] = facts);
+            if let Some(rule) = (History { replicas, sets: &self.sets }).violation() {
+                verdict.unsafe_because = Some(format!("members {present:?} restart: {rule}"));
+            } else if !sequel.serves && self.must_serve(&present, &locals, changes_left) {
+                verdict.stuck_because = Some(format!("members {present:?} restart and wait"));
+            }
+        }
+        verdict
     }
+
+    /// What is wrong with the last state of a path, and the path in words.
+    pub(crate) fn explain(&self, state: &State, actions: &[Action]) -> String {
+        let Verdict { unsafe_because, stuck_because } =
+            if self.has_sequels { self.verdict(state) } else { Verdict::default() };
+        let mut lines: Vec<String> = Vec::new();
+        for action in actions {
+            lines.push(match action {
+                Action::Deliver { packet, .. } | Action::Late(packet) => {
+                    let Packet { from, to, message } = &lock(&self.book).packets[*packet];
+                    format!(
+                        "{action:?}: {:?} {} from {from} to {to}",
+                        message.id(),
+                        message.header().position()
+                    )
+                }
+                _ => format!("{action:?}"),
+            });
+        }
+        lines.extend(self.history(state, |history| history.violation()).or(unsafe_because).or(stuck_because));
+        lines.join("\n")
+    }
+
+    /// The numbers of replica states and of sequels.
+    pub(crate) fn effort(&self) -> (usize, usize) {
+        let locals = lock(&self.book).locals.len();
+        (locals, lock(&self.sequels).len())
+    }
+}
+
+const fn is_status(message: &Message) -> bool {
+    matches!(message, Message::StatusQuery(_) | Message::StatusResponse(_))
 }
 
 impl Model for Cluster {
     type State = State;
     type Action = Action;
 
-    /// Member 1 leads; the cluster is at rest.
+    /// Member 1 leads, and the cluster is at rest.
     fn init_states(&self) -> Vec<State> {
-        self.book().weak = false;
-        let start = |member| self.start_again(member, Facts::default()).0;
-        let left = Bounds { rounds: 0, requests: 0, changes: 0, crashes: 0, losses: 0, repeats: 0 };
-        let mut state = State { nodes: (1..=self.size).map(start).collect(), network: BTreeSet::new(), left };
-        for round in 0..20 {
-            let locals = self.locals(&state);
-            let waits = |node: &usize| locals[*node].initializing;
-            let node = (1..locals.len()).find(waits).unwrap_or(0);
-            if node == 0 && locals[0].is_primary {
-                break;
-            }
-            assert!(round < 19, "the first member comes to lead");
-            let event = Event::Round(state.nodes[(node + 1) % state.nodes.len()]);
-            state = self.settle(self.after(&state, node, event).unwrap_or(state));
-        }
-        for earlier in 0..self.pipelining.unwrap_or(0) {
-            state = self.settle(self.after(&state, 0, Event::Request(200 + earlier)).unwrap());
-        }
-        let mut book = self.book();
-        book.steps.clear();
-        book.weak = true;
-        drop(book);
-        // What was said so far is over.
-        vec![State { network: BTreeSet::new(), left: self.bounds, ..state }]
+        vec![self.first().0.clone()]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let locals = self.locals(state);
+        let (locals, left) = (self.locals(&state.nodes), state.left);
         if locals.iter().any(|local| local.facts.broken.is_some()) {
             return;
         }
-        for number in &state.network {
-            actions.push(Action::Deliver(*number, false));
-            if state.left.repeats > 0 {
-                actions.push(Action::Deliver(*number, true));
-            }
+        let copies: &[bool] = if left.copies > 0 { &[false, true] } else { &[false] };
+        for &copy in copies {
+            actions.extend(state.network.iter().map(|&packet| Action::Deliver { packet, copy }));
         }
-        for (node, local) in locals.iter().enumerate() {
-            let unsynced = !local.facts.unsynced.is_empty();
-            if unsynced {
-                actions.push(Action::Sync(node));
-            }
-            if local.fetches_from.is_some() {
-                actions.push(Action::Serve(node));
-            }
-            let stands = local.role == Role::Secondary || (local.initializing && local.queries);
-            if state.left.rounds > 0 && stands && local.fetches_from.is_none() {
-                let peers = (0..locals.len()).filter(|peer| *peer != node);
-                actions.extend(peers.map(|peer| Action::Round(node, peer)));
-            }
-            if state.left.requests > 0 && local.is_primary {
-                actions.push(Action::Request(node));
-            }
-            if state.left.changes > 0 && local.is_primary {
-                actions.push(Action::Change(node));
-            }
-            if state.left.losses > 0 {
-                actions.push(Action::Lose(node));
-            }
-            if state.left.crashes > 0 {
-                actions.push(Action::Crash(node, false));
-                if unsynced {
-                    actions.push(Action::Crash(node, true));
+        if left.copies > 0 {
+            actions.extend(self.first().1.iter().copied().map(Action::Late));
+        }
+        for (local, member) in locals.iter().zip(1..) {
+            let asks = matches!(local.role, Role::Secondary | Role::Initializing) && local.source.is_none();
+            if left.rounds > 0 && asks {
+                for &peer in
+                    self.sets[local.configuration as usize - 1].iter().filter(|peer| **peer != member)
+                {
+                    actions.extend(copies.iter().map(|&copy| Action::Round { member, peer, copy }));
                 }
             }
+            let changes =
+                left.changes > 0 && local.is_primary && (local.configuration as usize) < self.sets.len();
+            let possible = [
+                (local.has_unsynced, Action::Sync(member)),
+                (local.source.is_some(), Action::Serve(member)),
+                (left.requests > 0 && local.is_primary, Action::Request(member)),
+                (changes, Action::Change(member)),
+                (
+                    changes && !self.added_after(local.configuration).is_empty(),
+                    Action::IntroduceAndChange(member),
+                ),
+                (left.crashes > 0, Action::Restart(member, Remains::Synced)),
+                (left.crashes > 0 && local.has_unsynced, Action::Restart(member, Remains::Appended)),
+                (left.lost_logs > 0, Action::Restart(member, Remains::NoLogs)),
+                (left.lost_disks > 0, Action::Restart(member, Remains::Nothing)),
+            ];
+            actions.extend(possible.into_iter().filter_map(|(is, action)| is.then_some(action)));
         }
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        let mut from = state.clone();
-        let left = &mut from.left;
-        let (node, event) = match action {
-            Action::Deliver(number, again) => {
-                if again {
-                    left.repeats -= 1;
-                } else {
-                    from.network.remove(&number);
+        let mut next = state.clone();
+        match action {
+            Action::Deliver { packet, copy } => {
+                next.left.copies -= u8::from(copy);
+                if !copy {
+                    next.network.remove(&packet);
                 }
-                let (_, to, _) = self.book().messages[number];
-                (usize::try_from(to - 1).ok()?, Event::Deliver(number))
+                self.deliver(&mut next, packet);
             }
-            Action::Sync(node) => (node, Event::Sync),
-            Action::Round(node, peer) => {
-                left.rounds -= 1;
-                (node, Event::Round(state.nodes[peer]))
+            Action::Late(packet) => {
+                next.left.copies -= 1;
+                self.deliver(&mut next, packet);
             }
-            Action::Request(node) => {
-                left.requests -= 1;
-                (node, Event::Request(left.requests))
+            Action::Sync(member) => drop(self.apply(&mut next, member, Event::Sync)),
+            Action::Round { member, peer, copy } => {
+                next.left.rounds -= 1;
+                next.left.copies -= u8::from(copy);
+                self.round(&mut next, member, peer, copy);
             }
-            Action::Change(node) => {
-                left.changes -= 1;
-                (node, Event::Change)
+            Action::Request(member) => {
+                next.left.requests -= 1;
+                self.apply(&mut next, member, Event::Request(state.left.requests - 1));
             }
-            Action::Crash(node, keeps) => {
-                left.crashes -= 1;
-                (node, Event::Crash(keeps))
+            Action::Change(member) => {
+                next.left.changes -= 1;
+                self.apply(&mut next, member, Event::Change);
             }
-            Action::Lose(node) => {
-                left.losses -= 1;
-                (node, Event::Lose)
+            Action::IntroduceAndChange(member) => {
+                let configuration = self.locals(&state.nodes)[place(member)].configuration;
+                for added in self.added_after(configuration) {
+                    self.apply(&mut next, member, Event::Introduce(state.nodes[place(added)]));
+                }
+                return self.next_state(&next, Action::Change(member));
             }
-            Action::Serve(node) => {
-                let source = self.local(state.nodes[node]).fetches_from?;
-                (node, Event::Serve(*state.nodes.get(usize::try_from(source - 1).ok()?)?))
+            Action::Restart(member, remains) => self.restart(&mut next, member, remains),
+            Action::Serve(member) => {
+                let source = lock(&self.book).locals[state.nodes[place(member)]].source?;
+                self.apply(&mut next, member, Event::Serve(state.nodes[place(source)]));
             }
-        };
-        let next = self.after(&from, node, event)?;
-        // A message that changes nothing is as good as lost: the states with it cover those without.
-        let idle = next.nodes == state.nodes && next.left == state.left;
-        (!idle || !next.network.is_subset(&state.network)).then_some(next)
+        }
+        // After a step that changes no replica and sends nothing new, less can happen than before it.
+        (next.nodes != state.nodes || !next.network.is_subset(&state.network)).then_some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
+        type P = Property<Cluster>;
         let mut properties = vec![
-            Property::<Self>::always("one value is chosen", Cluster::is_chosen_once),
-            Property::<Self>::always("a primary has all chosen decrees", Cluster::keeps_chosen),
-            Property::<Self>::always("one value is executed", Cluster::agrees),
-            Property::<Self>::always("promises are kept", |model, state| model.broken(state).is_none()),
+            P::always("one value is chosen", |model, state| model.history(state, |all| all.is_chosen_once())),
+            P::always("a primary has all chosen decrees", |model, state| {
+                model.history(state, |all| all.keeps_chosen())
+            }),
+            P::always("one value is executed", |model, state| {
+                model.history(state, |all| all.is_executed_once())
+            }),
+            P::always("promises are kept", |model, state| model.history(state, |all| all.broken().is_none())),
         ];
-        // That the interesting part of the space is reached.
-        if self.bounds.rounds > 0 {
-            properties.push(Property::<Self>::sometimes("another member leads", |model, state| {
-                model.locals(state)[1..].iter().any(|local| local.is_primary)
-            }));
+        if self.has_sequels {
+            properties.extend([
+                P::always("sequels keep the history", |model, state| {
+                    model.verdict(state).unsafe_because.is_none()
+                }),
+                P::always("a sound majority serves", |model, state| {
+                    model.verdict(state).stuck_because.is_none()
+                }),
+            ]);
         }
-        if self.bounds.requests > 0 {
-            properties.push(Property::<Self>::sometimes("a request is executed", |model, state| {
-                let locals = model.locals(state);
-                let mut values = locals.iter().flat_map(|local| local.facts.executed.values());
-                values.any(|value| value.contains("request 0"))
-            }));
-        }
-        if self.pipelining.is_some_and(|earlier| earlier > 0) && self.bounds.requests > 1 {
-            properties.push(Property::<Self>::sometimes("votes overlap", |model, state| {
-                model.locals(state)[1..].iter().any(|local| local.facts.has_overlapping_votes())
-            }));
-        }
-        if self.bounds.losses > 0 {
-            properties.push(Property::<Self>::sometimes("an emptied member votes again", |model, state| {
-                let locals = model.locals(state);
-                state.left.losses == 0 && locals.iter().any(|local| local.facts.has_returned())
-            }));
-        }
-        // A set of two needs a round for each of them, and one to stand for election.
-        if self.bounds.changes > 0 && (self.next_set.len() == 1 || self.bounds.rounds > 2) {
-            properties.push(Property::<Self>::sometimes("the new set chooses", |model, state| {
-                let locals = model.locals(state);
-                let acked = |local: &Arc<Local>| local.facts.acked.iter().any(|(number, ..)| *number == 2);
-                locals.iter().filter(|local| acked(local)).count() > model.next_set.len() / 2
-            }));
-        }
+        // The bounds must be wide enough for what a check is about.
+        let Bounds { rounds, requests, changes, lost_disks, lost_logs, .. } = self.bounds;
+        let sometimes = [
+            (
+                rounds > 0,
+                P::sometimes("another member leads", |model, state| {
+                    model.locals(&state.nodes)[1..].iter().any(|local| local.is_primary)
+                }),
+            ),
+            (
+                requests > 0,
+                P::sometimes("a request is executed", |model, state| {
+                    model.some_replica(state, |facts| facts.has_executed(0))
+                }),
+            ),
+            (
+                self.pipelining && !self.before.is_empty() && requests > 1,
+                P::sometimes("votes overlap", |model, state| {
+                    model.some_replica(state, |facts| facts.has_overlapping_votes)
+                }),
+            ),
+            // The sequels with all replicas demand that anyway.
+            (
+                lost_disks + lost_logs > 0 && !self.has_sequels,
+                P::sometimes("a member votes after its loss", |model, state| {
+                    model.some_replica(state, |facts| facts.has_lost && facts.is_sound())
+                }),
+            ),
+            (
+                changes > 0,
+                P::sometimes("the set changes", |model, state| {
+                    model
+                        .locals(&state.nodes)
+                        .iter()
+                        .any(|local| local.configuration as usize == model.sets.len())
+                }),
+            ),
+        ];
+        properties
+            .extend(sometimes.into_iter().filter_map(|(applies, property)| applies.then_some(property)));
         properties
     }
 }

@@ -1,207 +1,295 @@
-//! Model checking of the core rules: every interleaving of a few replicas within small bounds.
+//! Model checking of the production engine: every interleaving of a few replicas within small bounds.
 //!
-//! The replicas are the production engine, outbox, codecs, log writer and restart; nothing is abstracted away from them.
-//! What is bounded is what may happen: status rounds (each an election, or a replica that catches up), requests,
-//! configuration changes (the set without its last member), crashes, and how many messages arrive twice. Any message may
-//! be lost, and any order is tried. A crash takes what was not synced, or leaves it; with *synced at once* nothing is
-//! unsynced between two events. Time stands still: an election begins when the checker says so. A status query and its
-//! answer are one step. The first member leads when it begins.
+//! The replicas are the production engine, outbox, codecs, log writer, checkpoints and restart. A check begins with a set at
+//! rest that member 1 leads, and [`Bounds`] limits what may happen from there. Any message may be lost, and any order is tried.
+//! A crash takes what was not synced, or leaves it. Time stands still: a status round, and with it an election, begins when
+//! the checker says so.
 //!
-//! | test | replicas; rounds, requests, changes, crashes, repeats | states |
-//! |---|---|---|
-//! | `two_replicas` | 2; 2, 1, 0, 1, 0 | 19,195 |
-//! | `a_message_twice` | 2; 1, 1, 0, 0, 1 | 849 |
-//! | `an_election_under_a_request` | 3; 1, 1, 0, 0, 0 | 29,957 |
-//! | `a_smaller_set` | 2; 1, 1, 1, 1, 0 | 10,515 |
-//! | `a_lost_disk` | 2; 2, 1, 0, 0, 0, one loses its disk | 7,966 |
-//! | `two_votes_in_flight` | version 7: 2; 1, 2, 0, 1, 0, synced at once | 1,348 |
-//! | `nightly_an_activation` | version 7: 2; 2, 2, 0, 1, 0 | 130,518 |
-//! | | version 7: 3; 1, 2, 0, 0, 0, synced at once | 101,090 |
-//! | `nightly_votes_in_flight` | version 7: 3; 1, 2, 0, 0, 0, synced at once | 149,724 |
-//! | | version 7: 2; 2, 3, 0, 1, 0, synced at once | 92,926 |
-//! | | version 7: 2; 1, 2, 1, 0, 0 | 5,577 |
-//! | `nightly_an_election_and_a_crash` | 3; 1, 1, 0, 1, 0 | 232,507 |
-//! | `nightly_three_elections` | 2; 3, 1, 0, 1, 0 | 346,400 |
-//! | `nightly_two_crashes` | 2; 2, 1, 0, 2, 0 | 89,157 |
-//! | `nightly_a_change_among_three` | 3; 1, 0, 1, 0, 0 | 120,726 |
-//! | | 3; 1, 1, 1, 0, 0, synced at once | 208,961 |
-//! | `nightly_two_elections` | 3; 2, 1, 0, 0, 0, synced at once | 3,180,930 |
-//! | | 3; 2, 0, 1, 0, 0, synced at once | 8,717,804 |
-//! | `nightly_a_lost_disk_and_a_crash` | 2; 3, 1, 0, 1, 0, one loses its disk | 1,290,256 |
-//! | `nightly_a_lost_disk_among_three` | 3; 2, 1, 0, 0, 0, one loses its disk, synced at once | 19,408,738 |
+//! A member needs many steps to learn a history, and every further step multiplies the states. So some checks add *sequels*:
+//! in every state all replicas crash; then all of them, and all but each one, restart and run without faults while time
+//! passes. A sequel must keep the history, and must serve if it has a sound majority.
 //!
-//! What runs in every test run takes 4 s of one core in a debug build; the nightly tests take several minutes and
-//! gigabytes, optimised.
+//! `--show-output` prints the number of states of each check.
 
+mod book;
 mod cluster;
+mod facts;
 mod replica;
+mod run;
+mod store;
 
+use cluster::Before::{self, Away, Change, Checkpoint, Request};
 use cluster::{Bounds, Cluster};
 use replica::Weakness;
-use stateright::{Checker, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
-const fn bounds(rounds: u8, requests: u8, changes: u8, crashes: u8) -> Bounds {
-    Bounds { rounds, requests, changes, crashes, losses: 0, repeats: 0 }
-}
+const TWO: &[&[u64]] = &[&[1, 2]];
+const THREE: &[&[u64]] = &[&[1, 2, 3]];
+const TWO_TO_ONE: &[&[u64]] = &[&[1, 2], &[1]];
+const THREE_TO_ONE: &[&[u64]] = &[&[1, 2, 3], &[1]];
+const THREE_TO_TWO: &[&[u64]] = &[&[1, 2, 3], &[1, 2]];
+const ONE_TO_THREE: &[&[u64]] = &[&[1], &[1, 2, 3]];
+const TWO_TO_THREE: &[&[u64]] = &[&[1, 2], &[1, 2, 3]];
+const ONE_REPLACED: &[&[u64]] = &[&[1, 2, 3], &[1, 3, 4]];
 
-/// Visits every state; all rules hold in each, and the states that make it interesting are among them.
+/// In version 7 the newest vote is then a linked one.
+const LINKED: &[Before] = &[Request, Request];
+/// Member 4 has joined after the newest checkpoint, and holds requests that member 3 lacks.
+const JOINED: &[Before] = &[Checkpoint, Change, Request, Away(3), Request, Request];
+
+const NOTHING: Bounds =
+    Bounds { rounds: 0, requests: 0, changes: 0, crashes: 0, lost_disks: 0, lost_logs: 0, copies: 0 };
+
+/// Visits every state. All rules hold in each, and the states that make the check interesting are among them.
 fn check(model: Cluster) {
-    let checker = model.checker().spawn_bfs().join();
-    println!("{} states, depth {}", checker.unique_state_count(), checker.max_depth());
+    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let model = checker.model();
+    let (locals, sequels) = model.effort();
+    println!("{} states, {locals} of single replicas, {sequels} sequels", checker.unique_state_count());
     for (property, path) in checker.discoveries() {
-        let rule = checker.model().broken(path.last_state());
-        let always = checker.model().property(property).expectation == stateright::Expectation::Always;
-        assert!(!always, "not always: {property} ({rule:?}) after {:?}", path.into_actions());
+        if model.property(property).expectation == Expectation::Always {
+            let state = path.last_state().clone();
+            panic!("not always: {property}\n{}", model.explain(&state, &path.into_actions()));
+        }
     }
     checker.assert_properties();
 }
 
-/// [PROTO-11] [PROTO-12] [PROTO-13] [PROTO-14] [PROTO-15] [PROTO-16] [PROTO-17] [PROTO-26]: two elections and a crash among
-/// two replicas, one request.
-#[test]
-fn two_replicas() {
-    check(Cluster::new(2, bounds(2, 1, 0, 1)));
-}
-
-/// [PROTO-34]: the same with a message that arrives twice.
-#[test]
-fn a_message_twice() {
-    check(Cluster::new(2, Bounds { repeats: 1, ..bounds(1, 1, 0, 0) }));
-}
-
-/// [PROTO-5] [PROTO-21] [PROTO-91]: another member is elected while a request is under way; records become durable at any
-/// time.
-#[test]
-fn an_election_under_a_request() {
-    check(Cluster::new(3, bounds(1, 1, 0, 0)));
-}
-
-/// [PROTO-142] [PROTO-147] [PROTO-149]: a change to a smaller set, an election, a crash.
-#[test]
-fn a_smaller_set() {
-    check(Cluster::new(2, bounds(1, 1, 1, 1)));
-}
-
-/// [HARD-395]: one of two loses its disk and returns; two elections, one request.
-#[test]
-fn a_lost_disk() {
-    check(Cluster::new(2, Bounds { losses: 1, ..bounds(2, 1, 0, 0) }));
-}
-
-/// [HARD-395]: one of three loses its disk while a request is under way, and hears from both others before it votes.
-/// A third status round needs more than 20 GB of memory.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_a_lost_disk_among_three() {
-    check(Cluster::new(3, Bounds { losses: 1, ..bounds(2, 1, 0, 0) }).syncs_at_once());
-}
-
-/// [HARD-395]: the same among two, with a crash, perhaps on the way back.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_a_lost_disk_and_a_crash() {
-    check(Cluster::new(2, Bounds { losses: 1, ..bounds(3, 1, 0, 1) }));
-}
-
-/// [PROTO-11] [PROTO-17] [PROTO-26]: an election, a request and a crash among three.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_an_election_and_a_crash() {
-    check(Cluster::new(3, bounds(1, 1, 0, 1)));
-}
-
-/// [PROTO-11] [PROTO-26]: three elections and a crash among two.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_three_elections() {
-    check(Cluster::new(2, bounds(3, 1, 0, 1)));
-}
-
-/// [PROTO-26]: two crashes among two.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_two_crashes() {
-    check(Cluster::new(2, bounds(2, 1, 0, 2)));
-}
-
-/// [PROTO-142] [PROTO-147]: a change among three, with a request and an election in the old set.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_a_change_among_three() {
-    check(Cluster::new(3, bounds(1, 0, 1, 0)));
-    check(Cluster::new(3, bounds(1, 1, 1, 0)).syncs_at_once());
-}
-
-/// [PROTO-21] [PROTO-23]: two elections among three, with a request, and with a change.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_two_elections() {
-    check(Cluster::new(3, bounds(2, 1, 0, 0)).syncs_at_once());
-    check(Cluster::new(3, bounds(2, 0, 1, 0)).syncs_at_once());
-}
-
-/// [V7-12] [V7-14] [V7-21]: two votes in flight, an election and a crash among two.
-#[test]
-fn two_votes_in_flight() {
-    check(Cluster::new(2, bounds(1, 2, 0, 1)).pipelining_after(2).syncs_at_once());
-}
-
-/// [V7-4] [V7-6]: elections and a crash before, during and after the activation.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_an_activation() {
-    check(Cluster::new(2, bounds(2, 2, 0, 1)).pipelining_after(0));
-    check(Cluster::new(3, bounds(1, 2, 0, 0)).pipelining_after(0).syncs_at_once());
-}
-
-/// [V7-16] [V7-17] [V7-19]: votes in flight meet an election among three, a crash, and a change of the set.
-#[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_votes_in_flight() {
-    check(Cluster::new(3, bounds(1, 2, 0, 0)).pipelining_after(2).syncs_at_once());
-    check(Cluster::new(2, bounds(2, 3, 0, 1)).pipelining_after(2).syncs_at_once());
-    check(Cluster::new(2, bounds(1, 2, 1, 0)).pipelining_after(2));
-}
-
-/// Weakens a rule; the checker finds a way to break `property`.
+/// Weakens a rule. The checker must find a way to break `property`.
 fn finds(weakness: Weakness, model: Cluster, property: &'static str) {
     let found = HasDiscoveries::AnyOf([property].into());
     let checker = model.weakened(weakness).checker().finish_when(found).spawn_bfs().join();
     assert!(checker.discovery(property).is_some(), "{weakness:?} breaks nothing");
 }
 
-/// The check can fail: answers before what they say is durable.
+/// [PROTO-11] [PROTO-12] [PROTO-13] [PROTO-14] [PROTO-15] [PROTO-16] [PROTO-17] [PROTO-26] Two elections and a crash.
 #[test]
-fn a_missing_gate_is_found() {
-    finds(Weakness::NoGate, Cluster::new(3, bounds(1, 0, 0, 0)), "promises are kept");
+fn two_replicas() {
+    let bounds = Bounds { rounds: 2, requests: 1, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds));
 }
 
-/// The check can fail: a restart that forgets promises.
+/// [PROTO-34]
+#[test]
+fn a_message_twice() {
+    let bounds = Bounds { rounds: 1, requests: 1, copies: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds));
+}
+
+/// [PROTO-5] [PROTO-21] [PROTO-91] Records become durable at any time.
+#[test]
+fn an_election_under_a_request() {
+    let bounds = Bounds { rounds: 1, requests: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds));
+}
+
+/// [PROTO-142] [PROTO-147] [PROTO-149]
+#[test]
+fn a_smaller_set() {
+    let bounds = Bounds { rounds: 1, requests: 1, changes: 1, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO_TO_ONE, bounds));
+}
+
+/// [PROTO-150] [PROTO-152] An election meets the change.
+#[test]
+fn a_larger_set() {
+    let bounds = Bounds { rounds: 1, changes: 1, ..NOTHING };
+    check(Cluster::new(TWO_TO_THREE, bounds).after(&[Checkpoint]).syncs_at_once().with_sequels());
+}
+
+/// [HARD-395] The loss meets a request at every moment, and a crash or a late copy.
+#[test]
+fn a_lost_disk() {
+    let bounds = Bounds { requests: 1, crashes: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).after(&[Request]).syncs_at_once().with_sequels());
+    let bounds = Bounds { requests: 1, lost_disks: 1, copies: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).pipelining().after(LINKED).syncs_at_once().with_sequels());
+}
+
+/// [HARD-395] The checkpoint that it copies names a set without it.
+#[test]
+fn an_added_member_loses_its_disk() {
+    let bounds = Bounds { requests: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(ONE_REPLACED, bounds).after(JOINED).syncs_at_once().with_sequels());
+}
+
+/// [HARD-395] Its checkpoint names a set of one.
+#[test]
+fn a_founder_loses_its_logs() {
+    let bounds = Bounds { requests: 1, lost_logs: 1, ..NOTHING };
+    check(
+        Cluster::new(ONE_TO_THREE, bounds)
+            .after(&[Checkpoint, Change, Request])
+            .syncs_at_once()
+            .with_sequels(),
+    );
+}
+
+/// [V7-12] [V7-14] [V7-21] An election and a crash.
+#[test]
+fn two_votes_in_flight() {
+    let bounds = Bounds { rounds: 1, requests: 2, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining().after(LINKED).syncs_at_once());
+}
+
+/// [V7-12] [V7-13] It must not replace the votes after it.
+#[test]
+fn a_late_copy_of_a_vote() {
+    let bounds = Bounds { requests: 2, copies: 2, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining().after(LINKED).syncs_at_once());
+    let bounds = Bounds { requests: 2, copies: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).pipelining().after(LINKED).syncs_at_once());
+}
+
+/// [V7-4] [V7-7] [V7-23] The other member takes over before or after the activation is chosen.
+#[test]
+fn an_election_around_the_activation() {
+    let bounds = Bounds { rounds: 1, requests: 2, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining().with_sequels());
+}
+
+/// [V7-19] [V7-9]
+#[test]
+fn votes_in_flight_meet_a_change() {
+    let bounds = Bounds { requests: 1, changes: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_ONE, bounds).pipelining().after(LINKED).syncs_at_once().with_sequels());
+}
+
+/// [HARD-395]
+#[test]
+fn a_loss_meets_a_smaller_set() {
+    let bounds = Bounds { changes: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_ONE, bounds).after(LINKED).syncs_at_once().with_sequels());
+}
+
+/// [PROTO-11] [PROTO-17] [PROTO-26]
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_crashes() {
+    let bounds = Bounds { rounds: 1, requests: 1, crashes: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds));
+    let bounds = Bounds { rounds: 3, requests: 1, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds));
+    let bounds = Bounds { rounds: 2, requests: 1, crashes: 2, ..NOTHING };
+    check(Cluster::new(TWO, bounds));
+}
+
+/// [PROTO-21] [PROTO-23]
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_two_elections() {
+    let bounds = Bounds { rounds: 2, requests: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).syncs_at_once());
+    let bounds = Bounds { rounds: 2, changes: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_TWO, bounds).syncs_at_once());
+}
+
+/// [PROTO-23] [PROTO-142] [PROTO-147]
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_changes() {
+    let bounds = Bounds { rounds: 1, changes: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_TWO, bounds));
+    let bounds = Bounds { rounds: 1, requests: 1, changes: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_TWO, bounds).syncs_at_once());
+}
+
+/// [HARD-395] The member returns step by step among two, and in sequels among three.
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_a_loss_and_elections() {
+    let bounds = Bounds { rounds: 3, requests: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds));
+    let bounds = Bounds { rounds: 1, requests: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).after(&[Request]).syncs_at_once().with_sequels());
+    let bounds = Bounds { rounds: 1, requests: 1, lost_logs: 1, ..NOTHING };
+    check(Cluster::new(THREE, bounds).pipelining().after(LINKED).syncs_at_once().with_sequels());
+}
+
+/// [HARD-395]
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_a_loss_meets_a_change() {
+    let bounds = Bounds { changes: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(TWO_TO_THREE, bounds).after(&[Checkpoint]).syncs_at_once().with_sequels());
+    let bounds = Bounds { requests: 1, changes: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(THREE_TO_TWO, bounds).after(&[Request]).syncs_at_once().with_sequels());
+    let bounds = Bounds { changes: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(ONE_REPLACED, bounds).after(&[Checkpoint]).syncs_at_once().with_sequels());
+    let bounds = Bounds { rounds: 1, requests: 1, lost_disks: 1, ..NOTHING };
+    check(Cluster::new(ONE_REPLACED, bounds).pipelining().after(JOINED).syncs_at_once().with_sequels());
+}
+
+/// [V7-4] [V7-6] [V7-7] [V7-23] Elections and a crash before, during and after the activation.
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_an_activation() {
+    let bounds = Bounds { rounds: 2, requests: 2, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining());
+    let bounds = Bounds { rounds: 1, requests: 2, ..NOTHING };
+    check(Cluster::new(THREE, bounds).pipelining().syncs_at_once().with_sequels());
+}
+
+/// [V7-16] [V7-17] [V7-18] [V7-19] They meet elections, a crash, late copies and a change of the set.
+#[test]
+#[ignore = "long: cargo xtask nightly"]
+fn nightly_votes_in_flight() {
+    let bounds = Bounds { rounds: 1, requests: 2, ..NOTHING };
+    check(Cluster::new(THREE, bounds).pipelining().after(LINKED).syncs_at_once());
+    let bounds = Bounds { rounds: 1, requests: 2, copies: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining().after(LINKED).syncs_at_once());
+    let bounds = Bounds { rounds: 2, requests: 3, crashes: 1, ..NOTHING };
+    check(Cluster::new(TWO, bounds).pipelining().after(LINKED).syncs_at_once());
+    let bounds = Bounds { rounds: 1, requests: 2, changes: 1, ..NOTHING };
+    check(Cluster::new(TWO_TO_ONE, bounds).pipelining().after(LINKED));
+}
+
+/// The check can fail: answers leave before what they say is durable.
+#[test]
+fn a_missing_gate_is_found() {
+    let bounds = Bounds { rounds: 1, ..NOTHING };
+    finds(Weakness::NoGate, Cluster::new(THREE, bounds), "promises are kept");
+}
+
+/// The check can fail: a restart forgets promises.
 #[test]
 fn a_forgotten_promise_is_found() {
-    finds(Weakness::ForgetsPromises, Cluster::new(3, bounds(1, 0, 0, 1)), "promises are kept");
+    let bounds = Bounds { rounds: 1, crashes: 1, ..NOTHING };
+    finds(Weakness::ForgetsPromises, Cluster::new(THREE, bounds).syncs_at_once(), "promises are kept");
 }
 
 /// The check can fail: a replica that has lost its disk votes at once.
 #[test]
-#[ignore = "long: cargo xtask nightly"]
-fn nightly_an_emptied_voter_is_found() {
-    let model = |requests| Cluster::new(3, Bounds { losses: 1, ..bounds(2, requests, 0, 0) }).syncs_at_once();
-    // The bounds of `nightly_a_lost_disk_among_three`.
-    finds(Weakness::VotesWhenEmpty, model(1), "a primary has all chosen decrees");
-    finds(Weakness::VotesWhenEmpty, model(2), "one value is chosen");
+fn an_emptied_voter_is_found() {
+    let bounds = Bounds { requests: 1, lost_disks: 1, ..NOTHING };
+    finds(
+        Weakness::VotesWhenEmpty,
+        Cluster::new(THREE, bounds).after(&[Request, Away(3), Request]).syncs_at_once().with_sequels(),
+        "sequels keep the history",
+    );
 }
 
 /// The check can fail: one vote is a majority.
 #[test]
 fn a_quorum_of_one_is_found() {
-    let model = Cluster::new(3, bounds(1, 2, 0, 0)).syncs_at_once();
-    finds(Weakness::QuorumOfOne, model, "one value is executed");
+    let bounds = Bounds { rounds: 1, requests: 2, ..NOTHING };
+    finds(Weakness::QuorumOfOne, Cluster::new(THREE, bounds).syncs_at_once(), "one value is executed");
 }
 
 /// The check can fail: votes below the promise are acknowledged.
 #[test]
 fn acknowledging_below_the_promise_is_found() {
-    let model = Cluster::new(3, bounds(1, 2, 0, 0)).syncs_at_once();
-    finds(Weakness::AcceptsBelowPromise, model, "one value is chosen");
+    let bounds = Bounds { rounds: 1, requests: 2, ..NOTHING };
+    finds(Weakness::AcceptsBelowPromise, Cluster::new(THREE, bounds).syncs_at_once(), "one value is chosen");
+}
+
+/// The check can fail: a restarted replica never stands for election.
+#[test]
+fn a_set_that_waits_is_found() {
+    let bounds = Bounds { crashes: 1, ..NOTHING };
+    finds(
+        Weakness::NeverLeads,
+        Cluster::new(TWO, bounds).syncs_at_once().with_sequels(),
+        "a sound majority serves",
+    );
 }

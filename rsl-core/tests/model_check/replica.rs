@@ -1,25 +1,26 @@
-//! One replica of the model: the production engine, outbox, log writer and restart, and what an observer notes of it.
+//! One replica of the model: a driver for the production engine and outbox.
+//!
+//! An engine cannot be cloned. So a replica records how it started and what it was told, and a copy is made by replaying that.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core::engine::{
     Answer, AppendSeq, Apply, ChangeToken, Command, ConnectionId, Destination, Direction, Effect, Engine,
-    FetchId, FetchKind, FetchOutcome, Input, Origin, Outbox, Question, Recovered, Request, RequestToken,
-    Role, Settings,
+    FetchId, FetchKind, FetchOutcome, Input, Origin, Outbox, PeerLink, Question, Request, RequestToken, Role,
+    Settings,
 };
-use rsl_core::format::Record;
-use rsl_core::storage::{
-    CheckpointReader, Directory, MemDisk, RestoreSettings, RestoreTarget, Retention, SaveAnswer, restore,
-};
-use rsl_core::types::{Ballot, Configuration, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
-use rsl_core::wire::{Message, Vote};
+use rsl_core::format::{Progress, Record};
+use rsl_core::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
+use rsl_core::wire::{Header, Message, StatusResponse};
+
+use super::facts::Facts;
+use super::store::{Files, Found, Store};
 
 /// A rule that is weakened, to see that the checker can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +36,11 @@ pub(crate) enum Weakness {
     AcceptsBelowPromise,
     /// A replica that has lost its disk votes at once.
     VotesWhenEmpty,
+    /// No replica stands for election.
+    NeverLeads,
 }
 
-/// What a replica is told; enough to tell it again.
+/// What a replica is told.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
     Message {
@@ -46,11 +49,32 @@ pub(crate) enum Told {
     },
     /// Everything appended is durable.
     Synced,
+    /// The time is this.
+    Time(Instant),
     Promote,
     Request(u64),
+    /// The answer of a member that the next change adds.
+    Introduce(Box<StatusResponse>),
     Change(Vec<u64>),
-    /// Records of the pending transfer, all there will be.
+    /// The next executed decree asks for a checkpoint.
+    Save,
+    /// All records of the pending transfer.
     Fetched(Vec<Record>),
+    /// The checkpoint of the pending transfer.
+    Copied(Vec<u8>),
+    Weaken(Weakness),
+}
+
+/// What a restart finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Remains {
+    /// All that was appended.
+    Appended,
+    /// All that was synced.
+    Synced,
+    /// All files but the logs.
+    NoLogs,
+    Nothing,
 }
 
 pub(crate) fn id(number: u64) -> MemberId {
@@ -106,210 +130,310 @@ fn settings(member: u64) -> Settings {
     }
 }
 
-/// The value of a vote [PROTO-10].
-fn value(vote: &Vote) -> String {
-    let requests: Vec<_> = vote.requests().collect();
-    let members = vote.reconfiguration().map(|set| set.nodes.iter().map(|node| node.id).collect::<Vec<_>>());
-    format!("{requests:?}{members:?}")
-}
-
-/// What an observer knows of a replica, across its restarts.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
-    /// Records on stable storage, and those that a crash may take.
-    pub(crate) durable: Vec<Record>,
-    pub(crate) unsynced: Vec<(AppendSeq, Record)>,
-    /// Values executed, by decree.
-    pub(crate) executed: BTreeMap<u64, String>,
-    /// Configuration, decree, ballot and value of votes that it acknowledged, as proposer by having them durable.
-    pub(crate) acked: BTreeSet<(u32, u64, Ballot, String)>,
-    /// The highest ballot it has spoken for.
-    spoken: Ballot,
-    /// Tokens that came to their end in this run.
-    pub(crate) ended: BTreeSet<u64>,
-    /// What the directory says of a return.
-    pub(crate) return_mark: Option<Position>,
-    /// It has lost its disk, and has promised or voted since.
-    lost: bool,
-    returned: bool,
-    /// The first rule that it broke.
-    pub(crate) broken: Option<String>,
-}
-
-impl Facts {
-    pub(crate) fn lose_disk(&mut self, member: u64) {
-        // Only a primary itself counts its own copy of a vote. If that has not passed yet, nobody will count it.
-        self.acked.retain(|(_, decree, ballot, _)| {
-            ballot.member != id(member) || self.executed.contains_key(decree)
-        });
-        (self.lost, self.return_mark) = (true, None);
-        self.durable.clear();
-        self.unsynced.clear();
-    }
-
-    pub(crate) fn forget_promises(&mut self) {
-        self.spoken = Ballot::EMPTY;
-    }
-
-    /// It holds a vote that was proposed before the one before it was chosen.
-    pub(crate) fn has_overlapping_votes(&self) -> bool {
-        let overlaps = |vote: &Vote| vote.is_linked() && vote.chosen_before() < vote.decree().previous();
-        self.durable.iter().any(|record| matches!(record, Record::Vote(vote) if overlaps(vote)))
-    }
-
-    /// It has spoken for a vote or candidate after it had lost its disk.
-    pub(crate) const fn has_returned(&self) -> bool {
-        self.returned
-    }
-}
-
-/// What a replica starts with.
+/// How a run of a replica begins.
+#[derive(Clone)]
 pub(crate) struct Start {
-    pub(crate) recovered: Recovered,
-    /// The votes before the newest one that are not known to be chosen.
-    unpassed: Vec<Vote>,
-    /// As primary it begins to have several votes in flight.
+    pub(crate) member: u64,
+    /// The set that a founder is started with.
+    pub(crate) first: Option<Arc<MemberSet>>,
+    /// As primary it activates version 7.
     pub(crate) pipelining: bool,
+    pub(crate) weakness: Weakness,
+    pub(crate) now: Instant,
+    /// The number of earlier runs.
+    pub(crate) runs: u64,
+    pub(crate) files: Files,
+    pub(crate) facts: Facts,
+}
+
+/// All that a run of a replica depends on.
+#[derive(Clone)]
+pub(crate) struct Script {
+    start: Arc<Start>,
+    told: Vec<Told>,
+}
+
+impl Script {
+    pub(crate) fn start(&self) -> Start {
+        Start::clone(&self.start)
+    }
+
+    pub(crate) fn replay(&self) -> Replica {
+        let mut replica = Replica::start(Arc::clone(&self.start));
+        self.told.iter().for_each(|told| replica.tell(told.clone()));
+        replica.sent.clear();
+        replica
+    }
+}
+
+/// The newest status queries that have left, by receiver and sender. An inquiry names no sender, so it comes first.
+pub(crate) type Queries = BTreeMap<(u64, MemberId), Message>;
+
+/// A transfer that waits for its source.
+#[derive(Debug)]
+pub(crate) struct Fetch {
+    id: FetchId,
+    pub(crate) source: u64,
+    decree: Decree,
+    kind: FetchKind,
+}
+
+/// An append that is not durable.
+#[derive(Debug)]
+struct Append {
+    record: Record,
+    new_log: Option<Decree>,
+    /// This replica has proposed it.
+    is_own: bool,
 }
 
 /// A running replica.
 pub(crate) struct Replica {
     pub(crate) member: u64,
-    pub(crate) weakness: Weakness,
+    pub(crate) script: Script,
     pub(crate) engine: Engine,
+    pub(crate) facts: Facts,
+    pub(crate) queries: Queries,
+    pub(crate) fetch: Option<Fetch>,
+    /// Messages that have left and were not taken yet, with their receivers.
+    pub(crate) sent: Vec<(u64, Message)>,
+    /// The engine has ended, and wants a restart.
+    pub(crate) has_stopped: bool,
+    weakness: Weakness,
+    now: Instant,
+    store: Store,
     outbox: Outbox,
     peers: Vec<u64>,
     appended: AppendSeq,
-    pub(crate) facts: Facts,
-    /// The newest status query that has left.
-    pub(crate) query: Option<Message>,
-    /// The transfer that waits for its records, with the member it asks.
-    pub(crate) fetch: Option<(FetchId, u64, Message, FetchKind)>,
-    /// Messages that have left and were not taken yet.
-    pub(crate) sent: Vec<(u64, Message)>,
+    unsynced: Vec<Append>,
+    /// The contents of `defunct.txt` and `progress.dat` that wait for the unsynced appends.
+    defunct: Option<u32>,
+    progress: Option<Progress>,
+    return_mark: Option<Position>,
+    saves: bool,
 }
 
-/// Nothing in the model takes time: timers that are not due at once never are.
-const NOW: Instant = Instant(1_000_000_000);
-
 impl Replica {
-    pub(crate) fn start(member: u64, disk: &Start, facts: &Facts) -> Replica {
+    pub(crate) fn start(start: Arc<Start>) -> Replica {
+        let Start { member, weakness, now, .. } = *start;
+        let mut facts = start.facts.clone();
+        let (store, found) = Store::open(id(member), start.first.clone(), &start.files, &mut facts);
+        let Found { mut recovered, unpassed } = found;
+        if weakness == Weakness::ForgetsPromises {
+            recovered.promised = recovered.accepted.ballot();
+        }
+        if weakness == Weakness::VotesWhenEmpty {
+            // As if there had been records.
+            recovered.relearn = None;
+            recovered.logs.iter_mut().for_each(|log| log.len = log.len.max(512));
+        }
+        facts.starts(&recovered);
+        let mut engine = Engine::recover(settings(member), recovered, start.runs * 10 + member, now);
+        engine.restore_votes(unpassed);
+        engine.restore_progress(store.directory.progress().unwrap());
+        engine.allow_pipelining(start.pipelining);
         let mut replica = Replica {
             member,
-            weakness: Weakness::None,
-            engine: Engine::recover(settings(member), disk.recovered.clone(), member, NOW),
+            script: Script { start, told: Vec::new() },
+            return_mark: engine.return_mark(),
+            engine,
+            facts,
+            queries: Queries::new(),
+            fetch: None,
+            sent: Vec::new(),
+            has_stopped: false,
+            weakness,
+            now,
+            store,
             outbox: Outbox::default(),
             peers: Vec::new(),
             appended: AppendSeq(0),
-            facts: facts.clone(),
-            query: None,
-            fetch: None,
-            sent: Vec::new(),
+            unsynced: Vec::new(),
+            defunct: None,
+            progress: None,
+            saves: false,
         };
-        replica.engine.restore_votes(disk.unpassed.clone());
-        replica.engine.allow_pipelining(disk.pipelining);
         replica.turns(Vec::new());
         replica
     }
 
-    /// Everything that decides what it does next, and what is noted of it. Without the engine's chance: while time stands
-    /// still, and with one peer to learn from, it decides nothing.
-    pub(crate) fn key(&self) -> String {
-        let Replica { engine, outbox, facts, query, fetch, .. } = self;
+    /// Ends this run. Gives the beginning of the next one.
+    pub(crate) fn crash(mut self, remains: Remains) -> Start {
+        if remains == Remains::Appended {
+            self.write_log();
+        }
+        let mut files = self.store.files();
+        if remains >= Remains::NoLogs {
+            files.retain(|path, _| remains == Remains::NoLogs && path.extension() != Some("log".as_ref()));
+            self.facts.loses_history(id(self.member));
+        }
+        let Replica { member, weakness, now, facts, script: Script { start, .. }, .. } = self;
+        let (first, pipelining, runs) = (start.first.clone(), start.pipelining, start.runs + 1);
+        Start { member, first, pipelining, weakness, now, runs, files, facts }
+    }
+
+    pub(crate) const fn has_unsynced(&self) -> bool {
+        !self.unsynced.is_empty()
+    }
+
+    /// The hash of everything that decides what it does next, and of the observer's notes. It leaves out the engine's random
+    /// generator: while time stands still, that only chooses among equal sources to learn from.
+    pub(crate) fn key(&self) -> u64 {
+        let Replica { member, engine, facts, queries, fetch, outbox, unsynced, defunct, saves, .. } = self;
         let engine = format!("{engine:?}");
         let (before, chance) = engine.split_once("prng: Prng(").expect("an engine has a generator");
         let (_, after) = chance.split_once(')').expect("it ends");
-        format!("{before}{after}{outbox:?}{facts:?}{query:?}{fetch:?}")
+        let rest = format!(
+            "{facts:?}{queries:?}{fetch:?}{outbox:?}{unsynced:?}{:?}",
+            (self.weakness, self.progress)
+        );
+        let mut hasher = DefaultHasher::new();
+        (member, before, after, rest, defunct, saves, self.store.files()).hash(&mut hasher);
+        hasher.finish()
     }
 
-    /// Tells it one thing and performs what it wants done, until it rests. A panic is a broken rule.
-    pub(crate) fn tell(&mut self, told: &Told) {
-        let done = catch_unwind(AssertUnwindSafe(|| self.give(told)));
+    /// What this replica sends for a transfer of another one.
+    pub(crate) fn serve(&self, fetch: &Fetch) -> Told {
+        match fetch.kind {
+            FetchKind::Votes => Told::Fetched(self.store.records_from(fetch.decree)),
+            FetchKind::Checkpoint { .. } => Told::Copied(self.store.checkpoint(fetch.decree)),
+        }
+    }
+
+    /// What a primary hears at the learn port of this replica before it adds it to the set.
+    pub(crate) fn introduction(mut self) -> Told {
+        let (connection, address) = (ConnectionId(0), SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
+        let from = Origin { connection, direction: Direction::Learn, address };
+        self.turns(vec![Input::Message {
+            from,
+            message: Engine::question_for_newcomers(ProtocolVersion::V6),
+        }]);
+        match self.sent.pop() {
+            Some((0, Message::StatusResponse(answer))) => Told::Introduce(Box::new(answer)),
+            other => panic!("no answer at the learn port: {other:?}"),
+        }
+    }
+
+    /// Tells it one thing and performs its effects, until it rests. A panic is a broken rule.
+    pub(crate) fn tell(&mut self, told: Told) {
+        self.script.told.push(told.clone());
+        let done = catch_unwind(AssertUnwindSafe(|| {
+            let inputs = self.inputs(told);
+            self.turns(inputs);
+        }));
         if let Err(panic) = done {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            self.breaks(format!("panic: {}", text.unwrap_or_default()));
+            self.facts.breaks(format!("panic: {}", text.unwrap_or_default()));
         }
     }
 
-    fn give(&mut self, told: &Told) {
-        let inputs = match told {
+    fn inputs(&mut self, told: Told) -> Vec<Input> {
+        match told {
             Told::Message { from, message } => {
-                self.acknowledge_anyway(*from, message);
-                let address = SocketAddrV4::new(ip(*from), 50000);
-                let connection = ConnectionId(*from);
-                vec![Input::Message {
-                    from: Origin { connection, direction: Direction::Inbound, address },
-                    message: Message::clone(message),
-                }]
+                self.acknowledge_anyway(from, &message);
+                vec![arrival(from, *message)]
             }
             Told::Synced => {
-                let through = self.appended;
-                for (_, record) in std::mem::take(&mut self.facts.unsynced) {
-                    self.note_durable(&record);
-                    self.facts.durable.push(record);
-                }
-                for (to, message) in self.outbox.appended(through) {
+                self.write_log();
+                for (to, message) in self.outbox.appended(self.appended) {
                     self.leave(to, message);
                 }
-                vec![Input::Appended { through }]
+                vec![Input::Appended { through: self.appended }]
+            }
+            Told::Time(now) => {
+                self.now = now;
+                vec![Input::Links(self.peers.iter().copied().map(link).collect())]
             }
             Told::Promote => vec![Input::Command(Command::AttemptPromotion)],
             Told::Request(value) => {
-                let payload = Bytes::from(format!("request {value}"));
-                let token = RequestToken(*value);
+                let (payload, token) = (Bytes::from(format!("request {value}")), RequestToken(value));
                 let request = Request { payload, token, exclusive: false, last_decree: false };
                 vec![Input::Command(Command::Replicate(vec![request]))]
             }
+            Told::Introduce(answer) => {
+                self.engine.introduce(&answer);
+                Vec::new()
+            }
             Told::Change(set) => {
-                let members = members(set.iter().copied());
-                vec![Input::Command(Command::ChangeConfiguration { members, token: ChangeToken(99) })]
+                let token = ChangeToken(1000 + self.script.told.len() as u64);
+                vec![Input::Command(Command::ChangeConfiguration { members: members(set), token })]
+            }
+            Told::Save => {
+                self.saves = true;
+                Vec::new()
             }
             Told::Fetched(records) => {
-                let Some((fetch, _, _, kind)) = self.fetch.take() else { return };
-                let empty = records.is_empty();
-                let outcome = match kind {
-                    FetchKind::Votes => FetchOutcome::VotesEnded { empty },
-                    FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
-                };
-                vec![Input::Fetched { fetch, records: records.clone() }, Input::FetchEnded { fetch, outcome }]
+                let fetch = self.fetch.take().expect("a transfer is pending").id;
+                let outcome = FetchOutcome::VotesEnded { empty: records.is_empty() };
+                vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]
             }
-        };
-        self.turns(inputs);
+            Told::Copied(bytes) => {
+                let fetch = self.fetch.take().expect("a transfer is pending");
+                vec![Input::FetchEnded { fetch: fetch.id, outcome: self.store.copy(fetch.kind, &bytes) }]
+            }
+            Told::Weaken(weakness) => {
+                self.weakness = weakness;
+                Vec::new()
+            }
+        }
+    }
+
+    fn write_log(&mut self) {
+        for Append { record, new_log, is_own } in std::mem::take(&mut self.unsynced) {
+            self.store.log.append(&record, new_log).unwrap();
+            self.facts.logs(&record);
+            if let (Record::Vote(vote), true) = (&record, is_own) {
+                self.facts.acknowledges(vote);
+            }
+        }
+        self.store.log.flush().unwrap();
+        if let Some(number) = self.defunct.take() {
+            self.store.directory.write_defunct(number).unwrap();
+        }
+        if let Some(progress) = self.progress.take() {
+            self.store.directory.keep_progress(&progress).unwrap();
+        }
     }
 
     fn turns(&mut self, mut inputs: Vec<Input>) {
-        loop {
+        for _ in 0..100 {
             let mut effects = Vec::new();
-            self.engine.turn(NOW, std::mem::take(&mut inputs), &mut effects);
-            self.facts.return_mark = self.engine.return_mark();
+            self.engine.turn(self.now, std::mem::take(&mut inputs), &mut effects);
+            if self.return_mark != self.engine.return_mark() {
+                self.return_mark = self.engine.return_mark();
+                self.store.directory.keep_return_mark(self.return_mark).unwrap();
+            }
+            let appended = self.appended;
             for effect in effects {
                 self.perform(effect, &mut inputs);
             }
-            if inputs.is_empty() && self.engine.deadline().is_none_or(|due| due > NOW) {
+            if self.appended > appended {
+                self.progress = self.engine.take_progress().or(self.progress);
+            }
+            if self.defunct.is_some() && !self.has_unsynced() {
+                self.write_log();
+            }
+            self.facts.has_status(&self.engine.status());
+            if inputs.is_empty() && self.engine.deadline().is_none_or(|due| due > self.now) {
                 return;
             }
         }
+        self.facts.breaks("the engine does not come to rest".to_owned());
     }
 
     fn perform(&mut self, effect: Effect, inputs: &mut Vec<Input>) {
         match effect {
-            Effect::Append { seq, record, .. } => {
+            Effect::Append { seq, record, new_log } => {
                 self.appended = seq;
-                if let (Weakness::QuorumOfOne, Record::Vote(vote)) = (self.weakness, &record)
-                    && vote.ballot().member == id(self.member)
-                    && let Some(peer) = self.peers.first()
-                {
-                    let mut header = *vote.header();
-                    (header.member, header.checksum) = (id(*peer), 0);
-                    let address = SocketAddrV4::new(ip(*peer), 50000);
-                    let connection = ConnectionId(*peer);
-                    inputs.push(Input::Message {
-                        from: Origin { connection, direction: Direction::Inbound, address },
-                        message: Message::VoteAccepted(header),
-                    });
+                // A member that has lost its logs learns its own earlier votes.
+                let is_own = record.position().ballot.member == id(self.member)
+                    && self.engine.role() != Role::Initializing;
+                if let (Weakness::QuorumOfOne, Record::Vote(vote), true) = (self.weakness, &record, is_own) {
+                    let peer = self.peers[0];
+                    inputs.push(arrival(peer, acknowledgement(peer, vote.header())));
                 }
-                self.facts.unsynced.push((seq, record));
+                self.unsynced.push(Append { record, new_log, is_own });
             }
             Effect::Send { to, message, after } => {
                 let after = after.filter(|_| self.weakness != Weakness::NoGate);
@@ -322,195 +446,95 @@ impl Replica {
                 self.peers = others.filter(|other| *other != self.member).collect();
             }
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
-                inputs.push(Input::Answered { question, answer: Answer::MayLead(Some(Bytes::new())) });
+                let cookie = (self.weakness != Weakness::NeverLeads).then(Bytes::new);
+                inputs.push(Input::Answered { question, answer: Answer::MayLead(cookie) });
             }
             Effect::Apply(apply) => self.apply(apply, inputs),
             Effect::Fetch { fetch, from, request, kind } => {
-                self.fetch = Some((fetch, u64::from(from.ip().octets()[3]), request, kind));
+                let (source, decree) = (u64::from(from.ip().octets()[3]), request.header().decree);
+                self.fetch = Some(Fetch { id: fetch, source, decree, kind });
             }
-            Effect::CancelFetch(fetch) => drop(self.fetch.take_if(|(pending, ..)| *pending == fetch)),
+            Effect::CancelFetch(fetch) => drop(self.fetch.take_if(|pending| pending.id == fetch)),
+            Effect::PersistMembers(request) => {
+                self.store.save(id(self.member), &request, false);
+                inputs
+                    .push(Input::MembersPersisted { members: request.configuration.members, written: true });
+            }
+            Effect::PersistDefunct { through, .. } => self.defunct = Some(through),
+            Effect::CleanUp { serve_from } => self.store.log.index().trim(serve_from),
+            Effect::Stop(_) => self.has_stopped = true,
             Effect::Ask { .. }
-            | Effect::Stop(_)
             | Effect::Disconnect(_)
-            | Effect::PersistMembers(_)
             | Effect::BootstrapEnded { .. }
-            | Effect::CleanUp { .. }
-            | Effect::PersistDefunct { .. }
             | Effect::Voted { .. }
             | Effect::Report(_) => {}
         }
     }
 
     fn apply(&mut self, apply: Apply, inputs: &mut Vec<Input>) {
-        let mut ended = Vec::new();
         match apply {
             Apply::Execute { vote, tokens, change } => {
-                let decree = vote.decree();
-                let before = self.facts.executed.insert(decree.0, value(&vote));
-                if before.is_some_and(|before| before != value(&vote)) {
-                    self.breaks(format!("PROTO-12: executes two values at {decree}"));
-                }
-                ended.extend(tokens.iter().map(|token| token.0));
-                ended.extend(change.map(|token| token.0));
-                inputs.push(Input::Executed { decree, save_state: false });
+                self.facts.executes(&vote);
+                let tokens = tokens.iter().map(|token| token.0).chain(change.map(|token| token.0));
+                tokens.for_each(|token| self.facts.returns_token(token));
+                inputs.push(Input::Executed {
+                    decree: vote.decree(),
+                    save_state: std::mem::take(&mut self.saves),
+                });
             }
-            Apply::Abort { token, .. } => ended.push(token.0),
-            Apply::AbortChange { token, .. } => ended.push(token.0),
+            Apply::Abort { token, .. } => self.facts.returns_token(token.0),
+            Apply::AbortChange { token, .. } => self.facts.returns_token(token.0),
+            Apply::Save(request) => {
+                inputs.push(Input::Saved(self.store.save(id(self.member), &request, true)))
+            }
             _ => {}
-        }
-        for token in ended {
-            if !self.facts.ended.insert(token) {
-                self.breaks(format!("HARD-557: token {token} comes back twice"));
-            }
         }
     }
 
     fn leave(&mut self, to: Destination, message: Message) {
-        match &message {
-            // Their rounds are one step of the model.
-            Message::StatusQuery(_) => return self.query = Some(message),
-            Message::VoteAccepted(header) => {
-                let position = header.position();
-                let held = self.durable_vote(position).map(value);
-                self.speak(position.ballot, "VoteAccepted");
-                match held {
-                    Some(value) => {
-                        let ack = (header.configuration, position.decree.0, position.ballot, value);
-                        self.facts.acked.insert(ack);
-                    }
-                    None => self.breaks(format!("PROTO-16: acknowledges {position}, which is not durable")),
-                }
+        // Through real bytes.
+        let message = Message::decode(&message.encode().unwrap()).unwrap();
+        self.facts.sends(id(self.member), &message);
+        let receivers = match to {
+            Destination::AllPeers => self.peers.clone(),
+            Destination::Peer(peer) => vec![number(peer)],
+            Destination::Connection(connection) => vec![connection.0],
+        };
+        for receiver in receivers {
+            if let Message::StatusQuery(query) = &message {
+                self.queries.insert((receiver, query.member), message.clone());
             }
-            Message::PrepareAccepted(promise) => {
-                let ballot = promise.header.ballot;
-                self.speak(ballot, "PrepareAccepted");
-                if !self.facts.durable.iter().any(|record| record.position().ballot >= ballot) {
-                    self.breaks(format!("PROTO-15: promises {ballot}, which is not durable"));
-                }
-            }
-            Message::Vote(vote) => {
-                let ballot = vote.ballot();
-                if ballot.member != id(self.member)
-                    || !self.facts.durable.iter().any(|record| record.position().ballot >= ballot)
-                {
-                    self.breaks(format!("PROTO-7: proposes under {ballot}"));
-                }
-            }
-            _ => {}
-        }
-        match to {
-            Destination::AllPeers => {
-                self.sent.extend(self.peers.iter().map(|peer| (*peer, message.clone())));
-            }
-            Destination::Peer(peer) => self.sent.push((number(peer), message)),
-            Destination::Connection(connection) => self.sent.push((connection.0, message)),
+            self.sent.push((receiver, message.clone()));
         }
     }
 
-    fn speak(&mut self, ballot: Ballot, what: &str) {
-        self.facts.returned |= self.facts.lost;
-        if ballot < self.facts.spoken {
-            self.breaks(format!("PROTO-17: {what} for {ballot} after {}", self.facts.spoken));
-        }
-        self.facts.spoken = self.facts.spoken.max(ballot);
-    }
-
-    fn note_durable(&mut self, record: &Record) {
-        if let Record::Vote(vote) = record
-            && vote.ballot().member == id(self.member)
-            && vote.header().member == id(self.member)
-        {
-            let ack = (vote.header().configuration, vote.decree().0, vote.ballot(), value(vote));
-            self.facts.acked.insert(ack);
-        }
-    }
-
-    fn breaks(&mut self, rule: String) {
-        self.facts.broken.get_or_insert(rule);
-    }
-
-    fn durable_vote(&self, position: Position) -> Option<&Vote> {
-        self.facts.durable.iter().rev().find_map(|record| match record {
-            Record::Vote(vote) if vote.position() == position => Some(vote),
-            _ => None,
-        })
-    }
-
-    /// [`Weakness::AcceptsBelowPromise`]: what the engine refuses is acknowledged past it.
+    /// [`Weakness::AcceptsBelowPromise`]: acknowledges what the engine refuses.
     fn acknowledge_anyway(&mut self, from: u64, message: &Message) {
-        let Message::Vote(vote) = message else { return };
+        let (Weakness::AcceptsBelowPromise, Message::Vote(vote)) = (self.weakness, message) else { return };
         let status = self.engine.status();
-        let low = vote.ballot() < status.promised && vote.header().configuration == status.configuration;
-        if self.weakness == Weakness::AcceptsBelowPromise && low {
-            let mut header = *vote.header();
-            (header.member, header.checksum) = (id(self.member), 0);
-            let ack = (header.configuration, vote.decree().0, vote.ballot(), value(vote));
-            self.facts.acked.insert(ack);
-            self.sent.push((from, Message::VoteAccepted(header)));
+        if vote.ballot() < status.promised && vote.header().configuration == status.configuration {
+            self.facts.counts_as_acknowledged(vote);
+            self.sent.push((from, acknowledgement(self.member, vote.header())));
         }
     }
-
-    /// The records a FetchVotes of `request` brings: from the newest vote of its decree on.
-    pub(crate) fn serve(&self, request: &Message) -> Vec<Record> {
-        let decree = request.header().decree;
-        let is_it = |record: &Record| matches!(record, Record::Vote(vote) if vote.decree() == decree);
-        let first = self.facts.durable.iter().rposition(is_it);
-        first.map(|first| self.facts.durable[first..].to_vec()).unwrap_or_default()
-    }
-
-    pub(crate) fn is_initializing(&self) -> bool {
-        self.engine.role() == Role::Initializing
-    }
 }
 
-struct NoApplication;
-
-impl RestoreTarget for NoApplication {
-    fn load(&mut self, _: Option<&mut CheckpointReader>) -> bool {
-        true
-    }
-
-    fn execute(&mut self, _: &Vote) -> bool {
-        false
-    }
-
-    fn reconfigured(&mut self, _: &Configuration) {}
-
-    fn save(&mut self, _: &mut dyn Write) -> SaveAnswer {
-        SaveAnswer::Refused
-    }
+fn arrival(from: u64, message: Message) -> Input {
+    let (connection, address) = (ConnectionId(from), SocketAddrV4::new(ip(from), 50000));
+    Input::Message { from: Origin { connection, direction: Direction::Inbound, address }, message }
 }
 
-/// What the production restart finds after the production log writer has written these records.
-pub(crate) fn restart(member: u64, set: &Arc<MemberSet>, records: &[Record], weakness: Weakness) -> Start {
-    let path = Path::new("data");
-    let disk = MemDisk::with_directory(path);
-    let settings = RestoreSettings {
-        member: id(member),
-        version: ProtocolVersion::V6,
-        initial_members: Some(Arc::clone(set)),
-        retention: Retention::default(),
-        refuse_damaged_tail: false,
-        zeroes_ahead: 0,
-    };
-    let start = || {
-        let directory = Directory::open(Arc::new(disk.clone()), path).unwrap();
-        restore(&directory, &settings, &mut NoApplication).unwrap()
-    };
-    let mut log = start().log;
-    for record in records {
-        log.append(record, None).unwrap();
+fn acknowledgement(member: u64, vote: &Header) -> Message {
+    Message::VoteAccepted(Header { member: id(member), checksum: 0, ..*vote })
+}
+
+fn link(peer: u64) -> PeerLink {
+    PeerLink {
+        ip: ip(peer),
+        learn_port: 20001,
+        member: id(peer),
+        connected: true,
+        unsent: 0,
+        last_send: None,
     }
-    log.flush().unwrap();
-    drop(log);
-    let restored = start();
-    let (unpassed, mut recovered) = (restored.unpassed_votes().unwrap(), restored.recovered);
-    if weakness == Weakness::ForgetsPromises {
-        recovered.promised = recovered.accepted.ballot();
-    }
-    if weakness == Weakness::VotesWhenEmpty {
-        // As if there had been records.
-        recovered.logs.iter_mut().for_each(|log| log.len = log.len.max(512));
-    }
-    Start { recovered, unpassed, pipelining: false }
 }
