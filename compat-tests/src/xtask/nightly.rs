@@ -22,7 +22,7 @@ const SEEDS: u64 = 20_000;
 /// How the names of the tests in [`optimised_tests`] begin.
 const OPTIMISED: &str = "nightly_";
 /// The programs of `rsl-core/tests` that have such tests.
-const OPTIMISED_PROGRAMS: [&str; 2] = ["checked_load", "model_check"];
+const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
 
 /// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
 /// passed.
@@ -69,7 +69,7 @@ fn long_tests() -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// The large model checks and the checked load, which need speed.
+/// The large model checks, which need speed.
 fn optimised_tests() -> Result<Outcome> {
     let mut command = optimised::tests();
     command.args(OPTIMISED_PROGRAMS.iter().flat_map(|program| ["--test", program]));

@@ -290,6 +290,15 @@ impl Setup {
         self
     }
 
+    /// For tests in one process, whose replicas have no trunks between them: this one uses trunks as if it ran in another process,
+    /// among many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trunks_of_another_process(mut self) -> Setup {
+        self.trunks = Trunks::of_busy_process().ok();
+        self
+    }
+
     /// Lets two threads of the replica look for work all the time, so that a request never waits until one wakes up. **Each takes a
     /// whole processor**, also while nothing happens: name processors that nothing else uses, or none to leave the choice to the
     /// system. It pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads

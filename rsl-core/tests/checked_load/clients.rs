@@ -1,134 +1,177 @@
-//! Clients that check every answer.
-//!
-//! Each writer has a key of its own and writes 1, 2, 3, ... Each reader has a member of its own. A value counts as known when its
-//! write was answered, or when a read has returned it. A read that begins later, at any member, must not return an older one.
+//! Writers and readers that record their calls. Some of them poll their futures late, and some drop them.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
 
 use rsl_core::replicated::{ReadError, RequestId, WriteError};
 use tokio::task::JoinSet;
 
-use crate::members::{Members, PAUSE};
-use crate::store::Set;
+use crate::history::{Call, History};
+use crate::members::{Handle, Members, PAUSE};
+use crate::store::{Add, KEYS};
 
-const WRITERS: u64 = 6;
-/// Readers of each member.
-const READERS: usize = 2;
-/// What writers, and members, finish between two changes of the set.
-const CALLS: u64 = 50;
+/// What each steady writer, and the steady reader of each member, finishes between two faults.
+const CALLS: u64 = 15;
+/// The longest time for which a future is not polled.
+const LATE: Duration = Duration::from_millis(400);
+
+/// How a client treats its calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// Awaits them. A writer repeats `write_once` until it has an answer.
+    Steady,
+    /// Like `Steady`, but polls them [`late`].
+    Late,
+    /// A writer that drops each call after its first poll, and repeats it.
+    Impatient,
+    /// A writer that calls `write`, and never repeats a command.
+    Unnumbered,
+}
+
+const WRITERS: [Habit; 6] =
+    [Habit::Steady, Habit::Steady, Habit::Steady, Habit::Late, Habit::Impatient, Habit::Unnumbered];
+/// Those of each member.
+const READERS: [Habit; 3] = [Habit::Steady, Habit::Late, Habit::Late];
 
 /// What the clients of a set share.
 pub(crate) struct Clients {
     members: Arc<Members>,
-    /// The newest known value of each key.
-    known: BTreeMap<u64, AtomicU64>,
+    pub(crate) history: History,
+    /// The answered writes of steady writers.
+    writes: AtomicU64,
     /// How many reads each member has answered.
-    reads: BTreeMap<u16, AtomicU64>,
+    reads: BTreeMap<u8, AtomicU64>,
     stop: AtomicBool,
 }
 
 impl Clients {
-    /// `ids` are the members that run at some time. A client that finds a fault panics; the others end with [`stop`](Self::stop).
-    pub(crate) fn start(members: &Arc<Members>, ids: &[u16]) -> (Arc<Clients>, JoinSet<()>) {
+    /// `ids` are the members that run at some time. The clients end with [`stop`](Self::stop), or panic at an unexpected error.
+    pub(crate) fn start(members: &Arc<Members>, ids: &[u8]) -> (Arc<Clients>, JoinSet<()>) {
         let clients = Arc::new(Clients {
             members: Arc::clone(members),
-            known: (0..WRITERS).map(|key| (key, AtomicU64::new(0))).collect(),
+            history: History::default(),
+            writes: AtomicU64::new(0),
             reads: ids.iter().map(|id| (*id, AtomicU64::new(0))).collect(),
             stop: AtomicBool::new(false),
         });
-        let mut tasks = JoinSet::new();
-        for key in 0..WRITERS {
+        let (mut tasks, mut numbers) = (JoinSet::new(), 0..);
+        for (habit, client) in WRITERS.into_iter().zip(&mut numbers) {
             let clients = Arc::clone(&clients);
-            tasks.spawn(async move { clients.write_all(key).await });
+            tasks.spawn(async move { clients.write_all(client, habit).await });
         }
-        for (id, first_key) in ids.iter().flat_map(|id| (0..READERS).map(|reader| (*id, reader))) {
+        for ((id, habit), client) in ids.iter().flat_map(|id| READERS.map(|habit| (*id, habit))).zip(numbers)
+        {
             let clients = Arc::clone(&clients);
-            tasks.spawn(async move { clients.read_at(id, first_key).await });
+            tasks.spawn(async move { clients.read_all(client, habit, id).await });
         }
         (clients, tasks)
     }
 
-    /// Waits until every writer has written more, and each of these members has answered more reads.
-    pub(crate) async fn progress(&self, ids: &[u16]) {
-        let Clients { known, reads, .. } = self;
-        let counts = || known.values().chain(ids.iter().map(|id| &reads[id])).map(load);
-        let goals: Vec<u64> = counts().map(|count| count + CALLS).collect();
-        while counts().zip(&goals).any(|(count, goal)| count < *goal) {
+    /// Waits until more writes are answered, and each of these members has answered more reads. Only a member that votes answers.
+    pub(crate) async fn progress(&self, ids: &[u8]) {
+        let reads = ids.iter().map(|id| (&self.reads[id], CALLS));
+        let counts = reads.chain([(&self.writes, 3 * CALLS)]);
+        let goals: Vec<_> =
+            counts.map(|(count, more)| (count, count.load(Ordering::SeqCst) + more)).collect();
+        while goals.iter().any(|(count, goal)| count.load(Ordering::SeqCst) < *goal) {
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Ends the clients, and returns the last value of each key.
-    pub(crate) async fn stop(&self, mut tasks: JoinSet<()>) -> Vec<u64> {
+    /// Ends the clients. Then reads all keys at every member, so that the history shows a lost last write too.
+    pub(crate) async fn stop(&self, mut tasks: JoinSet<()>) {
         self.stop.store(true, Ordering::SeqCst);
         while let Some(ended) = tasks.join_next().await {
             ended.unwrap();
         }
-        self.known.values().map(load).collect()
-    }
-
-    fn runs(&self) -> bool {
-        !self.stop.load(Ordering::SeqCst)
-    }
-
-    async fn write_all(&self, key: u64) {
-        for value in 1.. {
-            if !self.runs() {
-                return;
+        for (_, member) in self.members.all() {
+            member.ready().await.unwrap();
+            for key in 0..KEYS {
+                self.read(0, Habit::Steady, &member, key).await.unwrap();
             }
-            // The answer is the value before: no write is lost, and none is applied twice.
-            assert_eq!(self.write(Set { key, value }).await, value - 1, "key {key}");
-            self.known[&key].fetch_max(value, Ordering::SeqCst);
         }
     }
 
-    /// Writes at the leader until there is an answer.
-    async fn write(&self, command: Set) -> u64 {
-        let id = RequestId { client: command.key, number: command.value };
+    /// The keys of a client's calls, until the clients end.
+    fn keys(&self, client: u16) -> impl Iterator<Item = u8> {
+        (0..KEYS).cycle().skip(client.into()).take_while(|_| !self.stop.load(Ordering::SeqCst))
+    }
+
+    async fn write_all(&self, client: u16, habit: Habit) {
+        for (number, key) in (1..).zip(self.keys(client)) {
+            let id = RequestId { client: client.into(), number };
+            let add = Add { key, amount: number * WRITERS.len() as u64 + id.client, padding: 0 };
+            let began = self.history.now();
+            let before = self.write(habit, id, add).await;
+            self.history.record(client, began, Call::Write { add, before });
+            self.writes.fetch_add((habit == Habit::Steady).into(), Ordering::SeqCst);
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Writes at a leader. `None` if the outcome stays unknown.
+    async fn write(&self, habit: Habit, id: RequestId, add: Add) -> Option<u64> {
+        use WriteError::{Busy, NotLeader, Stopped, Unknown};
         loop {
-            let (leader, handle) = self.members.leader().await;
-            match handle.write_once(id, &command).await {
-                Ok(before) => return before,
-                Err(
-                    WriteError::NotLeader(_)
-                    | WriteError::Unknown(_)
-                    | WriteError::Busy
-                    | WriteError::Stopped,
-                ) => {}
-                Err(error) => panic!("member {leader}, {command:?}: {error}"),
+            let (leader, member) = self.members.leader().await;
+            let outcome = match habit {
+                Habit::Steady => member.write_once(id, &add).await,
+                Habit::Late => late(&member, member.write_once(id, &add)).await,
+                Habit::Impatient => {
+                    drop(poll_once(pin!(member.write_once(id, &add))).await);
+                    member.write_once(id, &add).await
+                }
+                Habit::Unnumbered => member.write(&add).await,
+            };
+            match outcome {
+                Ok(before) => return Some(before),
+                Err(Unknown(_)) if habit == Habit::Unnumbered => return None,
+                Err(NotLeader(_) | Unknown(_) | Busy | Stopped) => tokio::time::sleep(PAUSE).await,
+                Err(error) => panic!("member {leader}, {id:?}: {error}"),
+            }
+        }
+    }
+
+    /// Reads at a member, whenever that runs.
+    async fn read_all(&self, client: u16, habit: Habit, id: u8) {
+        for key in self.keys(client) {
+            if let Some(member) = self.members.find(id) {
+                match self.read(client, habit, &member, key).await {
+                    Ok(()) => drop(self.reads[&id].fetch_add(1, Ordering::SeqCst)),
+                    // It is restarted, cut off, or no member.
+                    Err(ReadError::Stopped | ReadError::TimedOut) => {}
+                    Err(error) => panic!("member {id}: {error}"),
+                }
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Reads one key after the other at a member, whenever that runs.
-    async fn read_at(&self, id: u16, first_key: usize) {
-        for key in (0..WRITERS).cycle().skip(first_key) {
-            if !self.runs() {
-                return;
-            }
-            let known = &self.known[&key];
-            let newest = load(known);
-            let read = match self.members.find(id) {
-                Some(member) => member.read(|store| store.get(key)).await,
-                None => Err(ReadError::Stopped),
-            };
-            match read {
-                Ok(value) => {
-                    assert!(value >= newest, "member {id}, key {key}: {value} after {newest}");
-                    known.fetch_max(value, Ordering::SeqCst);
-                    self.reads[&id].fetch_add(1, Ordering::SeqCst);
-                }
-                // It is restarted, or is no member.
-                Err(ReadError::Stopped | ReadError::TimedOut) => tokio::time::sleep(PAUSE).await,
-                Err(error) => panic!("member {id}: {error}"),
-            }
-        }
+    async fn read(&self, client: u16, habit: Habit, member: &Handle, key: u8) -> Result<(), ReadError> {
+        let began = self.history.now();
+        let read = member.read(|store| store.get(key));
+        let sum = if habit == Habit::Late { late(member, read).await } else { read.await }?;
+        self.history.record(client, began, Call::Read { key, sum });
+        Ok(())
     }
 }
 
-fn load(count: &AtomicU64) -> u64 {
-    count.load(Ordering::SeqCst)
+async fn poll_once<F: Future + Unpin>(mut call: F) -> Poll<F::Output> {
+    poll_fn(|context| Poll::Ready(pin!(&mut call).poll(context))).await
+}
+
+/// Begins a call, and polls it again at the worst moment: when the member has just loaded its state anew.
+async fn late<T>(member: &Handle, call: impl Future<Output = T>) -> T {
+    let (mut call, mut progress) = (pin!(call), member.watch());
+    let run = progress.borrow().run;
+    if let Poll::Ready(result) = poll_once(&mut call).await {
+        return result;
+    }
+    drop(tokio::time::timeout(LATE, progress.wait_for(|progress| progress.run != run)).await);
+    call.await
 }

@@ -1,123 +1,218 @@
-//! The async API under a load that checks every answer, while the set grows, shrinks and restarts member by member.
+//! The async API under load and faults, with all that no simulator runs: threads, sockets, trunks, journal and TLS. The history of
+//! its clients must be linearizable.
 //!
 //! | file | job |
 //! |---|---|
 //! | `store.rs` | the replicated application |
 //! | `members.rs` | the members, which all run in this process |
-//! | `clients.rs` | writers and readers, and what they check |
-
-#![allow(clippy::disallowed_methods, reason = "a test reads the clock")]
+//! | `network.rs` | partitions |
+//! | `clients.rs` | writers and readers |
+//! | `history.rs` | what they have seen, and its check |
 
 mod clients;
+mod history;
 mod members;
+mod network;
 mod store;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clients::Clients;
-use members::{Members, member};
+use members::{FOUNDERS, IDS, Members, Options, PAUSE};
+use network::Cut;
+use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
 use rsl_core::replicated::restore_backup;
+use store::Add;
 
 /// A call that never ends fails the test.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_secs(240);
 
-/// Prints what comes next, with the time. Seen when the test fails.
-struct Steps(Instant);
-
-impl Steps {
-    fn next(&self, what: &str) {
-        println!("{:6.2} s: {what}", self.0.elapsed().as_secs_f64());
-    }
+/// Each member has its own threads, and all connections have TLS.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linearizable_with_own_threads_and_tls() {
+    let run = Run::new("tls", 21_000);
+    let certified = rcgen::generate_simple_self_signed(["member".to_owned()]).unwrap();
+    let pem = certified.cert.pem() + &certified.signing_key.serialize_pem();
+    std::fs::write(run.directory.join("member.pem"), pem).unwrap();
+    let tls = Tls::plain();
+    tls.set_source(CertificateSource::Directory(run.directory.clone())).unwrap();
+    tls.set_thumbprints(Some(&Thumbprint::sha1(certified.cert.der()).to_string()), None, false, false)
+        .unwrap();
+    run.check(Cut::Hold, Arc::new(move |setup| setup.shared_threads(false).tls(tls.clone()))).await;
 }
 
-/// No answered write is lost, and no read is older than what was known before it.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: cargo xtask nightly"]
-async fn nightly_answers_hold_while_the_set_changes() {
-    let directory = std::env::temp_dir().join(format!("rsl-checked-load-{}", std::process::id()));
-    std::fs::create_dir(&directory).unwrap();
-    let steps = Steps(Instant::now());
-    let set = Arc::new(Members::start(&directory, &[1, 2, 3]).await);
-    let (clients, mut tasks) = Clients::start(&set, &[1, 2, 3, 4, 5]);
-    tokio::select! {
-        () = change(&set, &clients, &steps) => {}
-        Some(ended) = tasks.join_next() => panic!("a client has ended: {ended:?}"),
-        () = tokio::time::sleep(PATIENCE) => panic!("a step does not end"),
+/// The members share threads and a journal, and have several votes in flight.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linearizable_with_journal_and_pipelining() {
+    let run = Run::new("journal", 21_100);
+    let journal = run.directory.join("journal");
+    run.check(Cut::Hold, Arc::new(move |setup| setup.journal(&journal).pipelining(true))).await;
+}
+
+/// The packets of the members take trunks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linearizable_with_trunks() {
+    let run = Run::new("trunks", 21_200);
+    let has_lanes = |line: &str| line.starts_with("rsl_lanes{") && !line.ends_with(" 0");
+    let lanes = async {
+        while !tokio::task::spawn_blocking(rsl_core::metrics::text).await.unwrap().lines().any(has_lanes) {
+            tokio::time::sleep(20 * PAUSE).await;
+        }
+    };
+    let check =
+        run.check(Cut::Close, Arc::new(|setup| setup.shared_threads(true).trunks_of_another_process()));
+    tokio::join!(tokio::time::timeout(PATIENCE, lanes), check).0.expect("packets take a trunk");
+}
+
+/// The run of one test.
+struct Run {
+    /// It stays when the test fails.
+    directory: PathBuf,
+    /// The first of a hundred ports.
+    port: u16,
+    began: Instant,
+}
+
+impl Run {
+    fn new(name: &str, port: u16) -> Run {
+        let directory = std::env::temp_dir().join(format!("rsl-checked-load-{name}-{}", std::process::id()));
+        std::fs::create_dir(&directory).unwrap();
+        Run { directory, port, began: Instant::now() }
     }
 
-    steps.next("compare");
-    let last = clients.stop(tasks).await;
-    let state = set.get(3).read(Clone::clone).await.unwrap();
-    assert_eq!((0..).zip(&last).map(|(key, _)| state.get(key)).collect::<Vec<_>>(), last);
-    assert_eq!(state.writes, last.iter().sum(), "each write is applied once");
-    for (id, member) in set.all() {
-        assert_eq!(member.read(Clone::clone).await.unwrap(), state, "member {id}");
+    /// Prints what comes next, with the time. Seen when the test fails.
+    fn step(&self, what: &str) {
+        println!("{:6.2} s: {what}", self.began.elapsed().as_secs_f64());
     }
-    steps.next("restore a backup");
-    let copy = restored(&set, &directory).await;
-    for (id, member) in copy.all() {
-        assert_eq!(member.read(Clone::clone).await.unwrap(), state, "member {id}");
+
+    /// `cut` is how the leader is cut off.
+    async fn check(&self, cut: Cut, options: Options) {
+        let set = Arc::new(Members::new(&self.directory.join("set"), self.port, Arc::clone(&options)).await);
+        let all = async {
+            for id in FOUNDERS {
+                set.run(id).await;
+            }
+            let (clients, mut tasks) = Clients::start(&set, &IDS);
+            let faults = async {
+                clients.progress(&FOUNDERS).await;
+                self.hand_over(&set, &clients).await;
+                self.partition(&set, &clients, cut).await;
+                self.replace_members(&set, &clients).await;
+            };
+            tokio::select! {
+                () = faults => {}
+                Some(ended) = tasks.join_next() => panic!("a client has ended: {ended:?}"),
+            }
+            clients.stop(tasks).await;
+            self.step("restore a backup");
+            restore(&set, &self.directory, self.port + 2, options).await;
+            clients
+        };
+        let clients = tokio::time::timeout(PATIENCE, all).await.expect("the last step ends");
+        self.step("check the history");
+        let calls = clients.history.check(&self.directory);
+        self.step(&format!("{calls} calls are linearizable"));
+        // The process keeps a journal open, and Windows deletes no open file.
+        drop(std::fs::remove_dir_all(&self.directory));
     }
-    for set in [&*set, &copy] {
-        for (_, member) in set.all() {
-            // No handover: in the end there is no successor to wait for.
-            member.replica().unload();
+
+    async fn hand_over(&self, set: &Members, clients: &Clients) {
+        for id in [1, 2] {
+            self.step(&format!("member {id} hands over"));
+            let member = set.get(id);
+            let run = member.watch().borrow().run;
+            // Member 1 has to restart. An election may come between the promotion and the handover.
+            loop {
+                set.promote(id).await;
+                clients.progress(&FOUNDERS).await;
+                member.transfer_leadership().await;
+                clients.progress(&FOUNDERS).await;
+                if id != 1 || member.watch().borrow().run != run {
+                    break;
+                }
+            }
         }
     }
-    steps.next("end");
-    std::fs::remove_dir_all(directory).unwrap();
+
+    async fn partition(&self, set: &Members, clients: &Clients, cut: Cut) {
+        let others = |id: u8| -> Vec<u8> { FOUNDERS.into_iter().filter(|other| *other != id).collect() };
+        let (leader, _) = set.leader().await;
+        self.step(&format!("member {leader} leads, and is cut off"));
+        set.network.isolate(leader, cut);
+        clients.progress(&others(leader)).await;
+        set.network.heal();
+        clients.progress(&FOUNDERS).await;
+
+        let behind = others(set.leader().await.0)[0];
+        self.step(&format!("member {behind} is cut off until it needs a checkpoint"));
+        set.network.isolate(behind, Cut::Close);
+        clients.progress(&others(behind)).await;
+        let mut progress = set.get(behind).watch();
+        let run = progress.borrow().run;
+        let needed = set.status(behind).await.accepted.decree.next();
+        let serves = async |id: u8| set.status(id).await.log_range.min_decree_in_log <= needed;
+        while serves(others(behind)[0]).await || serves(others(behind)[1]).await {
+            // It changes no sum, so the history need not know it.
+            let filler = Add { key: 0, amount: 0, padding: 1 << 20 };
+            set.at_leader(async |leader| leader.write(&filler).await).await;
+            set.at_leader(async |leader| leader.checkpoint().await).await;
+        }
+        set.network.heal();
+        progress.wait_for(|progress| progress.run != run).await.unwrap();
+        clients.progress(&FOUNDERS).await;
+    }
+
+    /// One member at a time loses its disk, while all others run: it votes again when all have answered it.
+    async fn replace_members(&self, set: &Members, clients: &Clients) {
+        let (leader, _) = set.leader().await;
+        self.step(&format!("member {leader} leads, and loses its disk"));
+        set.wipe(leader).await;
+        clients.progress(&FOUNDERS).await;
+
+        self.step("add member 4");
+        set.run(4).await;
+        set.set_member(4, true).await;
+        clients.progress(&IDS).await;
+        self.step("remove member 1");
+        set.promote(2).await;
+        set.set_member(1, false).await;
+        clients.progress(&[2, 3, 4]).await;
+        // Until here its readers have shown that it answers nothing old.
+        set.kill(1).await;
+
+        self.step("member 3 loses its disk, and starts with a list that is out of date");
+        set.wipe(3).await;
+        clients.progress(&[2, 3, 4]).await;
+        let (leader, member) = set.leader().await;
+        self.step(&format!("member {leader} leads, and restarts"));
+        member.shutdown().await;
+        set.kill(leader).await;
+        set.run(leader).await;
+        clients.progress(&[2, 3, 4]).await;
+    }
 }
 
-/// The set grows to five members and loses the two oldest, of which one leads. Then the others restart one by one.
-async fn change(set: &Members, clients: &Clients, steps: &Steps) {
-    steps.next("start");
-    clients.progress(&[1, 2, 3]).await;
-    for id in [4, 5] {
-        steps.next(&format!("add member {id}"));
-        set.run(id).await;
-        set.add(id).await;
-        clients.progress(&[1, 2, 3, 4, 5][..id.into()]).await;
-    }
-
-    steps.next("remove member 2");
-    set.promote(1).await;
-    set.remove(2).await;
-    clients.progress(&[1, 3, 4, 5]).await;
-    steps.next("remove member 1, which leads");
-    set.promote(1).await;
-    while set.leader().await.0 == 1 {
-        set.get(1).transfer_leadership().await;
-    }
-    set.remove(1).await;
-    clients.progress(&[3, 4, 5]).await;
-    // Until here their readers have checked that they answer nothing old.
-    set.end(1).await;
-    set.end(2).await;
-
-    for id in [3, 4, 5] {
-        steps.next(&format!("restart member {id}"));
-        set.end(id).await;
-        set.run(id).await;
-        clients.progress(&[3, 4, 5]).await;
-    }
-    let (leader, handle) = set.leader().await;
-    steps.next(&format!("member {leader} leads, and ends without a handover"));
-    handle.replica().unload();
-    set.end(leader).await;
-    set.run(leader).await;
-    clients.progress(&[3, 4, 5]).await;
-}
-
-/// A new set with the contents of this one.
-async fn restored(set: &Members, directory: &Path) -> Members {
+/// Ends a set without clients, and makes a new one with the same state from its backup.
+async fn restore(set: &Members, directory: &Path, port: u16, options: Options) {
     let (backup, copies) = (directory.join("backup"), directory.join("copies"));
-    set.leader().await.1.backup(&backup).await.unwrap();
-    std::fs::create_dir(&copies).unwrap();
-    let members = [6, 7, 8].map(member);
-    for member in &members {
-        restore_backup(&backup, &copies, member.id(), &members).unwrap();
+    set.at_leader(async |leader| leader.backup(&backup).await).await;
+    let state = set.get(2).read(Clone::clone).await.unwrap();
+    for (id, _) in set.all() {
+        set.kill(id).await;
     }
-    Members::start(&copies, &[6, 7, 8]).await
+    let copy = Members::new(&copies, port, options).await;
+    let members = FOUNDERS.map(|id| copy.member(id));
+    for (id, member) in FOUNDERS.into_iter().zip(&members) {
+        restore_backup(&backup, &copies, member.id(), &members).unwrap();
+        copy.run(id).await;
+    }
+    for (id, member) in copy.all() {
+        member.ready().await.unwrap();
+        assert_eq!(member.read(Clone::clone).await.unwrap(), state, "member {id}");
+    }
+    for id in FOUNDERS {
+        copy.kill(id).await;
+    }
 }

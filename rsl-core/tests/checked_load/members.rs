@@ -1,118 +1,183 @@
-//! The members of a set that run in this process. They start, end, join and leave while clients use them.
+//! The members of a set that run in this process. They start, end, join, leave and lose their disks while clients use them.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rsl_core::replica::{ByteSize, ConfigBuilder, Setup, Status};
 use rsl_core::replicated::{ChangeError, Member, Replicated, Settings, WriteError};
+use rsl_core::types::{MemberSet, Node};
 
+use crate::network::{Network, own_address, proxy_address};
 use crate::store::Store;
 
 pub(crate) type Handle = Replicated<Store>;
+/// The options of all members of a set.
+pub(crate) type Options = Arc<dyn Fn(Setup) -> Setup + Send + Sync>;
 
-/// Between two attempts.
+/// Between two calls of a client.
 pub(crate) const PAUSE: Duration = Duration::from_millis(5);
+/// The members that can run.
+pub(crate) const IDS: [u8; 4] = [1, 2, 3, 4];
+/// Those that found the set.
+pub(crate) const FOUNDERS: [u8; 3] = [1, 2, 3];
 
-/// Member `id`, at an address that only this process uses.
-pub(crate) fn member(id: u16) -> Member {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    Member::new(&id.to_string(), &format!("127.{high}.{low}.251:{}", 21_000 + 2 * id)).unwrap()
+/// Elections come soon, and logs are deleted soon.
+fn config(config: ConfigBuilder) -> ConfigBuilder {
+    let second = Duration::from_secs(1);
+    config
+        .election_delay(2 * second)
+        .new_leader_grace_period(second)
+        .receive_timeout(second)
+        .max_checkpoints(1)
+        .max_logs(1)
+        .max_log_len(ByteSize::mib(1))
 }
 
 /// The running members, by number, and where their files are.
 pub(crate) struct Members {
     directory: PathBuf,
-    first: Vec<Member>,
-    running: Mutex<Vec<(u16, Handle)>>,
+    port: u16,
+    options: Options,
+    pub(crate) network: Network,
+    running: Mutex<Vec<(u8, Handle)>>,
+    /// Counts the calls of [`leader`](Self::leader).
+    turn: AtomicUsize,
 }
 
 impl Members {
-    /// A set that begins with the members `first`.
-    pub(crate) async fn start(directory: &Path, first: &[u16]) -> Members {
-        let (directory, running) = (directory.to_owned(), Mutex::default());
-        let members = Members { directory, first: first.iter().copied().map(member).collect(), running };
-        for id in first {
-            members.run(*id).await;
+    /// A set of which no member runs yet. No other set of the process has this port or the next one.
+    pub(crate) async fn new(directory: &Path, port: u16, options: Options) -> Members {
+        std::fs::create_dir(directory).unwrap();
+        let network = Network::start(&IDS, port).await;
+        Members {
+            directory: directory.to_owned(),
+            port,
+            options,
+            network,
+            running: Mutex::default(),
+            turn: AtomicUsize::new(0),
         }
-        members
     }
 
-    /// Starts a member as its service does each time: one that was not there at first has joined, or is to join.
-    pub(crate) async fn run(&self, id: u16) {
-        let settings = if self.first.contains(&member(id)) {
-            Settings::new(&self.directory, &id.to_string(), &self.first).unwrap()
-        } else {
-            Settings::joining(&self.directory, member(id))
+    /// A member as the set knows it.
+    pub(crate) fn member(&self, id: u8) -> Member {
+        Member::new(&id.to_string(), &format!("{}:{}", proxy_address(id), self.port)).unwrap()
+    }
+
+    /// Starts a member as its service does each time: a founder with the first list, any other one without.
+    pub(crate) async fn run(&self, id: u8) {
+        let node = |id: u8| Node {
+            id: self.member(id).id(),
+            ip: proxy_address(id),
+            rsl_port: self.port,
+            learn_port: 0,
+            app_port: 0,
+            host_name: bytes::Bytes::new(),
         };
-        let handle = Replicated::start(settings, Store::default).await.unwrap();
+        let first = MemberSet { nodes: FOUNDERS.map(node).into(), ..MemberSet::default() };
+        let options = Arc::clone(&self.options);
+        let setup = move |setup: Setup| {
+            // Member 1 restarts in place after a handover. Only that restart begins with an older state than it had.
+            let setup = if id == 1 { setup.step_down_in_place(false) } else { setup };
+            options(if FOUNDERS.contains(&id) { setup.members(first.clone()) } else { setup })
+        };
+        let own = Member::new(&id.to_string(), &format!("{}:{}", own_address(id), self.port)).unwrap();
+        let settings = Settings::joining(&self.directory, own).config(config).setup(setup);
+        let handle =
+            Replicated::start(settings.read_timeout(Duration::from_secs(20)), Store::default).await.unwrap();
         self.change(|running| running.push((id, handle)));
     }
 
-    /// Ends a member. Clients that use it meanwhile get errors.
-    pub(crate) async fn end(&self, id: u16) {
-        self.get(id).shutdown().await;
+    /// Ends a member without a handover. Clients that use it meanwhile get errors.
+    pub(crate) async fn kill(&self, id: u8) {
+        let member = self.get(id);
+        tokio::task::spawn_blocking(move || member.replica().unload()).await.unwrap();
         self.change(|running| running.retain(|(running, _)| *running != id));
     }
 
-    fn change<R>(&self, change: impl FnOnce(&mut Vec<(u16, Handle)>) -> R) -> R {
+    /// Ends a member, and starts it again on an empty directory.
+    pub(crate) async fn wipe(&self, id: u8) {
+        self.kill(id).await;
+        std::fs::remove_dir_all(self.directory.join(id.to_string())).unwrap();
+        self.run(id).await;
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut Vec<(u8, Handle)>) -> R) -> R {
         change(&mut self.running.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn all(&self) -> Vec<(u16, Handle)> {
+    pub(crate) fn all(&self) -> Vec<(u8, Handle)> {
         self.change(|running| running.clone())
     }
 
-    pub(crate) fn find(&self, id: u16) -> Option<Handle> {
+    pub(crate) fn find(&self, id: u8) -> Option<Handle> {
         self.all().into_iter().find(|(running, _)| *running == id).map(|(_, handle)| handle)
     }
 
-    pub(crate) fn get(&self, id: u16) -> Handle {
+    pub(crate) fn get(&self, id: u8) -> Handle {
         self.find(id).expect("it runs")
     }
 
-    /// The member that leads, when there is one.
-    pub(crate) async fn leader(&self) -> (u16, Handle) {
+    /// Waits while the member restarts in place.
+    pub(crate) async fn status(&self, id: u8) -> Status {
         loop {
-            if let Some(leader) = self.all().into_iter().find(|(_, handle)| handle.is_leader()) {
-                return leader;
+            if let Some(status) = self.get(id).replica().status() {
+                return status;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// A member that believes that it leads, when there is one. If there are several, callers get each in turn.
+    pub(crate) async fn leader(&self) -> (u8, Handle) {
+        loop {
+            let mut leaders = self.all();
+            leaders.retain(|(_, handle)| handle.is_leader());
+            if let Some(index) = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(leaders.len()) {
+                return leaders.swap_remove(index);
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Makes a member lead.
-    pub(crate) async fn promote(&self, id: u16) {
-        while self.leader().await.0 != id {
+    pub(crate) async fn promote(&self, id: u8) {
+        while !self.get(id).is_leader() {
             self.get(id).replica().attempt_promotion();
             tokio::time::sleep(20 * PAUSE).await;
         }
     }
 
-    /// Adds a member that runs.
-    pub(crate) async fn add(&self, id: u16) {
-        while let Err(error) = self.leader().await.1.add_member(member(id)).await {
-            if !self.must_repeat(&error, id, true).await {
-                return;
+    /// Calls the leader until one has kept its leadership for the whole call.
+    pub(crate) async fn at_leader<T>(&self, call: impl AsyncFn(Handle) -> Result<T, WriteError>) -> T {
+        loop {
+            match call(self.leader().await.1).await {
+                Ok(result) => return result,
+                Err(WriteError::NotLeader(_) | WriteError::Unknown(_)) => tokio::time::sleep(PAUSE).await,
+                Err(error) => panic!("{error}"),
             }
         }
     }
 
-    /// Removes a member that does not lead. It still runs.
-    pub(crate) async fn remove(&self, id: u16) {
-        while let Err(error) = self.leader().await.1.remove_member(member(id).id()).await {
-            if !self.must_repeat(&error, id, false).await {
-                return;
+    /// Adds a member that runs, or removes one, which then still runs.
+    pub(crate) async fn set_member(&self, id: u8, is_member: bool) {
+        let member = self.member(id);
+        let change = async |leader: Handle| {
+            let changed = if is_member {
+                leader.add_member(member.clone()).await
+            } else {
+                leader.remove_member(member.id()).await
+            };
+            match changed {
+                Ok(()) => Ok(()),
+                Err(ChangeError::Write(error)) => Err(error),
+                // An attempt with an unknown outcome has succeeded.
+                Err(_) if leader.members().contains(&member) == is_member => Ok(()),
+                Err(error) => panic!("{error}"),
             }
-        }
-    }
-
-    /// Whether a change has to be requested again. When the leadership is lost meanwhile, the outcome is unknown.
-    async fn must_repeat(&self, error: &ChangeError, id: u16, is_member: bool) -> bool {
-        use WriteError::{NotLeader, Unknown};
-        let is_expected =
-            matches!(error, ChangeError::Member(_) | ChangeError::Write(NotLeader(_) | Unknown(_)));
-        assert!(is_expected, "{error}");
-        tokio::time::sleep(PAUSE).await;
-        self.leader().await.1.members().contains(&member(id)) != is_member
+        };
+        self.at_leader(change).await;
     }
 }

@@ -60,6 +60,11 @@ impl Trunks {
         Ok(Arc::new(Trunks { id: random()?, table: Mutex::default(), replicas: AtomicUsize::new(0) }))
     }
 
+    /// Trunks that count as another process, which has enough replicas to use them.
+    pub(crate) fn of_busy_process() -> io::Result<Arc<Trunks>> {
+        Trunks::new().inspect(|trunks| trunks.replicas.store(FEWEST_REPLICAS, Ordering::Relaxed))
+    }
+
     /// The number of trunks, and of lanes on them.
     #[cfg(test)]
     pub(crate) fn counts(&self) -> (usize, usize) {
