@@ -32,7 +32,7 @@ pub(crate) struct Options {
     /// One JSON object at the end.
     #[arg(long)]
     json: bool,
-    /// Most simulated clusters per mutant.
+    /// Most simulated clusters per mutant; three times as many in the profile `swarm`.
     #[arg(long, default_value_t = SEEDS, value_name = "COUNT")]
     seeds: u64,
     /// Write the row of each mutant that was run into the table of docs/TESTING.md.
@@ -59,7 +59,7 @@ impl Outcome {
         match (&self.catcher, &self.error) {
             (_, Some(error)) => format!("ERROR: {error}"),
             (None, None) => "SURVIVED".to_owned(),
-            (Some((Catcher::Simulator, found)), None) => {
+            (Some((Catcher::Simulator | Catcher::Swarm, found)), None) => {
                 let after = found.seeds.map(|seeds| format!(" after {seeds} seeds")).unwrap_or_default();
                 format!("caught by the simulator{after}: [{}] {}", found.by, found.text)
             }
@@ -201,6 +201,7 @@ impl Catcher {
     const fn name(self) -> &'static str {
         match self {
             Catcher::Simulator => "simulator",
+            Catcher::Swarm => "swarm",
             Catcher::Tests => "tests",
             Catcher::Model => "model",
         }
@@ -227,7 +228,7 @@ fn record(names: &[String], mutant: &Mutant, outcome: &Outcome) -> Result<()> {
 
 fn row(mutant: &Mutant, catcher: Catcher, found: &Finding) -> String {
     let by = match catcher {
-        Catcher::Simulator => format!("simulator: {}", found.by),
+        Catcher::Simulator | Catcher::Swarm => format!("{}: {}", catcher.name(), found.by),
         Catcher::Tests => short(&found.by),
         Catcher::Model => format!("model check: {}", short(&found.by)),
     };

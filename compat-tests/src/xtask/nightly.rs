@@ -29,7 +29,7 @@ const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
 pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Result<bool> {
     let mut steps = Steps::only(only);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
-    for profile in ["ci", "mixed", "pipelining", "damage", "nightly"] {
+    for profile in ["ci", "mixed", "pipelining", "damage", "swarm", "nightly"] {
         steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
     }
     steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));

@@ -99,6 +99,7 @@ impl World<'_> {
                 }
                 if let Some(token) = change {
                     self.checker.ended_well(node, token.0, None, decree)?;
+                    self.change_is_done(token.0, vote.header().configuration);
                 }
                 self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
                 self.trace.note(self.now, &[8, node as u64, decree.0, digest[1]], || {

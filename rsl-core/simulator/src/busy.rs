@@ -17,7 +17,7 @@ fn a_busy_primary_stays_in_office() {
             continue;
         }
         plan.weather = Weather::FAIR;
-        (plan.frail, plan.liar) = (None, None);
+        (plan.frail, plan.liar) = (Vec::new(), None);
         // Longer than a sync, as everywhere: a heartbeat in time is what keeps the others from an election.
         plan.settings.election_delay = plan.settings.election_delay.max(Duration::from_secs(4));
         plan.settings.vote_max_outstanding_interval = Duration::from_secs(480);

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::history::{History, Key, value_of};
 use super::plan::member;
-use rsl_core::engine::AppendSeq;
+use rsl_core::engine::{AppendSeq, Role};
 use rsl_core::format::Record;
 use rsl_core::storage::CheckpointReader;
 use rsl_core::types::{Ballot, Configuration, Decree, Position};
-use rsl_core::wire::{Message, PrepareAccepted, Vote};
+use rsl_core::wire::{Message, PrepareAccepted, StatusResponse, Vote};
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +70,13 @@ struct Facts {
     entered: Option<(u32, usize)>,
     /// Tokens of this run that have not ended, with what had been acknowledged before they were given out.
     tokens: BTreeMap<u64, Decree>,
+    /// It has acknowledged a vote in this run.
+    has_voted: bool,
+    /// The last decree that was chosen with an acknowledgement which it has lost, until it votes again.
+    owed: Decree,
+    /// The configuration of the last acknowledgement that it has lost, and who has told it a status since.
+    forgot_in: u32,
+    heard: BTreeSet<usize>,
 }
 
 impl Facts {
@@ -125,6 +132,36 @@ impl Checker {
         self.acknowledged.len() as u64
     }
 
+    /// Whether a replica has acknowledged a vote since its start.
+    pub(super) fn has_voted(&self, node: usize) -> bool {
+        self.facts[node].has_voted
+    }
+
+    /// The configuration of the newest vote that a replica has acknowledged and not lost.
+    pub(super) fn voted_in(&self, node: usize) -> u32 {
+        self.facts[node].acked_in
+    }
+
+    /// The decree of that vote.
+    pub(super) fn acknowledged_by(&self, node: usize) -> Decree {
+        self.facts[node].acked.decree
+    }
+
+    /// The decree of the newest durable vote of a replica.
+    fn newest_durable(&self, node: usize) -> Decree {
+        self.facts[node].kept.last().map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    /// A replica acts as a voter that holds the votes up to `decree`. Others rely on it for what was chosen with its help.
+    fn speaks_for(&self, node: usize, decree: Decree) -> Check {
+        let owed = self.facts[node].owed;
+        if decree < owed {
+            let text = format!("node {node} votes or answers with {decree}; {owed} was chosen with its help");
+            return Err(Violation::new("HARD-395", text));
+        }
+        Ok(())
+    }
+
     /// A replica asks for an append; `own`: a vote it proposes itself.
     pub(super) fn appended(&mut self, node: usize, seq: AppendSeq, record: &Record, own: bool) -> Check {
         let facts = &mut self.facts[node];
@@ -133,6 +170,15 @@ impl Checker {
             if !is_next && facts.held.0.ballot != Ballot::EMPTY {
                 let text = format!("node {node} logs {} behind {}", vote.position(), facts.held.0);
                 return Err(Violation::new("PROTO-18", text));
+            }
+            let acked = facts.acked;
+            let replaces = vote.is_linked() && vote.decree() < acked.decree && facts.held.0 == acked;
+            if replaces && vote.ballot() <= acked.ballot {
+                let text = format!(
+                    "node {node} replaces {acked}, which it has acknowledged, by {}",
+                    vote.position()
+                );
+                return Err(Violation::new("V7-12", text));
             }
             let value = value_of(vote);
             facts.held = (vote.position(), value);
@@ -198,7 +244,10 @@ impl Checker {
     }
 
     fn acked(&mut self, node: usize, key: Key) -> Check {
+        self.speaks_for(node, self.newest_durable(node))?;
+        self.check_return(node, key.configuration)?;
         let facts = &mut self.facts[node];
+        (facts.has_voted, facts.owed) = (true, Decree::ZERO);
         let value = facts.values.get(&(key.decree, key.ballot)).copied();
         let Some(value) = value else {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));
@@ -226,9 +275,9 @@ impl Checker {
                 Key { configuration: header.configuration, decree: header.decree, ballot: header.ballot },
             ),
             Message::PrepareAccepted(promise) => self.sent_promise(node, promise),
+            Message::StatusResponse(response) => self.sent_status(node, response),
             Message::NotAccepted(_)
             | Message::StatusQuery(_)
-            | Message::StatusResponse(_)
             | Message::FetchVotes(_)
             | Message::FetchCheckpoint(_)
             | Message::ReconfigurationDecision(_)
@@ -237,6 +286,20 @@ impl Checker {
             | Message::JoinRequest(_)
             | Message::Bootstrap(_) => Ok(()),
         }
+    }
+
+    /// An answer is true when it leaves.
+    fn sent_status(&self, node: usize, response: &StatusResponse) -> Check {
+        // A consistent read counts the answers of these roles.
+        if [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32).contains(&response.state)
+        {
+            self.speaks_for(node, response.header.decree)?;
+        }
+        // This age means that the newest vote is chosen [V7-29].
+        if response.last_received_ago == i64::MIN {
+            self.history.said_chosen(response.header.position())?;
+        }
+        Ok(())
     }
 
     fn sent_vote(&mut self, node: usize, vote: &Vote) -> Check {
@@ -267,6 +330,7 @@ impl Checker {
     fn sent_promise(&mut self, node: usize, promise: &PrepareAccepted) -> Check {
         let asked = promise.header.position();
         let reported = promise.vote.position();
+        self.speaks_for(node, reported.decree)?;
         let facts = &mut self.facts[node];
         if asked.ballot < facts.spoken {
             let text = format!("node {node} promises {} after {}", asked.ballot, facts.spoken);

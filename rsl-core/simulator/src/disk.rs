@@ -6,10 +6,12 @@
 //! fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
 //! What a disk must not do and does: `damage.rs`.
 
+mod copy;
 mod damage;
 mod deleted;
 mod describe;
 mod file;
+mod loss;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use super::rng::Rng;
 pub(super) use damage::Harm;
 use file::{Content, SimFile, to_usize};
+pub(super) use loss::Loss;
 use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 
 /// How a replica's machine ends.
@@ -67,6 +70,7 @@ struct State {
     holes: bool,
     /// What is wrong with the stored bytes.
     wounds: Vec<damage::Wound>,
+    has_been_harmed: bool,
 }
 
 /// What a processor writes back at once.
@@ -179,14 +183,6 @@ impl SimDisk {
         }
     }
 
-    /// An operator deletes all log files, while no process uses the disk.
-    pub(super) fn delete_logs(&self) {
-        self.settle();
-        let state = &mut *self.state();
-        state.names.retain(|path, _| path.extension().is_none_or(|extension| extension != "log"));
-        state.durable_names = state.names.clone();
-    }
-
     /// What is on it now, for [`put_back`](SimDisk::put_back).
     pub(super) fn keep(&self) -> Kept {
         Kept(self.state().clone())
@@ -228,6 +224,7 @@ impl SimDisk {
                 let piece = if in_memory.contains(&id) { CACHE_LINE } else { damage::PAGE_SIZE };
                 content.survive(piece, rng);
                 if state.holes && content.tear(synced, rng) {
+                    state.has_been_harmed = true;
                     state.wounds.push(damage::Wound::Holes { file: id, synced });
                 }
             } else {

@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::app::{PAD, SAVE};
 use super::checker::Violation;
-use super::disk::Crash;
+use super::disk::{Crash, Harm};
+use super::marks::Written;
 use super::network::End;
-use super::plan::{Fault, member_set, node_of};
+use super::plan::Fault;
 use super::world::{Check, Event, Phase, World};
-use rsl_core::engine::{
-    BootstrapToken, ChangeToken, Command, ReadToken, Request, RequestToken, Role, StopReason,
-};
+use rsl_core::engine::{BootstrapToken, Command, ReadToken, Request, RequestToken, Role, StopReason};
+use rsl_core::format::IDENTITY_FILE;
 use rsl_core::types::Decree;
 
 impl World<'_> {
@@ -20,7 +20,11 @@ impl World<'_> {
         if self.is_healed() {
             return Ok(());
         }
-        let fault = self.plan.faults[index].1.clone();
+        let mut fault = self.plan.faults[index].1.clone();
+        if let Fault::AtPrimary(aimed) = fault {
+            fault = *aimed;
+            self.open().last().into_iter().for_each(|primary| fault.aim_at(primary.node));
+        }
         self.trace.note(self.now, &[20, index as u64], || format!("fault: {fault:?}"));
         self.counts.faults += 1;
         let now = self.now;
@@ -48,6 +52,19 @@ impl World<'_> {
                     }
                 }
             }
+            Fault::Split { side, stop, lasts } => {
+                for other in (0..self.nodes.len()).filter(|other| !side.contains(other)) {
+                    for &node in &side {
+                        self.network.block(other, node, stop, now + lasts);
+                        self.network.block(node, other, stop, now + lasts);
+                    }
+                }
+            }
+            Fault::NewSet { left, size, converts } => return self.make_new_set(&left, size, converts),
+            Fault::Vouch { node } => self.vouch(node),
+            Fault::Freeze { node, lasts } => self.freeze(node, lasts),
+            Fault::AtPrimary(_) => unreachable!("it has been aimed"),
+            Fault::Replace { members } => self.reconfigure(Some(members)),
             Fault::Storm { lasts } => self.network.storm(now + lasts),
             Fault::Reset { a, b, late } => self.network.reset(a, b, late),
             Fault::BrokenSync { node, down } => {
@@ -90,17 +107,22 @@ impl World<'_> {
                     self.command(end, Command::AttemptPromotion);
                 }
             }
-            Fault::Reconfigure => self.reconfigure(),
+            Fault::Reconfigure => self.reconfigure(None),
             Fault::SaveState => self.submit_special(SAVE, &[]),
             Fault::Pad { length } => self.submit_special(PAD, &length.to_le_bytes()),
             Fault::Drain { lasts } => self.drain(lasts),
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
-                let done = if self.nodes[node].process.is_none() && self.can_spare(node) {
-                    self.nodes[node].disk.harm(harm, &mut self.rng)
+                let done = if self.nodes[node].process.is_none() && self.may_lose(node) {
+                    let spared = (!self.others_know_identity(node)).then_some(IDENTITY_FILE);
+                    self.nodes[node].disk.harm(harm, spared, &mut self.rng)
                 } else {
                     None
                 };
+                self.nodes[node].has_suffered |= done.is_some();
+                if harm == Harm::SmallFile {
+                    self.nodes[node].written = Written::default();
+                }
                 self.counts.harmed += u64::from(done.is_some());
                 self.trace.note(now, &[22, node as u64], || {
                     format!("node {node}: {}", done.unwrap_or_else(|| "nothing to damage".to_owned()))
@@ -111,7 +133,7 @@ impl World<'_> {
                 self.crash(node, Crash::Power, down);
                 self.nodes[node].disk.allow_holes(false);
             }
-            Fault::LoseDisk { node, down, logs_only } => self.lose_disk(node, down, logs_only),
+            Fault::Lose { node, loss, down } => self.lose(node, loss, down),
             Fault::Unload { node } => {
                 if let Some(end) = self.end(node) {
                     self.command(end, Command::Stop(StopReason::Unloaded));
@@ -119,12 +141,24 @@ impl World<'_> {
             }
             Fault::CopyState { node, source } => return self.copy_state(node, source),
             // Who has no history of its own yet counts on every other member [HARD-395].
-            Fault::Misreport { .. } if !(0..self.plan.initial).all(|node| self.has_history(node)) => {
+            Fault::Misreport { node, .. }
+                if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
+            {
                 self.after(Duration::from_secs(1), Event::Fault(index));
             }
             Fault::Misreport { node, says } => self.misreport = Some((node, says)),
         }
         Ok(())
+    }
+
+    fn freeze(&mut self, node: usize, lasts: Duration) {
+        let thaw = self.now + lasts;
+        let Some(end) = self.end(node) else { return };
+        let Some(process) = self.process(end) else { return };
+        process.frozen_until = process.frozen_until.max(thaw);
+        process.blocked_until = process.blocked_until.max(thaw);
+        process.wake_at = None;
+        self.wake(end, thaw);
     }
 
     /// Tells a replica what is allowed again.
@@ -186,10 +220,9 @@ impl World<'_> {
         Ok(())
     }
 
-    /// A client begins a read that must see everything that anybody has seen before. Only in some of the runs, because the
-    /// questions of the replica change the course of a run.
+    /// A client begins a read that must see everything that anybody has seen before.
     fn begin_read(&mut self, node: usize) {
-        let Some(end) = self.end(node).filter(|_| self.plan.seed % 4 == 3) else { return };
+        let Some(end) = self.end(node).filter(|_| self.rng.chance(self.plan.reads)) else { return };
         let seen = self.checker.history.last_executed();
         self.consistent_reads += 1;
         let read = ReadToken(self.consistent_reads);
@@ -235,6 +268,9 @@ impl World<'_> {
         let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
         let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
         self.after(pause, Event::Client);
+        if !self.is_healed() && !self.rng.chance(self.plan.writes) {
+            return Ok(());
+        }
         let open = self.open();
         let stray = !self.is_healed() && self.rng.chance(20);
         let target = if stray {
@@ -293,41 +329,5 @@ impl World<'_> {
         }
         let pause = self.rng.millis(1_000, 6_000);
         self.after(pause, Event::Bootstrap);
-    }
-
-    /// The operator adds, removes or replaces a member.
-    fn reconfigure(&mut self) {
-        let open = self.open();
-        if open.is_empty() {
-            return;
-        }
-        let end = self.rng.pick(&open);
-        let Some(process) = self.process(end) else { return };
-        let status = process.core.status();
-        // A new member without history needs a checkpoint to join [PROTO-152].
-        let checkpointed = status.log_range.checkpointed_decree > Decree::ZERO;
-        if status.configuration != status.state_configuration || !checkpointed {
-            return;
-        }
-        let members = &status.state_members.nodes;
-        // Without one whose words are wrong a majority has to be left.
-        let least = if self.plan.liar.is_some() { 3 } else { 1 };
-        let mut members: Vec<usize> = members.iter().filter_map(|node| node_of(node.id)).collect();
-        let others: Vec<usize> = (0..self.nodes.len()).filter(|node| !members.contains(node)).collect();
-        let (grows, shrinks) = (self.rng.chance(600), self.rng.chance(500));
-        if shrinks && members.len() > least {
-            let index = self.rng.index(members.len());
-            members.remove(index);
-        }
-        if grows && !others.is_empty() {
-            members.push(self.rng.pick(&others));
-        }
-        if !self.can_follow(&members) {
-            return;
-        }
-        self.requests += 1;
-        self.checker.issued(end.node, self.requests);
-        let (members, token) = (member_set(members), ChangeToken(self.requests));
-        self.command(end, Command::ChangeConfiguration { members, token });
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::app::App;
 use super::checker::Violation;
-use rsl_core::types::{Ballot, Decree, MemberId, MemberSet};
+use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Position};
 use rsl_core::wire::{Link, Vote, checksum};
 
 /// A fingerprint of the value of a vote [PROTO-10].
@@ -113,9 +113,50 @@ impl History {
         newest.map_or_else(Vec::new, |(_, members)| members.nodes.iter().map(|node| node.id).collect())
     }
 
-    /// Whether a member has acknowledged a vote above `decree` and not lost it since.
-    pub(super) fn has_voted(&self, member: MemberId, decree: Decree) -> bool {
-        self.proposals.iter().any(|(key, proposal)| key.decree > decree && proposal.is_held_by(member))
+    /// The number, the first decree and the members of every configuration, oldest first.
+    pub(super) fn configurations(&self) -> impl DoubleEndedIterator<Item = (u32, Decree, &MemberSet)> {
+        self.configurations.iter().map(|(number, members)| {
+            let first = self.ends.get(&(number - 1)).map_or(Decree(1), |end| end.next());
+            (*number, first, &**members)
+        })
+    }
+
+    /// The last chosen decree that a member has acknowledged.
+    pub(super) fn last_chosen_with(&self, member: MemberId) -> Decree {
+        let has_helped = |chosen: &Chosen| self.proposals[&chosen.under].acks.contains(&member);
+        self.chosen
+            .iter()
+            .rev()
+            .find(|(_, chosen)| has_helped(chosen))
+            .map_or(Decree::ZERO, |(decree, _)| *decree)
+    }
+
+    fn proposals_at(&self, Position { decree, ballot }: Position) -> impl Iterator<Item = &Proposal> {
+        self.configurations
+            .keys()
+            .filter_map(move |&configuration| self.proposals.get(&Key { configuration, decree, ballot }))
+    }
+
+    /// Whether the vote at this position is linked to the one before it.
+    pub(super) fn is_linked_at(&self, position: Position) -> bool {
+        self.proposals_at(position).any(|proposal| proposal.before.is_some())
+    }
+
+    /// Whether the vote at this position changes the members.
+    pub(super) fn is_change(&self, position: Position) -> bool {
+        self.proposals_at(position).any(|proposal| proposal.reconfigures.is_some())
+    }
+
+    /// A message says that the vote at this position is chosen.
+    pub(super) fn said_chosen(&self, position: Position) -> Result<(), Violation> {
+        let chosen = self.chosen.get(&position.decree).map(|chosen| chosen.value);
+        // Decree 0 counts as passed from the start.
+        if position.decree == Decree::ZERO
+            || self.proposals_at(position).any(|proposal| Some(proposal.value) == chosen)
+        {
+            return Ok(());
+        }
+        Err(Violation::new("PROTO-19", format!("a message says that {position} is chosen, and it is not")))
     }
 
     /// A replica works in a configuration: it must have been decided.
@@ -224,20 +265,6 @@ impl History {
                 proposal.forgotten.insert(member);
             }
         });
-    }
-
-    /// `owner` has told `member` that its durable log ends at `decree`. A member that has lost its disk does not learn the later
-    /// proposals, so the owner must not count its forgotten acknowledgements of them [HARD-395]. If it does, it executes a decree
-    /// that is not chosen here.
-    pub(super) fn left_out(&mut self, member: MemberId, owner: MemberId, configuration: u32, decree: Decree) {
-        let majority = self.majority(configuration);
-        let after = Key { configuration, decree: Decree(decree.0.saturating_add(1)), ballot: Ballot::EMPTY };
-        for (key, proposal) in self.proposals.range_mut(after..) {
-            let is_open = key.configuration == configuration && proposal.acks.len() < majority;
-            if is_open && key.ballot.member == owner && proposal.forgotten.remove(&member) {
-                proposal.acks.remove(&member);
-            }
-        }
     }
 
     fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {

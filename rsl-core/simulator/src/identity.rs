@@ -1,15 +1,17 @@
 //! The identity of sets and directories in the simulator: every replica with our engine agrees on one, beside old ones,
 //! and none is ever taken for a stranger [V7-26] [V7-27].
 
+use std::path::Path;
+
 use super::checker::Violation;
 use super::network::End;
 use super::plan::{Plan, address, member};
-use super::process::Process;
+use super::process::{DIRECTORY, Process};
 use super::world::{Check, World};
 use rsl_core::engine::{Destination, Origin, SetIdentity, Step, View};
 use rsl_core::format::Identity;
 use rsl_core::storage::{Directory, read_identity};
-use rsl_core::types::{DirectoryId, Instant};
+use rsl_core::types::{Ballot, Decree, DirectoryId, Instant};
 use rsl_core::wire::{Announcement, Header, Message};
 
 /// A replica's identity file and the state machine that keeps it.
@@ -51,6 +53,15 @@ impl Process {
 }
 
 impl World<'_> {
+    /// Whether every majority with this node includes another member whose directory has the identity of the set.
+    pub(super) fn others_know_identity(&self, node: usize) -> bool {
+        let knows = |other: usize| {
+            let file = read_identity(&self.nodes[other].disk, Path::new(DIRECTORY)).ok().flatten();
+            other != node && file.is_some_and(|file| file.claim.settled.is_some())
+        };
+        self.meets_every_majority(knows)
+    }
+
     /// A message arrives at a replica, which has to take it: there are no strangers here.
     pub(super) fn recognize(
         &mut self,
@@ -65,13 +76,20 @@ impl World<'_> {
         let Some(identity) = &mut process.identity else { return Ok(()) };
         let announcement = Announcement::find(message, bytes);
         if identity.machine.admits(local, view, from, message, announcement.as_ref()) {
-            if let Some(chosen) = announcement.and_then(|announcement| announcement.chosen(message)) {
-                process.core.note_chosen(chosen);
-            }
             return Ok(());
         }
         let text = format!("node {} takes {} for a stranger", end.node, message.header().member);
         Err(Violation::new("V7-27", text))
+    }
+
+    /// A replica connects to a member that has started, and introduces itself.
+    pub(super) fn greet(&mut self, end: End, node: usize) -> Check {
+        let calls =
+            |process: &&mut Process| process.identity.is_some() && process.peers.contains(&member(node));
+        let Some(process) = self.process(end).filter(calls) else { return Ok(()) };
+        let header =
+            Header::new(process.core.status().version, process.member, Decree::ZERO, 1, Ballot::EMPTY);
+        self.transmit(end, Destination::Peer(member(node)), &Message::StatusQuery(header))
     }
 
     /// Does what the agreement on the set's identity asks for.

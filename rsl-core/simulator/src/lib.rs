@@ -6,10 +6,13 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`) |
+//! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
 //! | `perform.rs`, `apply.rs` | a replica's turn and its effects; its application's side |
 //! | `faults.rs`, `loss.rs` | faults and clients; lost disks and lost log files |
+//! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
+//! | `operator.rs`, `marks.rs` | changes of members and `rsl vouch`; what a directory notes about its right to vote |
+//! | `new_set.rs` | `rsl recover` and `rsl convert --members` on copies of directories |
 //! | `liveness.rs` | the liveness phase |
 //! | `process.rs`, `execution.rs`, `app.rs` | one running replica and its application |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
@@ -37,6 +40,14 @@
 //! | PROTO-141 | a configuration is entered | `Checker::entered` |
 //! | PROTO-180, 183 | a client reads | `Checker::read`: the state of the history, never older than what the client has seen |
 //! | V7-26, V7-27 | an identity is settled, a message arrives | `World::identify`, `World::recognize`: one identity for all, and no stranger |
+//! | V7-12 | a record is appended | `Checker::appended`: an acknowledged vote is replaced only by a higher ballot |
+//! | V7-18 | a transfer is given up | `World::check_learned`: what an intact log holds can be learned |
+//! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::speaks_for`: chosen is chosen; it holds what was chosen with its help |
+//! | HARD-395 | a member votes after a loss | `Checker::check_return`: it has heard from all others |
+//! | HARD-398 | a replica starts | `Start::check`: a sound directory finds no loss |
+//! | consistent reads | a read gets its decree | `World::answer_reads`: not before any decree that was executed when it began |
+//! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
+//! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
 //! | linearizability | a request is executed | `Checker::ended_well`: behind all that was answered before it was submitted |
 //! | XFER-34, 42 | a save, a clean-up | `Checker::saving`, `check_served` |
 
@@ -55,12 +66,16 @@ mod identity;
 mod liveness;
 mod log;
 mod loss;
+mod marks;
 mod misreport;
 mod network;
+mod new_set;
+mod operator;
 mod perform;
 mod plan;
 mod process;
 mod rng;
+mod soundness;
 mod trace;
 mod transfer;
 mod world;
@@ -71,6 +86,7 @@ use std::time::Duration;
 pub use checker::Violation;
 use plan::Plan;
 pub use plan::Profile;
+use rsl_core::types::RareBranch;
 pub use trace::Printer;
 use trace::Trace;
 pub use world::Counts;
@@ -87,6 +103,8 @@ pub struct Outcome {
     pub simulated: Duration,
     /// What happened how often.
     pub counts: Counts,
+    /// How often each of [`RareBranch::ALL`] was reached.
+    pub rare: Vec<u64>,
     /// The first rule that was broken.
     pub violation: Option<Violation>,
 }
@@ -114,6 +132,7 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
         trace: world.trace_hash(),
         simulated: Duration::from_micros(world.now().0),
         counts: world.counts(),
+        rare: RareBranch::ALL.iter().map(|branch| branch.take_count()).collect(),
         violation,
     }
 }

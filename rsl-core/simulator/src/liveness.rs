@@ -8,6 +8,7 @@ use super::disk::Crash;
 use super::plan::node_of;
 use super::process::Process;
 use super::world::{Check, Conditions, Event, Phase, World};
+use legacy_model::Core;
 use rsl_core::engine::Role;
 use rsl_core::types::Decree;
 
@@ -60,7 +61,9 @@ impl World<'_> {
             self.checker.history.members().into_iter().filter_map(node_of).collect();
         while !members.is_empty() {
             let node = members.swap_remove(self.rng.index(members.len()));
-            if self.can_spare(node) {
+            if self
+                .has_majority(|other| other != node && !self.absent.contains(&other) && self.is_intact(other))
+            {
                 self.absent.push(node);
                 self.counts.absent += 1;
                 self.crash(node, Crash::Power, Duration::ZERO);
@@ -102,11 +105,12 @@ impl World<'_> {
 
     /// Whether the liveness phase has reached its goal, or has failed to.
     pub(super) fn look(&mut self) -> Check {
+        self.vouch_where_needed();
         match self.phase {
             Phase::Safety | Phase::Done => return Ok(()),
             Phase::BareMajority { until, decree } => {
                 // A change of the configuration that was under way can leave too few members.
-                let are_needed = self.absent.iter().any(|node| !self.can_spare(*node));
+                let are_needed = !self.must_serve();
                 if self.checker.answered > decree || are_needed {
                     for node in std::mem::take(&mut self.absent) {
                         self.after(Duration::ZERO, Event::Start(node));
@@ -116,6 +120,12 @@ impl World<'_> {
                     return Err(self.stuck("the majority acknowledges no request"));
                 }
             }
+            Phase::Progress { .. } | Phase::Convergence { .. } if !self.must_serve() => {
+                self.counts.beyond += 1;
+                self.phase = Phase::Beyond { until: self.now + self.plan.settings.election_delay * 6 };
+            }
+            Phase::Beyond { until } if self.now > until => self.phase = Phase::Done,
+            Phase::Beyond { .. } => {}
             Phase::Progress { until, acknowledged } => {
                 if self.checker.acknowledged() >= acknowledged {
                     let until = self.now + self.plan.patience();
@@ -162,8 +172,10 @@ impl World<'_> {
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
         let has_it = |process: &Process| process.execution.executed >= decree || is_misled(process);
+        // One that cannot answer keeps those from voting that have lost something, but not from learning.
+        let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
-            && members.all(|node| Some(node) == liar || process(node).is_some_and(has_it))
+            && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))
     }
 
     fn stuck(&self, what: &str) -> Violation {
@@ -171,10 +183,13 @@ impl World<'_> {
             None => "down".to_owned(),
             Some(process) => {
                 let status = process.core.status();
+                let wait = if let Core::Engine(engine) = &process.core { engine.waits_for() } else { None };
                 format!(
-                    "{}{:?} v{} accepted {} promised {} passed {} executed {} log {:?}",
+                    "{}{:?} {:?} in {} v{} accepted {} promised {} passed {} executed {} log {:?} waits for {wait:?}",
                     if process.core.is_model() { "model " } else { "" },
+                    node.standing,
                     status.role,
+                    status.configuration,
                     status.version,
                     status.accepted,
                     status.promised,

@@ -13,6 +13,9 @@ use rsl_core::wire::PacketDecoder;
 /// Largest packet.
 const PACKET_LIMIT: u64 = 100 << 20;
 
+/// How much later the copy of a message may arrive.
+const LATEST_ECHO: Duration = Duration::from_secs(30);
+
 /// One run of a replica: an end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
@@ -27,6 +30,8 @@ pub(super) struct Delivery {
     /// From the opener to the acceptor.
     pub(super) forward: bool,
     pub(super) bytes: Bytes,
+    /// A copy of a whole packet, which arrives out of order and whatever has become of the connection.
+    pub(super) is_echo: bool,
 }
 
 #[derive(Debug)]
@@ -67,6 +72,7 @@ pub(super) struct Network {
 pub(super) struct Arrival {
     pub(super) from: End,
     pub(super) to: End,
+    pub(super) connection: u64,
     pub(super) messages: Vec<Bytes>,
 }
 
@@ -133,16 +139,21 @@ impl Network {
         self.transmit(now, rng, id, true, bytes)
     }
 
-    fn open(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+    fn add(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
         self.opened += 1;
         let decoders = [PacketDecoder::new(PACKET_LIMIT), PacketDecoder::new(PACKET_LIMIT)];
         let connection =
             Connection { opener, acceptor, closed: false, late: false, last: [now; 2], decoders };
         self.connections.insert(self.opened, connection);
-        if let Some(old) = self.outbound.insert((opener, acceptor.node), self.opened) {
+        self.opened
+    }
+
+    fn open(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+        let id = self.add(opener, acceptor, now);
+        if let Some(old) = self.outbound.insert((opener, acceptor.node), id) {
             self.close(old, false);
         }
-        self.opened
+        id
     }
 
     /// Sends back on a connection; silence when it is gone.
@@ -190,9 +201,13 @@ impl Network {
         if rng.chance(weather.lost) {
             return Vec::new();
         }
+        let mut deliveries = Vec::new();
+        if weather.echoed > 0 && rng.chance(weather.echoed) {
+            let echo = Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: true };
+            deliveries.push((starts + weather.delay + rng.any_scale(LATEST_ECHO), echo));
+        }
         let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
-        let mut deliveries = Vec::new();
         let Some(connection) = self.connections.get_mut(&id) else { return deliveries };
         let last = &mut connection.last[usize::from(forward)];
         for _ in 0..copies {
@@ -202,14 +217,21 @@ impl Network {
             }
             let at = (starts + delay).max(*last + Duration::from_micros(1));
             *last = at;
-            deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone() }));
+            deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false }));
         }
         deliveries
     }
 
     /// Bytes arrive; the messages of the packets that are complete now. A broken packet closes the connection
     /// [WIRE-49].
-    pub(super) fn arrive(&mut self, delivery: &Delivery, alive: impl Fn(End) -> bool) -> Option<Arrival> {
+    pub(super) fn arrive(
+        &mut self,
+        delivery: &Delivery,
+        run_of: impl Fn(usize) -> Option<End>,
+    ) -> Option<Arrival> {
+        if delivery.is_echo {
+            return self.echo(delivery, run_of);
+        }
         let connection = self.connections.get_mut(&delivery.connection)?;
         if connection.closed && !connection.late {
             return None;
@@ -219,7 +241,7 @@ impl Network {
         } else {
             (connection.acceptor, connection.opener)
         };
-        if !alive(to) {
+        if run_of(to.node) != Some(to) {
             self.close(delivery.connection, false);
             return None;
         }
@@ -242,7 +264,23 @@ impl Network {
                 }
             }
         }
-        Some(Arrival { from, to, messages })
+        Some(Arrival { from, to, connection: delivery.connection, messages })
+    }
+
+    /// A copy arrives. That of an answer needs the process that has opened the connection. Any other may also reach a later
+    /// process, on a connection of its own that nobody reads.
+    fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
+        let Connection { opener, acceptor, .. } = *self.connections.get(&delivery.connection)?;
+        let (from, meant) = if delivery.forward { (opener, acceptor) } else { (acceptor, opener) };
+        let to = run_of(meant.node).filter(|to| delivery.forward || *to == meant)?;
+        let mut connection = delivery.connection;
+        if to != meant {
+            connection = self.add(from, to, Instant(0));
+            self.close(connection, false);
+        }
+        let mut decoder = PacketDecoder::new(PACKET_LIMIT);
+        decoder.feed(&delivery.bytes);
+        Some(Arrival { from, to, connection, messages: decoder.poll().ok()?.into_iter().collect() })
     }
 
     pub(super) fn close(&mut self, id: u64, late: bool) {

@@ -1,6 +1,5 @@
 //! A replica's turn, its effects, its disk writes, its transfers, and its end.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use super::apply::{persist_members, save_state};
 use super::checker::Violation;
 use super::disk::Crash;
 use super::execution::Step;
+use super::marks::Written;
 use super::network::{Delivery, End};
 use super::plan::{address, member, node_at, node_of};
 use super::process::Process;
@@ -76,24 +76,35 @@ impl World<'_> {
         let local = process.clock.shows(now);
         let due = process.core.deadline().is_some_and(|deadline| deadline <= local);
         let mut inputs = std::mem::take(&mut process.inbox);
+        if process.frozen_until == now {
+            // The sockets are read one after the other, each to its end.
+            let order = self.rng.bits() | 1;
+            inputs.sort_by_key(|input| match input {
+                Input::Message { from, .. } => from.connection.0.wrapping_mul(order),
+                _ => order,
+            });
+        }
         if due {
             inputs.insert(0, Input::Links(self.links(end)));
         }
         let count = inputs.len() as u64;
         let mut effects = Vec::new();
+        let lesson = self.lesson(end, &inputs);
+        self.allow_pipelining(end);
         let Some(process) = self.process(end) else { return Ok(()) };
+        process.look_for_vouch();
         let before = process.core.role();
         process.core.turn(local, inputs, &mut effects);
         let after = process.core.role();
         self.answer_reads(end)?;
-        let Some(process) = self.process(end) else { return Ok(()) };
-        let mark = process.core.return_mark();
-        if mark != process.return_mark {
-            process.return_mark = mark;
-            if let Err(error) = process.directory.keep_return_mark(mark) {
-                return self.log_failed(end, &error);
-            }
+        if let Some(lesson) = lesson {
+            self.check_learned(end, &lesson, &effects)?;
         }
+        let Some(process) = self.process(end) else { return Ok(()) };
+        if let Err(error) = process.keep_marks() {
+            return self.log_failed(end, &error);
+        }
+        self.note_standing(end.node);
         self.counts.turns += 1;
         self.trace.note(now, &[3, end.node as u64, count, after as u64, effects.len() as u64], || {
             let role =
@@ -104,6 +115,20 @@ impl World<'_> {
         let leads = before == Role::Primary || after == Role::Primary;
         self.perform(end, effects, leads)?;
         self.identify(end)
+    }
+
+    fn allow_pipelining(&mut self, end: End) {
+        let is_wanted = self.plan.window.is_some();
+        if !is_wanted
+            || self.process(end).and_then(Process::engine).is_none_or(|engine| engine.is_pipelining())
+        {
+            return;
+        }
+        let links = self.links(end);
+        let Some(process) = self.process(end) else { return };
+        let is_ready =
+            process.identity.as_ref().is_some_and(|identity| identity.machine.may_pipeline(&links));
+        process.engine().into_iter().for_each(|engine| engine.allow_pipelining(is_ready));
     }
 
     fn links(&mut self, end: End) -> Vec<PeerLink> {
@@ -133,6 +158,7 @@ impl World<'_> {
             })
             .collect();
         let mut stop = None;
+        let appends = effects.iter().any(|effect| matches!(effect, Effect::Append { .. }));
         let retention = self.plan.retention;
         for effect in effects {
             if self.burns(end) {
@@ -200,8 +226,9 @@ impl World<'_> {
         if let Some(reason) = stop {
             return self.stop(end, &reason);
         }
+        let now = self.now;
+        self.process(end).filter(|_| appends).into_iter().for_each(|process| process.take_progress(now));
         if let Some(takes) = self.write_log(end)? {
-            let now = self.now;
             let Some(process) = self.process(end) else { return Ok(()) };
             // The old library waits for its disk, however long; ours lets another thread go on with the turns.
             let waits = match (process.writes_aside, process.core.is_model()) {
@@ -236,6 +263,7 @@ impl World<'_> {
             through = seq;
         }
         process.flushing = Some(through);
+        process.progress = std::mem::take(&mut process.next_progress);
         self.counts.logs += logs;
         let takes = if slow_for.is_zero() {
             self.rng.between(self.plan.sync / 2, self.plan.sync * 2) + Duration::from_micros(10)
@@ -309,6 +337,15 @@ impl World<'_> {
         }
         let written = |(_, after): &mut (u32, Option<AppendSeq>)| after.is_none_or(|after| after <= through);
         let defunct: Vec<_> = process.defunct.extract_if(.., written).collect();
+        let (progress, turn) = std::mem::take(&mut process.progress);
+        let is_noted = progress.is_none_or(|progress| process.directory.keep_progress(&progress).is_ok());
+        let known = &mut self.nodes[end.node].written;
+        match turn {
+            // A full disk keeps the file from being created. Any later note may be the first that succeeds.
+            _ if !is_noted => *known = Written::default(),
+            Some(turn) if progress.is_some() || known.shows_log() => known.push(turn),
+            Some(_) | None => {}
+        }
         if through.0 > 0 {
             self.checker.flushed(end.node, through)?;
             if self.burns(end) {
@@ -353,12 +390,13 @@ impl World<'_> {
     pub(super) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
         self.checker.sent(end.node, message)?;
         let Some(message) = &self.misreported(end, message) else { return Ok(()) };
-        let announcement = self.process(end).and_then(|process| {
-            let mut announcement = *process.identity.as_ref()?.machine.announcement();
-            let answers = matches!(message, Message::StatusResponse(_));
-            announcement.passed = answers.then(|| process.core.status().passed);
-            Some(announcement)
-        });
+        if let Destination::Connection(connection) = to
+            && self.takes_answer(end, connection, message)
+        {
+            return Ok(());
+        }
+        let announcement =
+            self.process(end).and_then(|process| Some(*process.identity.as_ref()?.machine.announcement()));
         let Ok(bytes) = message.encode_announcing(announcement.as_ref()) else {
             self.trace.note(self.now, &[5], || format!("node {} cannot say {message:?}", end.node));
             return Ok(());
@@ -413,17 +451,14 @@ impl World<'_> {
     }
 
     pub(super) fn deliver(&mut self, delivery: &Delivery) -> Check {
-        let alive: BTreeMap<usize, u64> = self
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| node.process.is_some())
-            .map(|(index, node)| (index, node.incarnation))
-            .collect();
-        let arrival = self.network.arrive(delivery, |end| alive.get(&end.node) == Some(&end.incarnation));
+        let nodes = &self.nodes;
+        let run_of = |node: usize| {
+            nodes[node].process.as_ref().map(|_| End { node, incarnation: nodes[node].incarnation })
+        };
+        let arrival = self.network.arrive(delivery, run_of);
         let Some(arrival) = arrival else { return Ok(()) };
         let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
-        let connection = ConnectionId(delivery.connection);
+        let connection = ConnectionId(arrival.connection);
         for bytes in arrival.messages {
             let message = Message::decode(&bytes).map_err(|error| {
                 Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))
@@ -434,9 +469,11 @@ impl World<'_> {
                 format!("node {to} gets {:?} {} from {from}", message.id(), message.header().position())
             });
             let from = Origin { connection, direction, address: address(arrival.from.node) };
-            if let Message::StatusResponse(response) = &message {
-                let (to, header) = (crate::plan::member(arrival.to.node), &response.header);
-                self.checker.history.left_out(to, header.member, header.configuration, header.decree);
+            if let Message::StatusResponse(_) = &message {
+                self.checker.heard(arrival.to.node, arrival.from.node);
+            }
+            if let Message::Join(join) = &message {
+                self.note_invitation(arrival.from, arrival.to, join.header.configuration);
             }
             self.recognize(arrival.to, &from, &message, &bytes)?;
             self.give(arrival.to, Input::Message { from, message });
@@ -520,6 +557,9 @@ impl World<'_> {
             known.disk.set_broken(false);
         }
         known.disk.crash(crash, &mut self.rng);
+        if crash == Crash::Power {
+            known.written = Written::default();
+        }
         self.network.ended(end);
         self.counts.crashes += 1;
         self.trace

@@ -1,6 +1,7 @@
 //! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
 
 mod fault;
+mod swarm;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
@@ -42,6 +43,8 @@ pub enum Profile {
     /// Short runs in which a minority stays down when the faults end, so that a bare majority has to make progress. Even seeds
     /// are otherwise like [`Pipelining`](Self::Pipelining).
     Minority,
+    /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
+    Swarm,
 }
 
 /// Delays and losses of messages.
@@ -55,6 +58,8 @@ pub(super) struct Weather {
     pub(super) damaged: u64,
     /// Messages that take up to a hundred times longer.
     pub(super) late: u64,
+    /// Messages of which a copy arrives at any later time, out of order.
+    pub(super) echoed: u64,
 }
 
 impl Weather {
@@ -66,6 +71,7 @@ impl Weather {
         doubled: 0,
         damaged: 0,
         late: 0,
+        echoed: 0,
     };
 }
 
@@ -89,6 +95,10 @@ pub(super) struct Plan {
     pub(super) weather: Weather,
     /// Mean time between client calls.
     pub(super) load: Duration,
+    /// Consistent reads in 1000 client calls.
+    pub(super) reads: u64,
+    /// Requests in 1000 client calls, until the faults end.
+    pub(super) writes: u64,
     pub(super) long_requests: bool,
     pub(super) sync: Duration,
     /// Turns go on while the log is written, as the contract of effects allows; else the loop waits.
@@ -100,22 +110,28 @@ pub(super) struct Plan {
     /// The journal is in persistent memory.
     pub(super) journal_in_memory: bool,
     pub(super) safety: Duration,
-    /// The node whose disk may lie and whose application may fail to load a checkpoint: one, so that what it lost can be
-    /// learned from others.
-    pub(super) frail: Option<usize>,
+    /// The nodes whose application may fail to load a checkpoint.
+    pub(super) frail: Vec<usize>,
+    /// A primary that hands over continues as a secondary.
+    pub(super) steps_down_in_place: bool,
     /// Replicas repair damaged logs.
     pub(super) repairs: bool,
     /// How many votes a primary may have in flight (version 7).
     pub(super) window: Option<Window>,
     /// The node whose words may be wrong in one value: only where the others are a majority of ours.
     pub(super) liar: Option<usize>,
-    /// A minority stays down when the faults end. No node is frail or a liar then: it would be one fault too many.
+    /// A minority stays down when the faults end.
     pub(super) loses_minority: bool,
+    /// Any number of members may lose something at once. The set may stop then, but must stay right.
+    pub(super) exceeds_model: bool,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
+        if profile == Profile::Swarm {
+            return Plan::swarm(seed);
+        }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
         let initial = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
@@ -144,16 +160,15 @@ impl Plan {
             Some(_) => (0..members).map(|_| rng.pick(&at_least(lowest))).collect(),
             None => versions(&mut rng, members, lowest),
         };
-        let safety = match profile {
-            Profile::Ci | Profile::Mixed | Profile::Pipelining | Profile::Damage | Profile::Minority => {
-                rng.millis(20_000, 60_000)
-            }
-            Profile::Nightly => rng.millis(60_000, 300_000),
+        let safety = if profile == Profile::Nightly {
+            rng.millis(60_000, 300_000)
+        } else {
+            rng.millis(20_000, 60_000)
         };
         let settings = settings(&mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
-        let frail = (initial >= 3 && mixture.is_none() && !loses_minority && (damages || rng.chance(300)))
-            .then(|| rng.index(members));
+        let frail =
+            (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
         if let Some(node) = frail {
             let harmful =
                 (0..1 + rng.below(if damages { 16 } else { 6 })).map(|_| harmful(&mut rng, node, safety));
@@ -162,9 +177,8 @@ impl Plan {
         let mut dice_for_logs = Rng::new(seed, 4);
         let over_zeroes = mixture.is_none() && dice_for_logs.chance(300);
         let zeroes_ahead = if over_zeroes { dice_for_logs.pick(&[1, 8, 64]) * 4096 } else { 0 };
-        // Damage to the last block of a journal leaves no trace.
         let mut dice_for_journal = Rng::new(seed, 9);
-        let journal = (mixture.is_none() && frail.is_none() && dice_for_journal.chance(300))
+        let journal = (mixture.is_none() && dice_for_journal.chance(300))
             .then(|| dice_for_journal.pick(&[8, 64, 1024]) * 1024);
         let journal_in_memory = dice_for_journal.chance(500);
         faults.extend(errands(&mut Rng::new(seed, 3), members, safety));
@@ -177,7 +191,8 @@ impl Plan {
             .filter(|(node, ..)| !bootstrap && !loses_minority && harmless(*node));
         let liar = lie.as_ref().map(|(node, ..)| *node);
         faults.extend(lie.map(|(node, at, says)| (at, Fault::Misreport { node, says })));
-        if !reconfigures && liar.is_none() {
+        // Legacy members do not know that a member returns, and one that says wrong things misleads it.
+        if liar.is_none() && (mixture.is_none() || !reconfigures) {
             faults.extend(losses(&mut Rng::new(seed, 6), members, safety));
         }
         faults.sort_by_key(|(at, _)| *at);
@@ -198,6 +213,8 @@ impl Plan {
             retention: Retention { max_checkpoints: 1 + rng.index(4), max_logs: 1 + rng.index(5) },
             weather: weather(&mut rng),
             load: rng.pick(&[30, 100, 100, 300, 1000]) * Duration::from_millis(1) / flurry,
+            reads: Rng::new(seed, 12).pick(&[10, 10, 100, 1000]),
+            writes: 1000,
             long_requests: rng.chance(400),
             sync: rng.pick(&[0, 1, 3, 10]) * Duration::from_millis(1),
             writes_aside: rng.chance(300),
@@ -205,11 +222,13 @@ impl Plan {
             journal,
             journal_in_memory,
             safety,
-            frail,
+            frail: frail.into_iter().collect(),
+            steps_down_in_place: Rng::new(seed, 13).chance(300),
             repairs: Rng::new(seed, 7).chance(500),
             window,
             liar,
             loses_minority,
+            exceeds_model: false,
             faults,
         };
         if pipelines { plan.with_long_tails() } else { plan }
@@ -371,5 +390,6 @@ fn weather(rng: &mut Rng) -> Weather {
         doubled: rate(rng, 100),
         damaged: rate(rng, 10),
         late: rate(rng, 50),
+        echoed: 0,
     }
 }

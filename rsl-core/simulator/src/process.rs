@@ -1,6 +1,7 @@
 //! One run of a simulated replica: what a process holds, how it starts from its disk, and its clock.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,13 +15,14 @@ use super::identity::Keeper;
 use super::log::SimLog;
 use super::plan::{Plan, member};
 use super::rng::Rng;
+use super::soundness::Standing;
 use super::transfer::Transfer;
 use legacy_model::Core;
 use rsl_core::engine::{AppendSeq, FetchId, Input, Outbox, ReadToken, Settings};
-use rsl_core::format::{Promise, Record};
+use rsl_core::format::{Progress, Promise, Record};
 use rsl_core::storage::{
-    CheckpointReader, Directory, Journal, RestoreSettings, RestoreTarget, Restored, SaveAnswer,
-    restore_or_learn, restore_or_repair,
+    CheckpointReader, Directory, Disk, Journal, Note, RestoreSettings, RestoreTarget, Restored, SaveAnswer,
+    give_up_damaged_journal, restore_or_learn, restore_or_repair, set_damaged_journal_aside,
 };
 use rsl_core::types::{Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
 use rsl_core::wire::Vote;
@@ -28,7 +30,7 @@ use rsl_core::wire::Vote;
 /// The data directory on every disk.
 pub(super) const DIRECTORY: &str = "data";
 /// The directory of its journal.
-const JOURNAL: &str = "journal";
+pub(super) const JOURNAL: &str = "journal";
 
 /// A replica's clock: it starts anywhere and runs a little fast or slow.
 #[derive(Clone, Copy, Debug)]
@@ -88,12 +90,14 @@ pub(super) struct Process {
     pub(super) begins: Decree,
     pub(super) last_send: BTreeMap<MemberId, Instant>,
     pub(super) transfers: BTreeMap<FetchId, Transfer>,
+    /// The node that it has last asked for votes.
+    pub(super) last_source: usize,
     pub(super) saving_refused: bool,
     /// The last request it takes [PROTO-99].
     pub(super) last_request: Option<u64>,
     /// It has to learn a part of its history anew [HARD-374].
     pub(super) relearns: bool,
-    /// Its log was damaged.
+    /// Damage has taken promises or votes.
     pub(super) is_repaired: bool,
     /// Turns go on during every log write, not only during a long one.
     pub(super) writes_aside: bool,
@@ -101,7 +105,19 @@ pub(super) struct Process {
     pub(super) return_mark: Option<Position>,
     /// The consistent reads that wait, each with the last decree that somebody had executed when it began.
     pub(super) reads: BTreeMap<ReadToken, Decree>,
+    /// Nothing of the process runs before.
+    pub(super) frozen_until: Instant,
+    /// The directory has been told that nothing is missing.
+    pub(super) has_relearned: bool,
+    /// The engine knows that the operator has vouched.
+    pub(super) is_vouched: bool,
+    /// The progress that goes with the write under way, and with the next one.
+    pub(super) progress: PendingProgress,
+    pub(super) next_progress: PendingProgress,
 }
+
+/// What the engine wants noted after a write, and the simulator's own account of the last turn in it.
+pub(super) type PendingProgress = (Option<Progress>, Option<(Instant, Decree)>);
 
 /// Why a replica did not start.
 pub(super) enum NoStart {
@@ -130,6 +146,11 @@ pub(super) struct Start<'a> {
     pub(super) refuses_saves: bool,
     /// The application fails to load the newest checkpoint.
     pub(super) fails_to_load: bool,
+    /// It is given the list of the founders.
+    pub(super) is_listed: bool,
+    /// Its directory has been damaged or has lost files, now or earlier.
+    pub(super) has_suffered: bool,
+    pub(super) standing: Standing,
     pub(super) now: Instant,
 }
 
@@ -141,7 +162,7 @@ impl Start<'_> {
                 return NoStart::Disk;
             }
             let text = format!("node {} does not start: {error}", self.node);
-            if self.disk.is_wounded() || self.fails_to_load {
+            if self.disk.is_wounded() || self.fails_to_load || self.standing == Standing::Lost {
                 return NoStart::Refused(text);
             }
             NoStart::Violation(Violation::new("XFER-44", text))
@@ -159,7 +180,7 @@ impl Start<'_> {
         if self.disk.is_off() {
             return Err(NoStart::Disk);
         }
-        let is_repaired = restored.is_repaired();
+        let is_repaired = self.has_forgotten(&restored);
         let votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
         let Restored { recovered, log, saving_refused, .. } = restored;
         let log = SimLog::new(log, journal, &directory, rng).map_err(|error| failed(&error))?;
@@ -174,7 +195,14 @@ impl Start<'_> {
         }
         let mut core = Core::recover(model, settings, recovered, seed, clock.shows(self.now));
         core.restore_votes(votes);
-        self.plan.window.into_iter().for_each(|window| core.pipeline(window));
+        if let Core::Engine(engine) = &mut core {
+            engine.step_down_in_place(self.plan.steps_down_in_place);
+            engine.restore_progress(directory.progress().map_err(|error| failed(&error))?);
+            self.plan.window.into_iter().for_each(|window| engine.set_window(window));
+            if !engine.must_relearn() && directory.is_vouched() {
+                directory.forget_vouch().map_err(|error| failed(&error))?;
+            }
+        }
         let return_mark = core.return_mark();
         Ok(Process {
             member: member(self.node),
@@ -197,6 +225,7 @@ impl Start<'_> {
             begins: Decree::ZERO,
             last_send: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            last_source: self.node,
             saving_refused,
             last_request: None,
             relearns,
@@ -204,6 +233,11 @@ impl Start<'_> {
             writes_aside: self.plan.writes_aside,
             return_mark,
             reads: BTreeMap::new(),
+            frozen_until: self.now,
+            has_relearned: false,
+            is_vouched: false,
+            progress: (None, None),
+            next_progress: (None, None),
         })
     }
 
@@ -213,29 +247,16 @@ impl Start<'_> {
         restore: RestoreFn<'_>,
         checker: &mut Checker,
     ) -> Result<Result<Found, Refusal>, Violation> {
-        let disk: Arc<SimDisk> = Arc::new(self.disk.clone());
         let refused =
             |error: &dyn std::fmt::Display| Ok(Err(Refusal { text: error.to_string(), died: false }));
-        let size = self.plan.journal;
-        if self.plan.journal_in_memory {
-            disk.put_in_memory(Path::new(JOURNAL));
-        }
-        let opened =
-            size.map(|size| Journal::open(Arc::clone(&disk) as _, Path::new(JOURNAL), size)).transpose();
-        let (journal, mut earlier) = match opened {
-            Ok(opened) => opened.unzip(),
-            Err(error) => return refused(&error),
-        };
-        let (path, own) = (Path::new(DIRECTORY), member(self.node));
-        let directory = match Directory::open_after(disk, path, own, false, earlier.as_mut()) {
-            Ok(directory) => directory,
+        let (directory, journal) = match self.open() {
+            Ok(opened) => opened,
             Err(error) => return refused(&error),
         };
         let settings = RestoreSettings {
             member: member(self.node),
             version: self.version,
-            initial_members: (self.node < self.plan.initial && !self.plan.bootstrap)
-                .then(|| self.plan.members()),
+            initial_members: self.is_listed.then(|| self.plan.members()),
             retention: self.plan.retention,
             refuse_damaged_tail: false,
             zeroes_ahead: self.plan.zeroes_ahead,
@@ -263,6 +284,32 @@ impl Start<'_> {
             Ok(_) => Ok(Err(Refusal { text: "the power is off".to_owned(), died: false })),
             Err(refusal) => Ok(Err(refusal)),
         }
+    }
+
+    /// Opens the journal and the directory. Where repairs are allowed, a damaged journal is given up.
+    fn open(&self) -> Result<(Directory, Option<Journal>), Box<dyn Error>> {
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+        let (path, place) = (Path::new(DIRECTORY), Path::new(JOURNAL));
+        let Some(size) = self.plan.journal else { return Ok((Directory::open(disk, path)?, None)) };
+        if self.plan.journal_in_memory {
+            self.disk.put_in_memory(place);
+        }
+        if self.plan.repairs {
+            set_damaged_journal_aside(&*disk, place)?;
+        }
+        // No two starts of a node happen at the same time.
+        let id = u32::try_from(self.now.0 % (1 << 31)).unwrap_or(0).max(1);
+        let (journal, mut earlier) = Journal::open_with_id(Arc::clone(&disk), place, size, id)?;
+        let mut open =
+            || Directory::open_after(Arc::clone(&disk), path, member(self.node), false, Some(&mut earlier));
+        let mut opened = open();
+        if opened.is_err() && self.plan.repairs && self.has_suffered {
+            let members = self.is_listed.then(|| self.plan.members());
+            if give_up_damaged_journal(&disk, path, members.as_deref())? {
+                opened = open();
+            }
+        }
+        Ok((opened?, Some(journal)))
     }
 
     fn restore(
@@ -301,6 +348,11 @@ impl Start<'_> {
         Ok(None)
     }
 
+    /// Whether damage has taken promises or votes, and the directory knows it.
+    fn has_forgotten(&self, restored: &Restored) -> bool {
+        self.disk.has_been_harmed() && restored.recovered.relearn.and_then(Promise::lost_in).is_some()
+    }
+
     fn check(
         &self,
         restored: &Restored,
@@ -309,16 +361,25 @@ impl Start<'_> {
         checker: &mut Checker,
     ) -> Result<(), Violation> {
         let recovered = &restored.recovered;
-        if restored.is_repaired() {
+        if self.has_forgotten(restored) {
             checker.lost_disk(self.node);
         }
         if recovered.executed != executed {
             let text = format!("node {} restores {}, {executed} executed", self.node, recovered.executed);
             return Err(Violation::new("PROTO-25", text));
         }
-        if is_gap(recovered.relearn) && self.plan.frail != Some(self.node) {
+        if is_gap(recovered.relearn) && !self.has_suffered {
             let text = format!("node {}: history is missing on an undamaged disk", self.node);
             return Err(Violation::new("HARD-374", text));
+        }
+        let notices_loss = |note: &&Note| matches!(note, Note::LogsMissing { .. } | Note::Shortfall { .. });
+        if let Some(note) = restored
+            .notes
+            .iter()
+            .find(notices_loss)
+            .filter(|_| self.standing == Standing::Sound && !self.has_suffered)
+        {
+            return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }
         let votes = restored.unpassed_votes();
         let votes =

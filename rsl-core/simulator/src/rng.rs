@@ -47,6 +47,12 @@ impl Rng {
         self.between(Duration::from_millis(low), Duration::from_millis(high))
     }
 
+    /// A duration up to `longest`, in which short ones of every order of magnitude are as likely as long ones.
+    pub(super) fn any_scale(&mut self, longest: Duration) -> Duration {
+        let scale = longest / (1 << self.below(14));
+        self.between(scale / 2, scale)
+    }
+
     /// One of the choices, which must not be empty.
     pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.index(choices.len())]

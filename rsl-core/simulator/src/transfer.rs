@@ -8,10 +8,10 @@ use super::checker::Violation;
 use super::network::End;
 use super::process::{DIRECTORY, Process};
 use super::world::{Check, Event, World};
-use rsl_core::engine::{CheckpointInfo, Command, FetchId, FetchKind, FetchOutcome, Input};
+use rsl_core::engine::{CheckpointInfo, Command, Effect, FetchId, FetchKind, FetchOutcome, Input};
 use rsl_core::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
 use rsl_core::storage::{CopyRequest, Directory, DiskFile, OpenMode, PublishError, copy_checkpoint};
-use rsl_core::types::{Ballot, Decree, Instant};
+use rsl_core::types::{Ballot, Decree, Instant, Position};
 use rsl_core::wire::{Header, Message};
 
 /// Longest checkpoint header that is copied.
@@ -40,6 +40,14 @@ pub(super) struct Transfer {
 pub(super) struct Piece {
     pub(super) bytes: Bytes,
     pub(super) last: bool,
+}
+
+/// Records from an intact log which prove that a decree is chosen.
+pub(super) struct Lesson {
+    fetch: FetchId,
+    chosen: Decree,
+    /// The newest vote of the learner before them.
+    accepted: Position,
 }
 
 impl Transfer {
@@ -116,9 +124,48 @@ impl World<'_> {
         });
         let Some(process) = self.process(end) else { return Ok(()) };
         let transfer = Transfer { kind, request, source, server: None, received: Vec::new(), records: 0 };
+        if kind == FetchKind::Votes {
+            process.last_source = source;
+        }
         process.transfers.insert(fetch, transfer);
         let pause = self.rng.millis(0, 30);
         self.after(pause, Event::Serve(end, fetch));
+        Ok(())
+    }
+
+    /// What the inputs of a turn teach, if they are nothing but the records of a transfer.
+    pub(super) fn lesson(&self, end: End, inputs: &[Input]) -> Option<Lesson> {
+        let ([Input::Fetched { fetch, records }]
+        | [Input::Fetched { fetch, records }, Input::FetchEnded { .. }]) = inputs
+        else {
+            return None;
+        };
+        let process = self.nodes[end.node].process.as_ref()?;
+        let status = process.core.status();
+        let chosen = records.iter().filter_map(|record| match record {
+            Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
+                Some(vote.chosen_before())
+            }
+            Record::Vote(_) | Record::Prepare(_) | Record::Decision(_) => None,
+        });
+        let is_intact = self.plan.liar.is_none() && !self.nodes[process.last_source].disk.is_wounded();
+        // By the old rules a transfer may also end well at the newest vote, if the cache has that too.
+        let chosen =
+            chosen.max().filter(|_| is_intact && self.checker.history.is_linked_at(status.accepted))?;
+        Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
+    }
+
+    /// Whatever an intact log holds can be learned: its member may be the only one that is left to ask [V7-18].
+    pub(super) fn check_learned(&mut self, end: End, lesson: &Lesson, effects: &[Effect]) -> Check {
+        let gives_up = effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::CancelFetch(fetch) if *fetch == lesson.fetch));
+        let Some(process) = self.process(end).filter(|_| gives_up) else { return Ok(()) };
+        let (Lesson { chosen, accepted, .. }, source) = (lesson, process.last_source);
+        if process.core.status().accepted == *accepted && accepted.decree < *chosen {
+            let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
+            return Err(Violation::new("V7-18", text));
+        }
         Ok(())
     }
 

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use super::checker::{Checker, Violation};
 use super::disk::{Crash, SimDisk};
+use super::marks::Written;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
+use super::operator::Change;
 use super::plan::{Plan, at_least};
 use super::process::{DIRECTORY, NoStart, Process, Start};
 use super::rng::Rng;
+use super::soundness::Standing;
 use super::trace::Trace;
 use super::transfer::Piece;
 use rsl_core::engine::{Answer, Command, FetchId, Input, QuestionId};
@@ -20,6 +23,9 @@ pub(super) type Check = Result<(), Violation>;
 
 /// Turns without progress of time beyond which a replica spins.
 pub(super) const MAX_SPINS: u32 = 1000;
+
+/// The longest time until a replica connects again to a member that was down.
+const RECONNECT: Duration = Duration::from_millis(250);
 
 /// Something that happens at a time.
 #[derive(Debug)]
@@ -43,6 +49,10 @@ pub(super) enum Event {
     Drained(End),
     /// The operator gives the first member set to a replica.
     Bootstrap,
+    /// The change of members with this index goes to its primary.
+    Change(usize),
+    /// A replica connects to a node that has started.
+    Greet(End, usize),
     Heal,
     /// The liveness phase looks whether its goal is reached.
     Look,
@@ -70,6 +80,14 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
     pub(super) conditions: Conditions,
+    pub(super) standing: Standing,
+    pub(super) written: Written,
+    /// Its directory has been damaged or has lost files, now or earlier.
+    pub(super) has_suffered: bool,
+    /// It does not start with what is left of its files, and emptying the directory would destroy the last trace of a history.
+    pub(super) is_stranded: bool,
+    /// It is the sole founder, and has lost its disk.
+    pub(super) would_found_alone: bool,
 }
 
 /// What happened how often.
@@ -123,6 +141,10 @@ pub struct Counts {
     pub repaired: u64,
     /// Disks that were lost, as a whole or their log files alone.
     pub lost: u64,
+    /// New sets that an operator has made from copies of directories.
+    pub new_sets: u64,
+    /// Runs that ended beyond the fault model, where the set may stop.
+    pub beyond: u64,
     /// Members that stayed down while the others had to make progress.
     pub absent: u64,
     /// Replicas of ours that came to know the identity of their set.
@@ -146,7 +168,7 @@ pub struct Counts {
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 33] {
+    pub const fn named(&self) -> [(&'static str, u64); 35] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -172,6 +194,8 @@ impl Counts {
             ("relearned", self.relearned),
             ("repaired", self.repaired),
             ("lost", self.lost),
+            ("new sets", self.new_sets),
+            ("beyond the model", self.beyond),
             ("absent", self.absent),
             ("settled", self.settled),
             ("reads", self.reads),
@@ -204,6 +228,10 @@ pub(super) enum Phase {
         until: Instant,
         decree: Decree,
     },
+    /// The set may stop. It runs on for a while, and must stay right.
+    Beyond {
+        until: Instant,
+    },
     Done,
 }
 
@@ -225,6 +253,7 @@ pub(super) struct World<'a> {
     pub(super) absent: Vec<usize>,
     /// What the first replica settled on.
     pub(super) set_identity: Option<SetId>,
+    pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
     /// Who says what.
@@ -243,6 +272,11 @@ impl<'a> World<'a> {
             process: None,
             incarnation: 0,
             conditions: Conditions::default(),
+            standing: Standing::New,
+            written: Written::default(),
+            has_suffered: false,
+            is_stranded: false,
+            would_found_alone: false,
         };
         let mut world = World {
             plan: plan.clone(),
@@ -258,6 +292,7 @@ impl<'a> World<'a> {
             phase: Phase::Safety,
             absent: Vec::new(),
             set_identity: None,
+            changes: Vec::new(),
             requests: 0,
             consistent_reads: 0,
             misreport: None,
@@ -337,6 +372,13 @@ impl<'a> World<'a> {
     }
 
     fn happen(&mut self, event: Event) -> Check {
+        if let Event::Flushed(end) | Event::Worked(end) | Event::Piece(end, ..) | Event::Greet(end, _) = event
+            && let Some(thaw) = self.process(end).map(|process| process.frozen_until)
+            && thaw > self.now
+        {
+            self.at(thaw, event);
+            return Ok(());
+        }
         match event {
             Event::Start(node) => self.start(node),
             Event::Turn(end) => self.turn(end),
@@ -367,6 +409,11 @@ impl<'a> World<'a> {
                 self.bootstrap();
                 Ok(())
             }
+            Event::Change(index) => {
+                self.submit_change(index);
+                Ok(())
+            }
+            Event::Greet(end, node) => self.greet(end, node),
             Event::Heal => {
                 self.heal();
                 Ok(())
@@ -409,10 +456,20 @@ impl<'a> World<'a> {
             return Ok(());
         }
         let healed = self.is_healed();
+        let known = &self.nodes[node];
+        if known.would_found_alone
+            && !healed
+            && known.disk.highest_decree() == Decree::ZERO
+            && self.rng.chance(700)
+        {
+            // It starts when its set can call it.
+            return Ok(());
+        }
         if self.plan.upgrades && !healed && self.rng.chance(300) {
             self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
         }
-        let can_spare = self.plan.frail == Some(node) && self.can_spare(node);
+        let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
+        let is_listed = self.gets_founding_list(node);
         let known = &mut self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
         // A power failure in the middle of an old restart is left out: what that had begun to overwrite is lost [HARD-371].
@@ -420,6 +477,8 @@ impl<'a> World<'a> {
             known.disk.arm(self.rng.below(12));
         }
         let fails_to_load = !healed && can_spare && self.rng.chance(150);
+        known.has_suffered |= fails_to_load;
+        known.written = Written::default();
         self.trace.explain(|| {
             known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
         });
@@ -431,6 +490,9 @@ impl<'a> World<'a> {
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             fails_to_load,
+            is_listed,
+            has_suffered: known.has_suffered,
+            standing: known.standing,
             now: self.now,
         };
         let version = known.version;
@@ -445,6 +507,13 @@ impl<'a> World<'a> {
                 let refused = process.saving_refused;
                 self.counts.relearned += u64::from(process.relearns);
                 self.counts.repaired += u64::from(process.is_repaired);
+                if process.relearns || process.is_repaired {
+                    known.standing = Standing::Lost;
+                }
+                if self.plan.journal.is_some() && !process.must_relearn() {
+                    self.checker.journal_has_all(node);
+                }
+                known.is_stranded = false;
                 known.process = Some(process);
                 self.counts.starts += 1;
                 self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
@@ -457,6 +526,12 @@ impl<'a> World<'a> {
                     self.command(end, Command::AllowSaveState(false));
                 }
                 self.wake(end, self.now);
+                for other in (0..self.nodes.len()).filter(|other| *other != node) {
+                    let pause = self.rng.between(Duration::ZERO, RECONNECT);
+                    self.end(other)
+                        .into_iter()
+                        .for_each(|other| self.after(pause, Event::Greet(other, node)));
+                }
                 Ok(())
             }
             Err(NoStart::Disk) => {
@@ -474,7 +549,13 @@ impl<'a> World<'a> {
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
                 known.disk.crash(Crash::Kill, &mut self.rng);
-                known.disk.repair();
+                if known.disk.is_wounded() {
+                    if !known.disk.repair() {
+                        known.standing = Standing::Lost;
+                    }
+                } else if !fails_to_load {
+                    self.nodes[node].is_stranded = !self.wipe(node);
+                }
                 let pause = self.rng.millis(100, 5_000);
                 self.after(pause, Event::Start(node));
                 Ok(())

@@ -63,11 +63,21 @@ fn a_majority_makes_progress_alone() {
     assert!(absent > 4, "{absent} members stayed down");
 }
 
-/// [PROTO-26] [V7-20] In this run an unsynced vote survives a kill and replaces later votes, and the replica starts with the next
-/// vote of its own checkpoint. The checker must learn from the start which checkpoint that was.
+/// [HARD-395] [HARD-398] [V7-12] [V7-18] Any faults together, also beyond the fault model, and new sets from what is left.
 #[test]
-fn a_start_with_a_replaced_next_vote_is_accepted() {
-    assert_eq!(simulate(1_604_348, Profile::Nightly, None).violation, None);
+fn any_faults_leave_one_history() {
+    let mut reached = Counts::default();
+    for seed in 0..40 {
+        let outcome = simulate(seed, Profile::Swarm, None);
+        assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
+        reached.lost += outcome.counts.lost;
+        reached.repaired += outcome.counts.repaired;
+        reached.reconfigured += outcome.counts.reconfigured;
+        reached.new_sets += outcome.counts.new_sets;
+        reached.consistent += outcome.counts.consistent;
+    }
+    assert!(reached.lost > 10 && reached.repaired > 0 && reached.reconfigured > 10, "{reached:?}");
+    assert!(reached.new_sets > 0 && reached.consistent > 1000, "{reached:?}");
 }
 
 /// The same seed gives the same run, event for event and line for line; another seed another one.

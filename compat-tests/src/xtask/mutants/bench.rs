@@ -16,6 +16,9 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// What the unmutated tree needs is a fraction of that.
 const POLL: Duration = Duration::from_millis(20);
 
+/// A cluster of the profile `swarm` is short and has few kinds of faults, so it takes more of them.
+const SWARM_FACTOR: u64 = 3;
+
 /// What a check said.
 #[derive(Debug)]
 pub(super) enum Verdict {
@@ -86,7 +89,8 @@ impl Bench {
     /// Builds and runs a check: the simulator with `seeds` clusters, the unit tests, the model check.
     pub(super) fn check(&self, catcher: Catcher, seeds: u64) -> Result<Verdict> {
         match catcher {
-            Catcher::Simulator => self.simulate(seeds),
+            Catcher::Simulator => self.simulate(seeds, "ci"),
+            Catcher::Swarm => self.simulate(seeds * SWARM_FACTOR, "swarm"),
             Catcher::Tests => {
                 let packages = ["rsl-core", "rsl-sim", "legacy-model"];
                 let named = packages.iter().flat_map(|package| ["--package", package]);
@@ -110,13 +114,13 @@ impl Bench {
     }
 
     /// Up to the first cluster that breaks a rule.
-    fn simulate(&self, seeds: u64) -> Result<Verdict> {
+    fn simulate(&self, seeds: u64, profile: &str) -> Result<Verdict> {
         let built =
             self.cargo(&["build", "--quiet", "--profile", "mutants", "--package", "rsl-sim"]).output()?;
         ensure!(built.status.success(), "it does not build:\n{}", String::from_utf8_lossy(&built.stderr));
         let name = format!("rsl-sim{}", std::env::consts::EXE_SUFFIX);
         let mut command = Command::new(self.build.join("mutants").join(name));
-        command.args(["--seeds", &format!("0..{seeds}"), "--profile", "ci", "--json", "--no-shrink"]);
+        command.args(["--seeds", &format!("0..{seeds}"), "--profile", profile, "--json", "--no-shrink"]);
         let Some((status, output)) = self.run(&mut command)? else {
             return Ok(caught("a seed that does not end", "", None));
         };

@@ -17,6 +17,8 @@ pub(super) const DIRECTORY: &str = "compat-tests/mutants";
 pub(super) enum Catcher {
     /// A checker of the simulator, or an assertion of the code while simulated.
     Simulator,
+    /// The same in the profile `swarm`.
+    Swarm,
     /// A unit test.
     Tests,
     /// The model check.
@@ -25,7 +27,7 @@ pub(super) enum Catcher {
 
 impl Catcher {
     /// All of them.
-    pub(super) const ALL: [Catcher; 3] = [Catcher::Simulator, Catcher::Tests, Catcher::Model];
+    pub(super) const ALL: [Catcher; 4] = [Catcher::Simulator, Catcher::Swarm, Catcher::Tests, Catcher::Model];
 }
 
 /// A seeded bug.
@@ -56,9 +58,10 @@ impl Mutant {
             required("Clauses")?.split_whitespace().map(str::parse).collect();
         let expected = match required("Caught by")? {
             "simulator" => Catcher::Simulator,
+            "swarm" => Catcher::Swarm,
             "tests" => Catcher::Tests,
             "model" => Catcher::Model,
-            other => bail!("{name}: caught by {other}? simulator, tests or model"),
+            other => bail!("{name}: caught by {other}? simulator, swarm, tests or model"),
         };
         let breaks = required("Breaks")?.to_owned();
         Ok(Mutant { name: name.to_owned(), breaks, clauses: clauses?, expected, text })

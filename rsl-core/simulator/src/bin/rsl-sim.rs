@@ -9,16 +9,18 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rsl_core::types::RareBranch;
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority] [--json] [--keep-going]
-               [--jobs N] [--no-shrink]
-       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority] [--log full]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm] [--json] [--keep-going]
+               [--jobs N] [--no-shrink] [--reach-all]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
 way: its trace hash says so. Clusters run in N threads, as many as there are processors unless told; the output does not
-depend on it.";
+depend on it. The summary names the rare branches of engine and replay that no seed reaches; with --reach-all the exit
+code is then 1.";
 
 /// As that of std, which panics when nobody reads any more: `rsl-sim --seed 1 --log full | head`.
 macro_rules! println {
@@ -48,6 +50,7 @@ struct Options {
     log: bool,
     jobs: usize,
     shrink: bool,
+    reach_all: bool,
 }
 
 fn parse() -> Option<Options> {
@@ -59,6 +62,7 @@ fn parse() -> Option<Options> {
         log: false,
         jobs: thread::available_parallelism().map_or(1, NonZero::get),
         shrink: true,
+        reach_all: false,
     };
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
@@ -80,6 +84,7 @@ fn parse() -> Option<Options> {
                     "pipelining" => Profile::Pipelining,
                     "damage" => Profile::Damage,
                     "minority" => Profile::Minority,
+                    "swarm" => Profile::Swarm,
                     _ => return None,
                 };
             }
@@ -87,6 +92,7 @@ fn parse() -> Option<Options> {
             "--json" => options.json = true,
             "--keep-going" => options.keep_going = true,
             "--jobs" => options.jobs = arguments.next()?.parse().ok().filter(|jobs| *jobs > 0)?,
+            "--reach-all" => options.reach_all = true,
             "--no-shrink" => options.shrink = false,
             _ => return None,
         }
@@ -102,6 +108,7 @@ const fn name(profile: Profile) -> &'static str {
         Profile::Pipelining => "pipelining",
         Profile::Damage => "damage",
         Profile::Minority => "minority",
+        Profile::Swarm => "swarm",
     }
 }
 
@@ -131,7 +138,8 @@ fn main() -> ExitCode {
     } else {
         summary(&outcomes, failures.len(), elapsed);
     }
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let has_gaps = options.reach_all && !gaps(&outcomes).is_empty();
+    if failures.is_empty() && !has_gaps { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs the seeds and gives their outcomes in order, until `goes_on` says no.
@@ -226,6 +234,17 @@ fn totals(outcomes: &[Outcome]) -> Vec<(&'static str, u64)> {
     totals
 }
 
+/// The rare branches, each with the number of seeds that reach it.
+fn rare(outcomes: &[Outcome]) -> impl Iterator<Item = (RareBranch, usize)> {
+    let seeds = |index: usize| outcomes.iter().filter(|outcome| outcome.rare[index] > 0).count();
+    RareBranch::ALL.iter().enumerate().map(move |(index, branch)| (*branch, seeds(index)))
+}
+
+/// The rare branches that no seed reaches: gaps of the generator.
+fn gaps(outcomes: &[Outcome]) -> Vec<RareBranch> {
+    rare(outcomes).filter(|(_, seeds)| *seeds == 0).map(|(branch, _)| branch).collect()
+}
+
 /// A hash over the trace hashes of all seeds.
 fn trace(outcomes: &[Outcome]) -> u64 {
     outcomes.iter().fold(0, |hash: u64, outcome| {
@@ -246,6 +265,12 @@ fn summary(outcomes: &[Outcome], failures: usize, elapsed: Duration) {
     );
     let totals: Vec<_> = totals(outcomes).iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("{}", totals.join(", "));
+    let reached: Vec<_> = rare(outcomes).map(|(branch, seeds)| format!("{branch:?} {seeds}")).collect();
+    println!("seeds that reach a rare branch: {}", reached.join(", "));
+    let gaps: Vec<_> = gaps(outcomes).iter().map(|branch| format!("{branch:?}")).collect();
+    if !gaps.is_empty() {
+        println!("no seed reaches: {}", gaps.join(", "));
+    }
 }
 
 fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: Duration) -> String {
@@ -277,7 +302,7 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
     let counts: Vec<_> =
         totals(outcomes).iter().map(|(name, count)| format!("{}:{count}", quote(name))).collect();
     format!(
-        "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"failures\":[{}]}}",
+        "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"unreached\":[{}],\"failures\":[{}]}}",
         failures.is_empty(),
         quote(name(options.profile)),
         outcomes.len(),
@@ -286,6 +311,7 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
         simulated(outcomes).as_secs_f64(),
         simulated(outcomes).as_secs_f64() / 60.0 / elapsed.as_secs_f64().max(0.001),
         counts.join(","),
+        gaps(outcomes).iter().map(|branch| format!("\"{branch:?}\"")).collect::<Vec<_>>().join(","),
         failed.join(",")
     )
 }

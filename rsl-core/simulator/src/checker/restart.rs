@@ -3,6 +3,7 @@
 use super::{Check, Checker, Facts, Pending, Violation};
 use crate::history::value_of;
 use crate::plan::member;
+use crate::soundness::nodes_of;
 use rsl_core::format::Record;
 use rsl_core::types::{Ballot, Decree, MemberId, Position};
 use rsl_core::wire::Vote;
@@ -43,6 +44,7 @@ impl Checker {
         let may_be_newest = facts.has_replaced_votes(accepted, loaded);
         facts.pending.clear();
         facts.entered = None;
+        facts.has_voted = false;
         facts.tokens.clear();
         let position = accepted.position();
         if promised < facts.promised {
@@ -86,10 +88,39 @@ impl Checker {
         Ok(())
     }
 
+    /// A replica with a journal starts as a voter: the journal has given back what its logs had lost, if anything.
+    pub(crate) fn journal_has_all(&mut self, node: usize) {
+        self.facts[node].forgot_in = 0;
+    }
+
+    /// A status of `from` arrives at a replica.
+    pub(crate) fn heard(&mut self, node: usize, from: usize) {
+        self.facts[node].heard.insert(from);
+    }
+
+    /// A replica votes. If it has forgotten a vote of this configuration, any other member may be a primary that still counts
+    /// that, so it must have heard from all of them [HARD-395].
+    pub(super) fn check_return(&mut self, node: usize, configuration: u32) -> Check {
+        let facts = &mut self.facts[node];
+        if std::mem::take(&mut facts.forgot_in) != configuration {
+            return Ok(());
+        }
+        let members = self.history.configurations().filter(|(number, ..)| *number == configuration);
+        let mut others = members.flat_map(|(.., members)| nodes_of(members)).filter(|other| *other != node);
+        others.find(|other| !facts.heard.contains(other)).map_or(Ok(()), |silent| {
+            Err(Violation::new(
+                "HARD-395",
+                format!("node {node} votes again without a word from node {silent}"),
+            ))
+        })
+    }
+
     /// A replica has lost its disk: nobody can ask it for what it had said. What was chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         let tokens = std::mem::take(&mut self.facts[node].tokens);
-        self.facts[node] = Facts { tokens, ..Facts::default() };
+        let owed = self.history.last_chosen_with(member(node));
+        let forgot_in = self.facts[node].forgot_in.max(self.facts[node].acked_in);
+        self.facts[node] = Facts { tokens, owed, forgot_in, ..Facts::default() };
         self.history.forgotten(member(node));
     }
 }

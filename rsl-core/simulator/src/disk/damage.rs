@@ -6,7 +6,8 @@
 //! Prepare in its place, or the last vote of a log from the vote before it, written twice: a Prepare after it may be for
 //! a decree that was not accepted yet. What these lose is lost, for a legacy replica as for ours.
 
-use super::{Content, Rng, SimDisk};
+use super::{Content, Rng, SimDisk, State};
+use crate::process::JOURNAL;
 use rsl_core::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
 
 pub(super) const PAGE_SIZE: usize = 512;
@@ -21,6 +22,15 @@ pub(crate) enum Harm {
     Zero,
     /// It holds what was written elsewhere.
     Misdirected,
+    /// One bit is another in a small file of the directory, such as `promise.dat` or `journal.dat`.
+    SmallFile,
+    /// One bit is another in the header of a file of the journal.
+    Journal,
+}
+
+impl Harm {
+    pub(crate) const ALL: [Harm; 5] =
+        [Harm::Flip, Harm::Zero, Harm::Misdirected, Harm::SmallFile, Harm::Journal];
 }
 
 /// Something that is wrong with a file.
@@ -93,6 +103,15 @@ impl Content {
     }
 }
 
+impl State {
+    /// Whether a file has a name, and is not set aside.
+    fn is_used(&self, id: usize) -> bool {
+        self.names
+            .iter()
+            .any(|(path, file)| *file == id && path.extension().is_none_or(|end| end != "unreachable"))
+    }
+}
+
 impl SimDisk {
     /// The next power failure may leave holes.
     pub(crate) fn allow_holes(&self, allow: bool) {
@@ -100,7 +119,8 @@ impl SimDisk {
     }
 
     /// While nobody uses the disk, a stored page goes bad. What was done, if there was anything to be done it to.
-    pub(crate) fn harm(&self, harm: Harm, rng: &mut Rng) -> Option<String> {
+    /// A file of the name `spared` is left alone.
+    pub(crate) fn harm(&self, harm: Harm, spared: Option<&str>, rng: &mut Rng) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
         for (path, &file) in &state.durable_names {
@@ -109,7 +129,18 @@ impl SimDisk {
                 continue;
             }
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let start = |length: usize| Target {
+                file,
+                offset: 0,
+                length: length.min(content.durable.len()),
+                vote: None,
+            };
             match FileName::parse(&name) {
+                _ if spared == Some(&name) => {}
+                _ if harm == Harm::SmallFile => {
+                    targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
+                }
+                _ if harm == Harm::Journal => targets.extend(path.starts_with(JOURNAL).then(|| start(16))),
                 Some(FileName::Log(_)) => targets.extend(content.records(file)),
                 Some(FileName::Checkpoint(_)) if harm == Harm::Flip => targets.extend(content.body(file)),
                 _ => {}
@@ -121,7 +152,9 @@ impl SimDisk {
         let content = &state.files[target.file];
         let bytes = &content.durable;
         let (offset, good, bad) = match harm {
-            Harm::Flip => (at, vec![bytes[at]], vec![bytes[at] ^ (1 << rng.below(8))]),
+            Harm::Flip | Harm::SmallFile | Harm::Journal => {
+                (at, vec![bytes[at]], vec![bytes[at] ^ (1 << rng.below(8))])
+            }
             Harm::Zero | Harm::Misdirected => {
                 let offset = at - (at - target.offset) % PAGE_SIZE;
                 let good = bytes.get(offset..offset + PAGE_SIZE)?.to_vec();
@@ -142,6 +175,7 @@ impl SimDisk {
         let file = target.file;
         let text = format!("{harm:?} of file {file} at {offset}");
         state.files[file].put_page(offset, &bad);
+        state.has_been_harmed = true;
         state.wounds.push(Wound::Page { file, offset, good, bad });
         Some(text)
     }
@@ -180,23 +214,47 @@ impl SimDisk {
         !self.state().wounds.is_empty()
     }
 
+    /// Whether a stored page has ever gone bad, or a power failure has left holes.
+    pub(crate) fn has_been_harmed(&self) -> bool {
+        self.state().has_been_harmed
+    }
+
+    /// Whether a file that is still in use has a bad page.
+    pub(crate) fn has_damaged_file(&self) -> bool {
+        let state = self.state();
+        state.wounds.iter().any(|wound| match wound {
+            Wound::Page { file, offset, bad, .. } => {
+                state.is_used(*file) && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
+            }
+            Wound::Holes { .. } => false,
+        })
+    }
+
     /// A replica has started: what was torn has been cut off.
     pub(crate) fn holes_are_cut(&self) {
         self.state().wounds.retain(|wound| matches!(wound, Wound::Page { .. }));
     }
 
-    /// Somebody who knows what was stored puts it back, as far as it is still in use.
-    pub(crate) fn repair(&self) {
+    /// Somebody who knows what was stored puts it back, as far as it is still in use. False if a damaged file is gone or set aside.
+    pub(crate) fn repair(&self) -> bool {
         let state = &mut *self.state();
+        let mut is_whole = true;
         // The last damage first: a page may have been damaged twice.
         for wound in std::mem::take(&mut state.wounds).into_iter().rev() {
             match wound {
                 Wound::Holes { file, synced } => {
                     let content = &mut state.files[file];
-                    content.durable.truncate(synced);
+                    // A journal may have filled the first holes.
+                    let is_hole =
+                        |at: &usize| content.durable[*at..].iter().take(PAGE_SIZE).all(|byte| *byte == 0);
+                    let hole = (synced.next_multiple_of(PAGE_SIZE)..content.durable.len())
+                        .step_by(PAGE_SIZE)
+                        .find(is_hole);
+                    content.durable.truncate(hole.unwrap_or(usize::MAX));
                     content.live.clone_from(&content.durable);
                 }
                 Wound::Page { file, offset, good, bad } => {
+                    is_whole &= state.is_used(file);
                     let content = &mut state.files[file];
                     let same = |bytes: &[u8]| bytes.get(offset..offset + bad.len()) == Some(&bad[..]);
                     if same(&content.durable) && same(&content.live) {
@@ -205,5 +263,6 @@ impl SimDisk {
                 }
             }
         }
+        is_whole
     }
 }

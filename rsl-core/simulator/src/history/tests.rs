@@ -5,27 +5,6 @@ use crate::plan::{member, member_set};
 use rsl_core::types::ProtocolVersion;
 use rsl_core::wire::{Header, VoteContent};
 
-/// A forgotten acknowledgement counts until the owner has answered its giver without that vote.
-#[test]
-fn a_forgotten_acknowledgement_ends_with_a_status_that_leaves_the_vote_out() {
-    let (owner, other) = (member(0), member(1));
-    for (lost, reported, chosen) in [(true, 1, false), (true, 2, true), (false, 1, true)] {
-        let mut history = History::default();
-        history.first_configuration(1, member_set(0..3));
-        let header = Header::new(ProtocolVersion::V6, owner, Decree(2), 1, Ballot::new(1, owner));
-        let vote = Vote::new(header, &VoteContent::default()).unwrap();
-        let (key, value) = (Key::of(&vote), value_of(&vote));
-        history.proposed(&vote).unwrap();
-        history.acked(other, key, value).unwrap();
-        if lost {
-            history.forgotten(other);
-        }
-        history.left_out(other, owner, 1, Decree(reported));
-        history.acked(owner, key, value).unwrap();
-        assert_eq!(history.is_chosen(&key), chosen);
-    }
-}
-
 /// A vote that only its owner held is gone with the owner's disk. Whoever finds it in its cache later makes no majority.
 #[test]
 fn a_vote_that_was_lost_with_its_owner_is_not_chosen_later() {
@@ -39,12 +18,10 @@ fn a_vote_that_was_lost_with_its_owner_is_not_chosen_later() {
         let (key, value) = (Key::of(&vote), value_of(&vote));
         history.proposed(&vote).unwrap();
         history.acked(owner, key, value).unwrap();
-        assert!(history.has_voted(owner, Decree(1)));
         history.ended(owner);
         if lost {
             history.forgotten(owner);
         }
-        assert_eq!(history.has_voted(owner, Decree(1)), !lost);
         history.acked(other, key, value).unwrap();
         assert_eq!(history.is_chosen(&key), !lost);
     }

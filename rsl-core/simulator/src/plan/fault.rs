@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::disk::{Crash, Harm};
+use crate::disk::{Crash, Harm, Loss};
 use crate::misreport::Misreport;
 use crate::rng::Rng;
 
@@ -60,8 +60,20 @@ pub(crate) enum Fault {
     Harm { node: usize, harm: Harm, down: Duration },
     /// Power fails, and of what was not synced later pages are there and earlier ones are not.
     Holes { node: usize, down: Duration },
-    /// The replica dies, and comes back with an empty disk, or without its log files alone.
-    LoseDisk { node: usize, down: Duration, logs_only: bool },
+    /// The replica dies, and comes back without some of its files.
+    Lose { node: usize, loss: Loss, down: Duration },
+    /// The process stands still, and then handles all that has piled up in one turn.
+    Freeze { node: usize, lasts: Duration },
+    /// Messages between these nodes and the others are stopped.
+    Split { side: Vec<usize>, stop: Stop, lasts: Duration },
+    /// The operator makes these nodes the members, whichever they were.
+    Replace { members: Vec<usize> },
+    /// The operator makes a new set of `size` members from copies of these directories.
+    NewSet { left: Vec<usize>, size: usize, converts: bool },
+    /// The operator vouches for the directory, if it is new.
+    Vouch { node: usize },
+    /// The fault hits the primary, if there is one.
+    AtPrimary(Box<Fault>),
     /// The operator ends the replica in good order, and starts it again.
     Unload { node: usize },
     /// The application has another replica's checkpoint copied [XFER-26].
@@ -70,6 +82,31 @@ pub(crate) enum Fault {
     Misreport { node: usize, says: Misreport },
 }
 
+impl Fault {
+    /// Directs the fault at a node, if it has one.
+    pub(crate) fn aim_at(&mut self, target: usize) {
+        if let Fault::Crash { node, .. }
+        | Fault::Block { from: node, .. }
+        | Fault::Isolate { node, .. }
+        | Fault::Reset { a: node, .. }
+        | Fault::SlowDisk { node, .. }
+        | Fault::BrokenSync { node, .. }
+        | Fault::FullDisk { node, .. }
+        | Fault::SlowExecution { node, .. }
+        | Fault::Harm { node, .. }
+        | Fault::Holes { node, .. }
+        | Fault::Lose { node, .. }
+        | Fault::Freeze { node, .. }
+        | Fault::Unload { node } = self
+        {
+            *node = target;
+        }
+    }
+}
+
+/// The number of kinds that [`common`] knows, without the change of members.
+pub(super) const COMMON_KINDS: u64 = 18;
+
 /// Draws the kinds of faults this seed knows, then faults of these kinds at random times.
 pub(super) fn faults(
     rng: &mut Rng,
@@ -77,20 +114,19 @@ pub(super) fn faults(
     safety: Duration,
     reconfigures: bool,
 ) -> Vec<(Duration, Fault)> {
-    const KINDS: u64 = 18;
     if rng.chance(30) {
         return Vec::new();
     }
-    let mut kinds: Vec<u64> = (0..KINDS).filter(|_| rng.chance(550)).collect();
+    let mut kinds: Vec<u64> = (0..COMMON_KINDS).filter(|_| rng.chance(550)).collect();
     if reconfigures {
-        kinds.extend([KINDS, KINDS]);
+        kinds.extend([COMMON_KINDS; 2]);
     }
     let pause = rng.millis(300, 4_000);
     let mut faults = Vec::new();
     let mut at = rng.between(Duration::ZERO, pause * 2);
     while at < safety && !kinds.is_empty() {
         let kind = rng.pick(&kinds);
-        faults.push((at, fault(rng, kind, members)));
+        faults.push((at, common(rng, kind, members)));
         at += rng.between(Duration::ZERO, pause * 2);
     }
     faults
@@ -133,7 +169,8 @@ pub(super) fn errands(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(D
     (0..count).map(|_| errand()).collect()
 }
 
-fn fault(rng: &mut Rng, kind: u64, members: usize) -> Fault {
+/// A fault of a kind that every profile has.
+pub(super) fn common(rng: &mut Rng, kind: u64, members: usize) -> Fault {
     let node = rng.index(members);
     let other = (node + 1 + rng.index(members.saturating_sub(1))) % members;
     let lasts = rng.millis(200, 8_000);

@@ -1,0 +1,97 @@
+//! Files that are gone or emptied while no process uses the disk.
+
+use std::path::Path;
+
+use super::damage::PAGE_SIZE;
+use super::{Rng, SimDisk};
+use rsl_core::format::{FileName, LogScanner, Record};
+use rsl_core::types::Decree;
+
+/// What a directory loses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// Everything.
+    Disk,
+    /// All log files.
+    AllLogs,
+    /// The contents of all log files.
+    LogContents,
+    /// The newest log file.
+    NewestLog,
+    /// The contents of the newest log file.
+    NewestLogContents,
+    /// The last pages of the newest log file.
+    EndOfLog,
+}
+
+impl Loss {
+    pub(crate) const ALL: [Loss; 6] = [
+        Loss::Disk,
+        Loss::AllLogs,
+        Loss::LogContents,
+        Loss::NewestLog,
+        Loss::NewestLogContents,
+        Loss::EndOfLog,
+    ];
+}
+
+/// What kind of file of a data directory this is.
+pub(super) fn file_name(path: &Path) -> Option<FileName> {
+    FileName::parse(path.file_name()?.to_str()?)
+}
+
+impl SimDisk {
+    /// Deletes or empties files.
+    pub(crate) fn lose(&self, loss: Loss, rng: &mut Rng) {
+        self.settle();
+        let state = &mut *self.state();
+        let log = |path: &Path| match file_name(path) {
+            Some(FileName::Log(decree)) => Some(decree),
+            _ => None,
+        };
+        let written = state.names.iter().filter(|(_, file)| !state.files[**file].live.is_empty());
+        let newest = written.filter_map(|(path, _)| log(path)).max();
+        let is_hit = |path: &Path| match loss {
+            Loss::Disk => true,
+            Loss::AllLogs | Loss::LogContents => log(path).is_some(),
+            Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog => {
+                newest.is_some() && log(path) >= newest
+            }
+        };
+        if matches!(loss, Loss::LogContents | Loss::NewestLogContents | Loss::EndOfLog) {
+            for (_, file) in state.names.iter().filter(|(path, _)| is_hit(path)) {
+                let content = &mut state.files[*file];
+                let pages =
+                    if loss == Loss::EndOfLog { rng.index(content.live.len() / PAGE_SIZE) } else { 0 };
+                content.live.truncate(pages * PAGE_SIZE);
+                content.durable.truncate(pages * PAGE_SIZE);
+            }
+        } else {
+            state.names.retain(|path, _| !is_hit(path));
+        }
+        state.durable_names = state.names.clone();
+    }
+
+    /// The highest decree that a log or a checkpoint has a vote for.
+    pub(crate) fn highest_decree(&self) -> Decree {
+        let state = self.state();
+        let mut highest = Decree::ZERO;
+        for (path, &file) in &state.names {
+            match file_name(path) {
+                Some(FileName::Checkpoint(decree)) => highest = highest.max(decree.next()),
+                Some(FileName::Log(_)) => {
+                    let each = |_, record: &Record| match record {
+                        Record::Vote(vote) => highest = highest.max(vote.decree()),
+                        Record::Decision(header) => highest = highest.max(header.decree.next()),
+                        Record::Prepare(_) => {}
+                    };
+                    LogScanner::new(&state.files[file].live[..])
+                        .and_then(|mut log| log.records_from(0, each))
+                        .expect("memory can be read");
+                }
+                _ => {}
+            }
+        }
+        highest
+    }
+}

@@ -1,0 +1,180 @@
+//! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped ones.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::app::SAVE;
+use super::network::End;
+use super::plan::{address, member_set};
+use super::process::DIRECTORY;
+use super::soundness::{Standing, nodes_of};
+use super::world::{Event, World};
+use rsl_core::engine::{ChangeToken, Command, ConnectionId, Direction, Engine, Input, Origin};
+use rsl_core::storage::vouch;
+use rsl_core::types::{Ballot, Decree};
+use rsl_core::wire::{Message, StatusResponse};
+
+/// The connections on which added members are asked have this number plus that of their change.
+const QUESTIONS: u64 = 1 << 62;
+
+/// A change of members that the operator has asked a primary for.
+#[derive(Debug)]
+pub(super) struct Change {
+    primary: End,
+    members: Vec<usize>,
+    /// The number of the configuration that it would begin.
+    configuration: u32,
+    /// The answers of the added members.
+    answers: Vec<(End, StatusResponse)>,
+    token: Option<u64>,
+    /// The primary has executed it as its own.
+    is_done: bool,
+    /// The runs that the primary's invitation has reached.
+    invited: Vec<End>,
+}
+
+impl World<'_> {
+    /// The operator makes `wanted` the members, or else adds, removes or replaces one.
+    pub(super) fn reconfigure(&mut self, wanted: Option<Vec<usize>>) {
+        let open = self.open();
+        if open.is_empty() {
+            return;
+        }
+        let primary = self.rng.pick(&open);
+        let Some(process) = self.process(primary) else { return };
+        let status = process.core.status();
+        // A new member without history needs a checkpoint to join [PROTO-152].
+        if status.log_range.checkpointed_decree == Decree::ZERO {
+            return self.submit_special(SAVE, &[]);
+        }
+        let present = nodes_of(&status.state_members);
+        let members = wanted.unwrap_or_else(|| self.one_step_from(&present));
+        if status.configuration != status.state_configuration || !self.can_follow(&members) {
+            return;
+        }
+        let connection = ConnectionId(QUESTIONS + self.changes.len() as u64);
+        for &node in members.iter().filter(|node| !present.contains(node)) {
+            let is_asked =
+                !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
+            if let Some(end) = self.end(node).filter(|_| is_asked) {
+                let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
+                let message = Engine::question_for_newcomers(status.version);
+                self.give(end, Input::Message { from, message });
+            }
+        }
+        let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
+        self.after(patience, Event::Change(self.changes.len()));
+        let configuration = status.configuration + 1;
+        let (answers, invited) = (Vec::new(), Vec::new());
+        self.changes.push(Change {
+            primary,
+            members,
+            configuration,
+            answers,
+            token: None,
+            is_done: false,
+            invited,
+        });
+    }
+
+    fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
+        // Without one whose words are wrong a majority has to be left.
+        let least = if self.plan.liar.is_some() { 3 } else { 1 };
+        let others: Vec<usize> = (0..self.nodes.len()).filter(|node| !present.contains(node)).collect();
+        let mut members = present.to_vec();
+        if self.rng.chance(500) && members.len() > least {
+            members.remove(self.rng.index(members.len()));
+        }
+        if self.rng.chance(600) && !others.is_empty() {
+            members.push(self.rng.pick(&others));
+        }
+        members
+    }
+
+    /// Takes a message if it answers the question to an added member.
+    pub(super) fn takes_answer(
+        &mut self,
+        from: End,
+        ConnectionId(connection): ConnectionId,
+        message: &Message,
+    ) -> bool {
+        let Some(index) = connection.checked_sub(QUESTIONS).and_then(|index| usize::try_from(index).ok())
+        else {
+            return false;
+        };
+        if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
+            (message, &mut self.changes[index])
+        {
+            change.answers.push((from, *answer));
+        }
+        true
+    }
+
+    /// The added members have had their time to answer: the primary gets the change.
+    pub(super) fn submit_change(&mut self, index: usize) {
+        let Change { primary, members, answers, .. } = &self.changes[index];
+        let (primary, members, answers) = (*primary, member_set(members.iter().copied()), answers.clone());
+        let Some(process) = self.process(primary) else { return };
+        if let Some(engine) = process.engine() {
+            answers.iter().for_each(|(_, answer)| engine.introduce(answer));
+        }
+        self.requests += 1;
+        let token = self.requests;
+        self.changes[index].token = Some(token);
+        self.checker.issued(primary.node, token);
+        self.command(primary, Command::ChangeConfiguration { members, token: ChangeToken(token) });
+    }
+
+    /// A primary has executed its change, which ends the configuration `ended`.
+    pub(super) fn change_is_done(&mut self, token: u64, ended: u32) {
+        for change in self.changes.iter_mut().filter(|change| change.token == Some(token)) {
+            change.is_done = change.configuration == ended + 1;
+        }
+    }
+
+    /// An invitation to a configuration arrives.
+    pub(super) fn note_invitation(&mut self, from: End, to: End, configuration: u32) {
+        for change in &mut self.changes {
+            if (change.primary, change.configuration) == (from, configuration)
+                && !change.invited.contains(&to)
+            {
+                change.invited.push(to);
+            }
+        }
+    }
+
+    /// Whether the set knew this run when it added its member, and has told it so.
+    fn is_introduced(&self, node: usize) -> bool {
+        let knows = |change: &Change, run: End| {
+            change.is_done
+                && change.invited.contains(&run)
+                && change.answers.iter().any(|(end, _)| *end == run)
+        };
+        self.end(node).is_some_and(|run| self.changes.iter().any(|change| knows(change, run)))
+    }
+
+    /// The operator vouches for a directory if it has never voted, which is always true to say.
+    pub(super) fn vouch(&mut self, node: usize) {
+        let known = &self.nodes[node];
+        let waits = known.process.as_ref().is_some_and(|run| run.must_relearn() && !run.is_vouched);
+        // On a failing disk the operator tries again later.
+        if known.standing == Standing::New && waits && vouch(&known.disk, Path::new(DIRECTORY)).is_ok() {
+            self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
+            self.end(node).into_iter().for_each(|end| self.wake(end, self.now));
+        }
+    }
+
+    /// Vouches for the new directories that the set does not know, but only where the fault model says that they wait: a member
+    /// cannot answer, or the sound ones are too few.
+    pub(super) fn vouch_where_needed(&mut self) {
+        let is_begun =
+            self.nodes.iter().flat_map(|node| &node.process).any(|run| run.core.promised() > Ballot::EMPTY);
+        let may_vote =
+            |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
+        if is_begun && !(self.all_answer() && self.meets_every_majority(may_vote)) {
+            let unknown: Vec<usize> =
+                (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
+            unknown.into_iter().for_each(|node| self.vouch(node));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Swarm testing: each seed draws its own few kinds of faults and their sizes, from everything that the simulator can do.
+//!
+//! A run with all kinds at once seldom gets far, because each kind undoes the work of another. Nothing here knows a schedule.
+
+use std::time::Duration;
+
+use super::fault::{COMMON_KINDS, common};
+use super::{Fault, Plan, Stop, settings, versions, weather};
+use crate::disk::{Harm, Loss};
+use crate::rng::Rng;
+use rsl_core::engine::Window;
+use rsl_core::storage::Retention;
+use rsl_core::types::ProtocolVersion;
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// One of those that every profile has.
+    Common(u64),
+    Freeze,
+    Split,
+    CutOff,
+    Promote,
+    Step,
+    Replace,
+    Save,
+    Lose(Loss),
+    Harm(Harm),
+    Holes,
+    Unload,
+    CopyState,
+    NewSet,
+    Vouch,
+}
+
+/// The kinds of a seed. A kind that is there twice happens twice as often.
+fn kinds(rng: &mut Rng) -> Vec<Kind> {
+    let share = rng.pick(&[50, 150, 400]);
+    let mut kinds: Vec<Kind> = (0..COMMON_KINDS).map(Kind::Common).filter(|_| rng.chance(share)).collect();
+    let families = [
+        vec![Kind::Freeze, Kind::Split, Kind::CutOff],
+        vec![Kind::Freeze, Kind::Split, Kind::CutOff, Kind::Promote],
+        vec![Kind::Step, Kind::Replace],
+        [Loss::Disk].into_iter().chain(Loss::ALL).map(Kind::Lose).collect(),
+        [Kind::Holes].into_iter().chain(Harm::ALL.map(Kind::Harm)).collect(),
+        vec![Kind::Save, Kind::Unload, Kind::CopyState, Kind::Vouch, Kind::NewSet, Kind::NewSet],
+    ];
+    for family in families {
+        if rng.chance(550) {
+            kinds.extend((0..1 + rng.below(4)).map(|_| rng.pick(&family)));
+        }
+    }
+    kinds
+}
+
+/// A fault of this kind that lasts up to `longest`.
+fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
+    let (node, lasts) = (rng.index(nodes), rng.between(longest / 10, longest));
+    let down = if rng.chance(500) { lasts } else { rng.millis(10, 500) };
+    let stop = rng.pick(&[Stop::Lose, Stop::Hold]);
+    match kind {
+        Kind::Common(kind) => common(rng, kind, nodes),
+        Kind::Freeze => Fault::Freeze { node, lasts },
+        Kind::Split => Fault::Split { side: some_of(rng, nodes), stop, lasts },
+        Kind::CutOff => Fault::Isolate { node, inbound: true, outbound: true, stop, lasts },
+        Kind::Promote => Fault::Promote { node },
+        Kind::Step => Fault::Reconfigure,
+        Kind::Replace => Fault::Replace { members: some_of(rng, nodes) },
+        Kind::Save => Fault::SaveState,
+        Kind::Lose(loss) => Fault::Lose { node, loss, down },
+        Kind::Harm(harm) => Fault::Harm { node, harm, down },
+        Kind::Holes => Fault::Holes { node, down },
+        Kind::Unload => Fault::Unload { node },
+        Kind::NewSet => {
+            Fault::NewSet { left: some_of(rng, nodes), size: rng.pick(&[1, 3]), converts: rng.chance(300) }
+        }
+        Kind::Vouch => Fault::Vouch { node },
+        Kind::CopyState => Fault::CopyState { node, source: rng.index(nodes) },
+    }
+}
+
+/// At least one of the nodes.
+fn some_of(rng: &mut Rng, nodes: usize) -> Vec<usize> {
+    let (certain, share) = (rng.index(nodes), rng.pick(&[0, 400, 800]));
+    (0..nodes).filter(|node| *node == certain || rng.chance(share)).collect()
+}
+
+/// Faults alone or in bursts, at any node or at the primary.
+fn faults(
+    rng: &mut Rng,
+    kinds: &[Kind],
+    nodes: usize,
+    delay: Duration,
+    safety: Duration,
+) -> Vec<(Duration, Fault)> {
+    let (pause, longest) = (delay * rng.pick(&[1, 2, 6]), delay * rng.pick(&[1, 4, 12, 24]) / 4);
+    let (burst, aimed) = (rng.pick(&[1, 2, 4]), rng.pick(&[0, 300, 700]));
+    let mut faults = Vec::new();
+    let mut at = rng.between(Duration::ZERO, delay * 4);
+    while at < safety && !kinds.is_empty() {
+        for _ in 0..1 + rng.below(burst) {
+            let kind = rng.pick(kinds);
+            let fault = fault(rng, kind, nodes, longest);
+            faults.push((at, if rng.chance(aimed) { Fault::AtPrimary(Box::new(fault)) } else { fault }));
+            at += rng.any_scale(delay);
+        }
+        at += rng.between(Duration::ZERO, pause);
+    }
+    faults
+}
+
+impl Plan {
+    pub(super) fn swarm(seed: u64) -> Plan {
+        let rng = &mut Rng::new(seed, 11);
+        let kinds = kinds(rng);
+        let changes = kinds.iter().any(|kind| matches!(kind, Kind::Step | Kind::Replace));
+        let initial = rng.pick(if changes { &[1, 1, 2, 3, 3, 4, 5] } else { &[2, 3, 3, 4, 5, 5, 5] });
+        let nodes = if changes { (initial + rng.index(4)).max(3) } else { initial };
+        let window = rng.chance(500).then(|| Window { votes: rng.pick(&[1, 4, 1024]), ..Window::default() });
+        let bootstrap = rng.chance(200);
+        let lowest = match (window, changes || bootstrap) {
+            (Some(_), _) => ProtocolVersion::V6,
+            (None, true) => ProtocolVersion::V4,
+            (None, false) => ProtocolVersion::V1,
+        };
+        let mut settings = settings(rng);
+        settings.max_log_len = rng.pick(&[4, 16, 64, 1024, 1024]) * 1024;
+        let delay = settings.election_delay;
+        let safety = delay * rng.pick(&[5, 10, 20]);
+        let mut weather = weather(rng);
+        weather.lost = rng.pick(&[weather.lost, weather.lost, 100, 200]);
+        weather.echoed = rng.pick(&[0, 0, 10, 100]);
+        let is_harmed = kinds.iter().any(|kind| matches!(kind, Kind::Harm(_)));
+        Plan {
+            seed,
+            versions: versions(rng, nodes, lowest),
+            models: vec![false; nodes],
+            initial,
+            bootstrap,
+            lowest,
+            upgrades: rng.chance(200),
+            settings,
+            retention: Retention { max_checkpoints: 1 + rng.index(3), max_logs: 1 + rng.index(4) },
+            weather,
+            load: Duration::from_millis(rng.pick(&[30, 100, 100, 300, 1000])),
+            reads: rng.pick(&[100, 1000]),
+            writes: rng.pick(&[1000, 1000, 100, 20]),
+            long_requests: rng.chance(200),
+            sync: Duration::from_millis(rng.pick(&[0, 1, 10, 50])),
+            writes_aside: rng.chance(500),
+            zeroes_ahead: rng.pick(&[0, 0, 0, 4096, 8 * 4096]),
+            journal: rng.chance(250).then(|| rng.pick(&[8, 64, 1024]) * 1024),
+            journal_in_memory: rng.chance(500),
+            safety,
+            frail: (0..nodes).filter(|_| is_harmed && rng.chance(300)).collect(),
+            steps_down_in_place: rng.chance(500),
+            repairs: rng.chance(700),
+            window,
+            liar: None,
+            loses_minority: rng.chance(500),
+            exceeds_model: rng.chance(300),
+            faults: faults(rng, &kinds, nodes, delay, safety),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The fault model of `docs/GUARANTEES.md`: which members are sound, and when the set has to serve.
+//!
+//! The simulator keeps this account itself. It knows what it has taken from a directory, and does not ask the engine.
+
+use super::plan::node_of;
+use super::world::World;
+use rsl_core::types::{Decree, MemberSet};
+
+/// What a directory is worth to its set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// It has never voted, and so has lost nothing. The set cannot know that.
+    New,
+    /// It has all that it has promised and acknowledged.
+    Sound,
+    /// It has lost something, and has not voted since.
+    Lost,
+}
+
+/// The nodes of a member set.
+pub(super) fn nodes_of(members: &MemberSet) -> Vec<usize> {
+    members.nodes.iter().filter_map(|node| node_of(node.id)).collect()
+}
+
+impl World<'_> {
+    /// A member that votes, and would also do so after a restart, is sound.
+    pub(super) fn note_standing(&mut self, node: usize) {
+        let known = &mut self.nodes[node];
+        if self.checker.has_voted(node) && known.process.as_ref().is_some_and(|run| run.return_mark.is_none())
+        {
+            known.standing = Standing::Sound;
+        }
+    }
+
+    /// Whether a node has lost nothing, has no damage that it may find later, and tells the truth.
+    pub(super) fn is_intact(&self, node: usize) -> bool {
+        let known = &self.nodes[node];
+        known.standing != Standing::Lost && !known.disk.has_damaged_file() && self.plan.liar != Some(node)
+    }
+
+    /// Whether a node is intact and has voted.
+    pub(super) fn is_sound(&self, node: usize) -> bool {
+        self.is_intact(node) && self.nodes[node].standing == Standing::Sound
+    }
+
+    /// The members of the configurations that the set depends on: the newest, and those before it back to one in which a
+    /// member has voted that `counts`.
+    fn needed_configurations(&self, counts: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
+        let mut needed = Vec::new();
+        for (number, _, members) in self.checker.history.configurations().rev() {
+            let nodes = nodes_of(members);
+            let works = nodes.iter().any(|node| counts(*node) && self.checker.voted_in(*node) >= number);
+            needed.push(nodes);
+            if works {
+                break;
+            }
+        }
+        needed
+    }
+
+    /// Whether every majority includes a member that `counts`.
+    pub(super) fn meets_every_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
+        let others = |nodes: &[usize]| nodes.iter().filter(|node| !counts(**node)).count();
+        self.needed_configurations(&counts).iter().all(|nodes| others(nodes) <= nodes.len() / 2)
+    }
+
+    /// Whether the members that count are a majority.
+    pub(super) fn has_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
+        let counted = |nodes: &[usize]| nodes.iter().filter(|node| counts(**node)).count();
+        self.needed_configurations(&counts).iter().all(|nodes| counted(nodes) > nodes.len() / 2)
+    }
+
+    /// Whether the plan lets this node lose something now.
+    pub(super) fn may_lose(&self, node: usize) -> bool {
+        let stays_within = || self.meets_every_majority(|other| other != node && self.is_sound(other));
+        !self.plan.models[node] && (self.plan.exceeds_model || stays_within())
+    }
+
+    /// Whether every node runs, or will, and tells the truth.
+    pub(super) fn all_answer(&self) -> bool {
+        self.absent.is_empty() && self.plan.liar.is_none() && !self.nodes.iter().any(|node| node.is_stranded)
+    }
+
+    /// Whether a directory may be unable to return before a majority has decided something: a change of members that an intact
+    /// replica has accepted, or the decree of a vote which only that directory has held.
+    fn returns_need_a_majority(&self) -> bool {
+        let lacks_a_vote =
+            self.nodes.iter().flat_map(|node| &node.process).any(|run| run.relearns && run.must_relearn());
+        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core.status().accepted);
+        let intact = (0..self.nodes.len()).filter(|node| self.is_intact(*node));
+        lacks_a_vote || intact.filter_map(accepted).any(|position| self.checker.history.is_change(position))
+    }
+
+    /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run and every majority
+    /// includes an intact one.
+    pub(super) fn must_serve(&self) -> bool {
+        let runs = |node: usize| !self.absent.contains(&node) && !self.nodes[node].is_stranded;
+        self.has_majority(|node| runs(node) && self.is_intact(node))
+            || (self.all_answer()
+                && !self.returns_need_a_majority()
+                && self.meets_every_majority(|node| self.is_intact(node)))
+    }
+
+    /// Whether these can be the next members: where one says something wrong, as good as silence at worst, the sound ones
+    /// are a majority.
+    pub(super) fn can_follow(&self, members: &[usize]) -> bool {
+        self.plan.liar.is_none()
+            || members.iter().filter(|node| self.is_sound(**node)).count() > members.len() / 2
+    }
+
+    /// Whether anything would still show that a configuration has a history, if this node had nothing. Otherwise its members
+    /// cannot tell themselves from a new set. A majority founds the first configuration; later ones need all members.
+    pub(super) fn leaves_a_witness(&self, node: usize, from_configuration: u32) -> bool {
+        let is_witnessed = |(number, first, members): (u32, Decree, &MemberSet)| {
+            let nodes = nodes_of(members);
+            let holds_more =
+                |other: &&usize| **other != node && self.checker.acknowledged_by(**other) > first;
+            let least = if number == 1 { nodes.len().div_ceil(2) } else { 1 };
+            number < from_configuration
+                || !nodes.contains(&node)
+                || nodes.iter().filter(holds_more).count() >= least
+        };
+        self.checker.history.configurations().all(is_witnessed)
+    }
+}
