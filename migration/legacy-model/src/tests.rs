@@ -102,7 +102,7 @@ impl<C: Consensus> TestReplica<C> {
         // These tests play the peers themselves, and answer no inquiry.
         replica.core.vouch();
         replica.give(Vec::new());
-        replica.wait(Duration::from_millis(500));
+        (0..5).for_each(|_| replica.wait(Duration::from_millis(100)));
         replica
     }
 

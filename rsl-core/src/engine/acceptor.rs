@@ -275,7 +275,7 @@ impl Engine {
         }
         let chosen = vote.chosen_before();
         if is_linked {
-            self.make_room(vote.decree());
+            self.make_room(vote.position());
         }
         self.log_vote(vote, received_at);
         if is_linked {

@@ -16,6 +16,7 @@ impl Engine {
         } else {
             assert!(decree.follows(self.passed), "decrees pass in order [PROTO-12]");
             self.passed = decree;
+            self.note_passed(&vote);
             if let Some(members) = vote.reconfiguration() {
                 let number = self.configuration.number.saturating_add(1);
                 self.state_configurations.push_back(Configuration {

@@ -1,5 +1,6 @@
 //! Learning: finds out from status answers which member is ahead, and fetches votes or a checkpoint from it.
 
+mod linked;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,6 +39,8 @@ struct Learning {
     source: MemberId,
     /// The newest checkpoint of the source.
     checkpoint: Decree,
+    /// The source's vote for the last decree that has passed here.
+    base: Option<Vote>,
     /// The decree of the last linked vote of the stream.
     reached: Option<Decree>,
     /// The decree of the oldest vote in the cache. The transfer may end when it reaches this decree.
@@ -46,7 +49,7 @@ struct Learning {
     last: Option<Position>,
     /// The newest accepted vote at the start of the transfer.
     started_at: Position,
-    /// The last vote of the stream had the value of this replica's own vote, under a lower ballot.
+    /// The last vote of the stream without a link has the value of this replica's own vote, perhaps under another ballot.
     same_value: Option<Decree>,
     /// The proposer of the last vote of the stream, if this replica holds another value at that position. One of the two may be a
     /// synthetic vote, and then a higher ballot replaces both [XFER-16].
@@ -151,7 +154,7 @@ impl Engine {
         }
         let live = self.vote_cache.first_decree().filter(|first| *first > current.decree);
         let serves_log = |answer: &&Answer| {
-            answer.log.min_decree_in_log <= self.asks_from(&answer.log) && self.learner.has_log(answer.member)
+            answer.log.min_decree_in_log <= self.asks_from(answer) && self.learner.has_log(answer.member)
         };
         let is_fresh = |answer: &&Answer| !self.learner.failed_logs.contains(&answer.member);
         let engine = &*self;
@@ -180,7 +183,7 @@ impl Engine {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
             return match self.prng.choose(&fresh).copied() {
                 Some(source) => {
-                    self.learn_from(source.member, source.learn, self.asks_from(&source.log), &source.log)
+                    self.learn_from(source.member, source.learn, self.asks_from(&source), &source.log)
                 }
                 None => self.continue_without(&usable),
             };
@@ -279,6 +282,7 @@ impl Engine {
             fetch,
             source,
             checkpoint: log.checkpointed_decree,
+            base: None,
             reached: None,
             need: self.vote_cache.first_decree(),
             last: None,
@@ -302,13 +306,20 @@ impl Engine {
     /// The first decree that this replica needs from the log of another one. Its linked votes may have to be replaced.
     pub(super) fn learns_from(&self) -> Decree {
         let newest = self.accepted.decree();
-        if self.accepted.is_linked() { newest.min(self.passed.next()) } else { newest }
+        let first = if self.repeated_ballot().is_some() { self.passed } else { self.passed.next() };
+        if self.accepted.is_linked() { newest.min(first) } else { newest }
     }
 
     /// The first decree to request from this log. Decree 0 has no checkpoint that could replace its log file, but its value
     /// is always empty. So a log that begins at decree 1 is enough [HARD-397].
-    fn asks_from(&self, log: &LogRange) -> Decree {
-        let from = self.learns_from();
+    fn asks_from(&self, source: &Answer) -> Decree {
+        let (log, newest) = (&source.log, source.newest);
+        // A newer log of linked votes may end at the last decree that has passed here.
+        let from = if newest.is_linked {
+            self.learns_from().min(newest.position.decree)
+        } else {
+            self.learns_from()
+        };
         let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
         if from == Decree::ZERO && lacks_only_zero { Decree(1) } else { from }
     }

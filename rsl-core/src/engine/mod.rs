@@ -54,6 +54,7 @@
 //! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
 //! | `learner.rs` | finds out who is ahead, fetches votes or a checkpoint from there |
 //! | `learner/records.rs` | takes the fetched votes, promises and decisions |
+//! | `learner/linked.rs` | takes fetched votes of version 7 |
 //! | `status_answer.rs` | the answer to a status query |
 //! | `returning.rs`, `returning/` | a directory that may have lost something: when it may vote |
 //! | `newcomers.rs` | a primary tells added members that it knew their directories |

@@ -28,7 +28,7 @@ impl Engine {
         // The newest record does not count: a start drops a torn one, and cannot always tell it from a damaged one.
         let chosen = self.passed.min(self.accepted.decree().previous());
         let configuration = self.configuration.number;
-        let progress = Progress { configuration, chosen, log, newest: None };
+        let progress = Progress { configuration, chosen, log, ..Progress::default() };
         self.noted = Some((progress, self.now));
         Some(progress)
     }

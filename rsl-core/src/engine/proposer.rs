@@ -233,7 +233,7 @@ impl Engine {
             self.resend_at = None;
         }
         if vote.is_linked() {
-            self.make_room(vote.decree());
+            self.make_room(vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.now));
         let total = self.outstanding.back().map_or(0, |last| last.total) + vote.encoded().len() as u64;

@@ -50,16 +50,20 @@ pub(super) struct Loss {
     /// The first configuration that began after the loss, if a primary has said so.
     known_from: Option<u32>,
     is_vouched: bool,
-    /// The configuration that the answers are about, and since when this replica listens in it.
+    /// The highest configuration that this directory has heard of. The mark keeps it.
+    heard_of: u32,
+    /// The configuration that the answers are about.
     configuration: u32,
-    since: Instant,
+    /// How long this replica has listened in it, and when it last did.
+    listened: Duration,
+    listened_at: Option<Instant>,
     answers: BTreeMap<MemberId, Answer>,
     /// The number of the last inquiry.
     asked: u64,
     /// Sound members count only with an answer to this inquiry or a later one.
     valid_from: u64,
-    /// When each replica last sent a message, and the highest configuration that it has named.
-    callers: BTreeMap<MemberId, (Instant, u32)>,
+    /// When each replica last sent a message.
+    callers: BTreeMap<MemberId, Instant>,
     /// The last Prepare in this configuration. Its candidate would repeat it only after seconds.
     prepare: Option<(Origin, Prepare)>,
     /// Nothing is missing any more. The loss ends when this append is durable.
@@ -84,7 +88,9 @@ impl Loss {
             known_from: mark.and_then(Promise::known_from),
             is_vouched: false,
             configuration: disk.voting_configuration.number,
-            since: now,
+            listened: Duration::ZERO,
+            listened_at: None,
+            heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
             answers: BTreeMap::new(),
             asked: run,
             valid_from: run,
@@ -104,7 +110,7 @@ impl Engine {
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
         let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
-        Some(loss.known_from.map_or(Promise::all_lost(0), Promise::lost_before))
+        Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
     /// Takes what the progress file proves, before the first turn.
@@ -198,8 +204,8 @@ impl Engine {
     pub(super) fn note_caller(&mut self, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
-            let caller = loss.callers.entry(header.member).or_default();
-            *caller = (self.now, caller.1.max(header.configuration));
+            loss.callers.insert(header.member, self.now);
+            loss.heard_of = loss.heard_of.max(header.configuration);
             if loss.callers.len() > MAX_CALLERS {
                 loss.callers.pop_first();
             }
@@ -223,7 +229,7 @@ impl Engine {
             loss.configuration = number;
             // A sole founder has listened for callers since its start.
             if number > 1 || self.configuration.members.nodes.len() > 1 {
-                loss.since = self.now;
+                loss.listened = Duration::ZERO;
             }
         }
     }
@@ -233,6 +239,7 @@ impl Engine {
         if !self.must_relearn() || self.stopped {
             return;
         }
+        self.loss.iter_mut().for_each(|loss| loss.listen(self.now));
         let durable = self.durable_acceptor_state().newest;
         self.relearn.take_if(|missing| durable.covers(*missing));
         if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
@@ -264,8 +271,7 @@ impl Engine {
 
     /// When [`review_loss`](Self::review_loss) may come to another result without an input.
     pub(super) fn loss_deadline(&self) -> Option<Instant> {
-        let listens_until = self.loss.as_ref()?.listens_until();
-        (listens_until > self.now).then_some(listens_until)
+        self.loss.as_ref()?.listens_at()
     }
 
     fn end_loss(&mut self, reason: RareBranch) {
@@ -311,7 +317,7 @@ impl Engine {
             _ => tracing::error!(alert = true, "this replica does not vote: {wait}"),
         }
         match wait {
-            Wait::OtherSet { .. } => RareBranch::FoundingRefused.reached(),
+            Wait::OtherSet => RareBranch::FoundingRefused.reached(),
             Wait::SoundMembers { .. } => RareBranch::TooFewSound.reached(),
             Wait::Change => RareBranch::AwaitedChange.reached(),
             _ => {}

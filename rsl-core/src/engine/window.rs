@@ -42,6 +42,10 @@ pub(super) struct Flight {
     window: Window,
     /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
     unpassed: VecDeque<Vote>,
+    /// The last vote that was logged for a decree that had passed already.
+    repeated: Option<Position>,
+    /// The vote that has passed last in this run, if it is linked.
+    last_passed: Option<Vote>,
 }
 
 /// The newest vote of a replica, as elections and learning compare it.
@@ -144,8 +148,9 @@ impl Engine {
     pub(super) fn is_ahead(&self, other: &Newest) -> bool {
         let own = self.newest();
         if own.is_linked || other.is_linked {
-            // A primary may have proposed again what has passed here.
-            other.position.decree > self.passed && own.is_behind(other)
+            // A re-proposal of the last passed decree counts: without it, its acceptors would never promise to this replica.
+            let first = self.flight.last_passed.as_ref().map_or(self.passed.next(), Vote::decree);
+            other.position.decree >= first && own.is_behind(other)
         } else {
             other.position.is_higher(&own.position)
         }
@@ -191,9 +196,31 @@ impl Engine {
         before <= self.passed || self.vote_at(before).is_some_and(|before| vote.is_linked_to(before))
     }
 
-    /// Makes room for a linked vote: keeps the newest vote if it has not passed, and drops all that `decree` replaces.
-    pub(super) fn make_room(&mut self, decree: Decree) {
+    pub(super) fn note_passed(&mut self, vote: &Vote) {
+        self.flight.last_passed = vote.is_linked().then(|| vote.clone());
+    }
+
+    /// Whether `vote` is known to have the decree and the value that have passed last.
+    pub(super) fn repeats_passed(&self, vote: &Vote) -> bool {
+        self.flight
+            .last_passed
+            .as_ref()
+            .is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
+    }
+
+    /// The ballot under which the log holds the last passed decree, if that is a re-proposal from after it had passed. No record
+    /// says that it has, so a replay would refuse a vote with a lower ballot after it [V7-21].
+    pub(super) fn repeated_ballot(&self) -> Option<Ballot> {
+        self.flight.repeated.filter(|vote| vote.decree == self.passed).map(|vote| vote.ballot)
+    }
+
+    /// Makes room for a linked vote: keeps the newest vote if it has not passed, and drops all that `vote` replaces.
+    pub(super) fn make_room(&mut self, vote: Position) {
+        let decree = vote.decree;
         assert!(decree >= self.passed, "what has passed remains");
+        if decree == self.passed {
+            self.flight.repeated = Some(vote);
+        }
         let newest = self.accepted.decree();
         if decree > newest {
             assert!(decree.follows(newest), "a log has no gaps");

@@ -25,14 +25,16 @@ pub struct Progress {
     pub log: Option<Decree>,
     /// The newest vote of a damaged log, if the damage was only before it. With that vote again, the log lacks none.
     pub newest: Option<Position>,
+    /// The file was found damaged. It proves only that the directory has been in use.
+    pub is_damaged: bool,
 }
 
 impl Progress {
     /// The size of the file. It is less than a sector, so that it can be overwritten in place.
-    pub const SIZE: usize = 114;
+    pub const SIZE: usize = 115;
 
     /// The contents of the file: "RSLPROG1", configuration (4), chosen decree (8), flag and log name (1 + 8), flag, decree
-    /// and ballot of the newest vote (1 + 8 + 4 + 64), and a checksum of everything before it.
+    /// and ballot of the newest vote (1 + 8 + 4 + 64), the flag of damage (1), and a checksum of everything before it.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let newest = self.newest.unwrap_or_default();
@@ -45,6 +47,7 @@ impl Progress {
         out.put_u8(self.newest.is_some().into());
         out.put_u64_le(newest.decree.0);
         put_ballot(newest.ballot, ProtocolVersion::V6, &mut out).expect("version 6 can encode every id");
+        out.put_u8(self.is_damaged.into());
         let sum = checksum(&out);
         out.put_u64_le(sum);
         assert_eq!(out.len(), Progress::SIZE, "size of a progress file");
@@ -72,6 +75,7 @@ impl Progress {
             chosen,
             log: has_log.then_some(log),
             newest: has_newest.then_some(newest),
+            is_damaged: reader.u8("flag").ok()? != 0,
         })
     }
 }

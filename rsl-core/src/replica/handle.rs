@@ -97,7 +97,8 @@ impl Replica {
     }
 
     /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale`
-    /// after `timeout`. A thread of the replica calls it, so it must return quickly.
+    /// after `timeout`. A thread of the replica calls it, so it must return quickly. After a restart in place the state may
+    /// be older again.
     ///
     /// # Errors
     /// `ShuttingDown`. Then `done` is not called.

@@ -29,7 +29,9 @@ pub(super) fn ask(added: Vec<Node>, version: ProtocolVersion, tls: &Tls) -> Vec<
     for node in added {
         let (sender, tls) = (sender.clone(), tls.clone());
         // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone by then.
-        let body = move || drop(ask_one(&node, version, &tls).map(|newcomer| sender.send(newcomer)));
+        let body = move || {
+            let _ = ask_one(&node, version, &tls).map(|newcomer| sender.send(newcomer).is_ok());
+        };
         if let Err(error) = std::thread::Builder::new().name("rsl newcomer".to_owned()).spawn(body) {
             tracing::warn!(%error, "cannot create a thread to ask an added member");
         }

@@ -12,7 +12,7 @@ const MAX_PROGRESS_FILE: usize = 4096;
 
 impl Directory {
     /// Notes how far the log reaches. Call it only when that is durable. The file itself is not synced: an older one is
-    /// still true, and a torn one counts as missing.
+    /// still true, and a torn one is no sign of a loss.
     ///
     /// # Errors
     /// When the disk fails.
@@ -25,17 +25,17 @@ impl Directory {
         file?.write_at(0, &progress.encode())
     }
 
-    /// What the logs are known to have held: nothing, if the file is missing or damaged. After a restart it goes to
+    /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart it goes to
     /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
     ///
     /// # Errors
     /// When the disk fails.
     pub fn progress(&self) -> io::Result<Progress> {
+        let damaged = Progress { is_damaged: true, ..Progress::default() };
         match read_file(&*self.disk, &self.path().join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
-                Ok(Progress::default())
-            }
-            read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Progress::default()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(damaged),
+            read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or(damaged)),
         }
     }
 

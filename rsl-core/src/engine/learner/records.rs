@@ -1,17 +1,14 @@
 //! Takes the records that a transfer brings from the log of another member [XFER-14].
 
-use std::collections::VecDeque;
-
 use crate::engine::core::Engine;
 use crate::engine::effect::{Effect, FetchId};
 use crate::engine::receive::MAX_BALLOT_ID;
-use crate::engine::window::Newest;
 use crate::format::Record;
 use crate::types::{Ballot, Decree, RareBranch};
 use crate::wire::{Header, Vote, VoteContent};
 
 /// The result of handling one learned record.
-enum Learned {
+pub(super) enum Learned {
     Continue,
     /// The transfer has reached the votes in the cache.
     Done,
@@ -99,85 +96,6 @@ impl Engine {
         learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
-    /// Learns a linked vote. The log of the source may hold votes that it has replaced since, and votes that have not
-    /// passed. Both are older than what this replica holds, or it may take them like the source [V7-18].
-    fn learn_linked(&mut self, vote: Vote) -> Learned {
-        let decree = vote.decree();
-        let Some(mut learning) = self.learner.learning.take() else { return Learned::Continue };
-        // A vote replaces those of its decree and after it.
-        while let Some(replaced) = learning.pending.pop_back_if(|pending| pending.decree() >= decree) {
-            learning.pending_len -= replaced.encoded().len() as u64;
-        }
-        let is_known = decree <= self.passed
-            || self.vote_at(decree).is_some_and(|own| own.position() == vote.position());
-        let before = decree.previous();
-        let fits_own_log = is_known || (decree <= self.accepted.decree().next() && self.log_matches(&vote));
-        if fits_own_log && learning.pending.back().is_some_and(|last| !vote.is_linked_to(last)) {
-            // The source had passed the vote before, so it did not need the re-proposal that this replica holds [V7-12].
-            learning.pending.clear();
-            learning.pending_len = 0;
-        }
-        let is_linked = match learning.pending.back() {
-            Some(last) => vote.is_linked_to(last),
-            // The vote before the first linked one has passed, so a vote under a higher ballot has the same value.
-            None => fits_own_log || (learning.same_value == Some(before) && vote.chosen_before() == before),
-        };
-        // A source that had passed the vote before did not need its re-proposal, so its log lacks what the link names. Up to
-        // its checkpoint, which may be a copy, the log may hold votes that were never chosen instead [V7-18].
-        let skips =
-            !is_linked && learning.reached >= Some(before) && self.follows_passed(&learning.pending, &vote);
-        learning.reached = Some(decree);
-        if skips && before <= learning.checkpoint {
-            self.learner.learning = Some(learning);
-            return Learned::Unproved;
-        }
-        if skips {
-            RareBranch::LearnedOverReproposal.reached();
-            self.keep_own_ballots(&mut learning.pending, &vote);
-        }
-        let follows = is_linked || skips;
-        let is_newer = self.newest().is_behind(&Newest::of(&vote));
-        if follows && !(is_known && learning.pending.is_empty()) {
-            learning.pending_len += vote.encoded().len() as u64;
-            learning.pending.push_back(vote);
-        }
-        let taken = if follows && is_newer { std::mem::take(&mut learning.pending) } else { VecDeque::new() };
-        if !taken.is_empty() {
-            learning.pending_len = 0;
-        }
-        let is_full = learning.pending_len > self.most_unpassed();
-        self.learner.learning = Some(learning);
-        if !follows {
-            return Learned::Failed("a vote that does not follow the previous one");
-        }
-        if is_full {
-            return Learned::Failed("more old votes than can be in flight");
-        }
-        if taken.is_empty() {
-            return Learned::Continue;
-        }
-        for vote in taken {
-            self.accept(vote, None);
-        }
-        self.learned(decree)
-    }
-
-    /// Whether a replay would take `vote` after the last pending vote, or after this replica's own one [V7-21].
-    fn follows_passed(&self, pending: &VecDeque<Vote>, vote: &Vote) -> bool {
-        let last = pending.back().or_else(|| self.vote_at(vote.decree().previous()));
-        last.is_some_and(|last| vote.may_follow(last))
-    }
-
-    /// Drops the first pending votes as far as this replica holds their values. Its own copies may have higher ballots, which
-    /// a crash in the middle of the pending votes must not take back.
-    fn keep_own_ballots(&self, pending: &mut VecDeque<Vote>, next: &Vote) {
-        let own = |vote: &Vote| self.vote_at(vote.decree()).filter(|own| own.same_value(vote));
-        let after = pending.iter().skip(1).chain([next]);
-        let held = pending.iter().map_while(own).zip(after).enumerate();
-        let kept = held.filter(|(_, (own, after))| after.may_follow(own)).last().map_or(0, |(at, _)| at + 1);
-        pending.drain(..kept);
-    }
-
     fn learn_vote(&mut self, vote: Vote) -> Learned {
         let position = vote.position();
         let current = self.accepted.position();
@@ -197,6 +115,7 @@ impl Engine {
             return Learned::Failed("a vote without ballot");
         }
         learning.last = Some(position);
+        learning.same_value = Some(position.decree);
         if position.ballot < current.ballot {
             let is_same = position.decree == current.decree && vote.same_value(&self.accepted);
             learning.same_value = is_same.then_some(position.decree);
@@ -228,7 +147,7 @@ impl Engine {
     }
 
     /// The vote of this decree was learned. The transfer ends when it has reached the votes in the cache.
-    fn learned(&mut self, decree: Decree) -> Learned {
+    pub(super) fn learned(&mut self, decree: Decree) -> Learned {
         if self.must_relearn() {
             return Learned::Continue; // Live votes have to wait.
         }

@@ -15,10 +15,19 @@ use crate::types::{Ballot, Decree, Instant, MemberId, RareBranch};
 
 /// How long a replica listens before it acts on the silence of others. The members of a set call an absent one more often.
 const LISTENING: Duration = Duration::from_millis(500);
+/// The most that one turn counts for. A process that was frozen has not listened meanwhile.
+const LISTENING_STEP: Duration = Duration::from_millis(125);
 
 impl Loss {
-    pub(super) fn listens_until(&self) -> Instant {
-        self.since + LISTENING
+    pub(super) fn listen(&mut self, now: Instant) {
+        let last = self.listened_at.replace(now).unwrap_or(now);
+        self.listened += now.since(last).min(LISTENING_STEP);
+    }
+
+    /// When the next turn is due for that.
+    pub(super) fn listens_at(&self) -> Option<Instant> {
+        let left = LISTENING.checked_sub(self.listened).filter(|left| !left.is_zero())?;
+        Some(self.listened_at? + left.min(LISTENING_STEP))
     }
 
     fn members_with(&self, property: impl Fn(&Answer) -> bool) -> Vec<MemberId> {
@@ -52,9 +61,9 @@ impl Engine {
         if loss.answers.values().any(|answer| self.is_ahead(&answer.newest)) {
             return Err(if has_all || loss.is_vouched { Wait::Learning } else { Wait::Answers { silent } });
         }
-        let has_listened = has_all || self.now >= loss.listens_until();
+        let has_listened = loss.listened >= LISTENING;
         if loss.is_vouched {
-            return has_listened.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
+            return (has_all || has_listened).then_some(RareBranch::Vouched).ok_or(Wait::Learning);
         }
         if self.is_short(loss) {
             return Err(Wait::History { decree: loss.proved.chosen });
@@ -75,11 +84,8 @@ impl Engine {
                 Wait::Answers { silent }
             });
         }
-        if has_all {
-            return Ok(RareBranch::BeganWithAll);
-        }
-        if let Some(caller) = self.caller_of_another_set(loss) {
-            return Err(Wait::OtherSet { caller });
+        if loss.heard_of > self.configuration.number || self.is_called_by_stranger(loss) {
+            return Err(Wait::OtherSet);
         }
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),
@@ -101,7 +107,9 @@ impl Engine {
 
     /// The files of this directory prove that it has been in use in this configuration, or beyond what it holds.
     pub(super) fn has_history(&self, loss: &Loss) -> bool {
-        self.is_short(loss) || self.configuration.number <= loss.proved.configuration
+        self.is_short(loss)
+            || loss.proved.is_damaged
+            || self.configuration.number <= loss.proved.configuration
     }
 
     /// The directory holds the newest vote of its damaged log again. It may only lack a promise.
@@ -125,27 +133,22 @@ impl Engine {
 
     /// A majority of the founders has answered, and none of them knows of an election with one of the others.
     fn founders_suffice(&self, loss: &Loss) -> bool {
-        let is_present = |owner: MemberId| {
-            owner.is_empty() || owner == self.settings.member || loss.answers.contains_key(&owner)
-        };
+        // The owner of a ballot has stood for election. Unless it is sound, it may have won and forgotten that.
+        let is_sound =
+            |owner: MemberId| loss.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
+        let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
         self.configuration.number <= 1
             && self.accepted.ballot() == Ballot::EMPTY
             && self.vote_cache.is_empty()
             && loss.answers.len() + 1 >= self.majority()
-            && loss.answers.values().all(|answer| is_present(answer.promised.member))
+            && loss.answers.values().all(|answer| is_harmless(answer.promised))
     }
 
-    /// A replica that has lately called this one from a later configuration, or without being a founder.
-    fn caller_of_another_set(&self, loss: &Loss) -> Option<MemberId> {
-        let own = &self.configuration;
-        let is_other = |member: MemberId, number: u32| {
-            // In a later configuration, those who have left call too.
-            number > own.number || (own.number <= 1 && !own.members.contains(member))
-        };
-        let recent = loss.callers.iter().filter(|(_, (at, _))| self.now.since(*at) < 2 * self.election_delay);
-        recent
-            .map(|(member, (_, number))| (*member, *number))
-            .find(|(member, number)| is_other(*member, *number))
-            .map(|(member, _)| member)
+    /// Whether a replica that is no founder has called lately. In a later configuration, those who have left call too.
+    fn is_called_by_stranger(&self, loss: &Loss) -> bool {
+        let is_recent = |at: Instant| self.now.since(at) < 2 * self.election_delay;
+        let is_stranger = |member: MemberId| !self.configuration.members.contains(member);
+        self.configuration.number <= 1
+            && loss.callers.iter().any(|(member, at)| is_recent(*at) && is_stranger(*member))
     }
 }

@@ -18,10 +18,7 @@ pub enum Wait {
         silent: Vec<MemberId>,
     },
     /// It would found a set, but a member of an existing set calls it.
-    OtherSet {
-        /// That member.
-        caller: MemberId,
-    },
+    OtherSet,
     /// It needs an answer from every other member.
     Answers {
         /// Those that have not answered.
@@ -58,9 +55,8 @@ impl fmt::Display for Wait {
             Wait::Founders { silent } => {
                 return write!(f, "it waits for the other founders of its set: {}", list(silent));
             }
-            Wait::OtherSet { caller } => write!(
-                f,
-                "it would found a set, but member {caller} of an existing set calls it; start it with the members of that set"
+            Wait::OtherSet => f.write_str(
+                "it would found a set, but a member of an existing set has called it; start it with the members of that set",
             ),
             Wait::Answers { silent } => write!(
                 f,
@@ -80,7 +76,7 @@ impl fmt::Display for Wait {
                 write!(f, "its directory has held decree {decree}, and no member has delivered the history up to there")
             }
             Wait::Change => f.write_str(
-                "its directory is new or has lost something, and the other members have not decided a change of members yet",
+                "its directory is new or has lost something, and a majority of sound members has to decide a change of members first",
             ),
         }?;
         f.write_str(" (see docs/RECOVERY.md; `rsl vouch DIR` lets it vote as it is)")

@@ -119,7 +119,7 @@ fn a_returning_member_remembers_that_it_returns() {
     let records = (0..=3).map(|decree| Record::Vote(vote(at(decree, 2, 2), 2, "kept"))).collect();
     let outcome = FetchOutcome::VotesEnded { empty: false };
     member.give(vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]);
-    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(0)));
+    assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(1)));
     member.receive(2, prepare(at(3, 3, 2), 2));
     member.receive(2, Message::Vote(vote(at(4, 2, 2), 2, "next")));
     member.wait(5 * SECOND);
@@ -252,9 +252,44 @@ fn a_founder_that_is_called_founds_no_other_set() {
     let mut founder = replica(1, empty(&configuration([1])));
     founder.receive(2, Message::StatusQuery(header(Position::default(), 2)));
     founder.wait(10 * SECOND);
-    assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet { caller: id(2) }));
+    assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet));
     founder.wait(LONG);
     assert!(founder.engine.is_primary(), "the calls have ended");
+}
+
+/// Founders that have heard of a later configuration found nothing, also after a restart and a long silence [HARD-395].
+#[test]
+fn a_later_configuration_is_not_forgotten() {
+    let later = Message::StatusQuery(crate::wire::Header { configuration: 3, ..header(at(9, 4, 5), 5) });
+    let mut founder = replica(1, empty(&configuration(1..=2)));
+    answer(&mut founder, 2, Position::default(), WIPED);
+    founder.receive(5, later);
+    let mut restarted =
+        replica(1, Recovered { relearn: Some(Promise::all_lost(3)), ..empty(&configuration([1])) });
+    for founder in [&mut founder, &mut restarted] {
+        founder.wait(LONG);
+        assert_eq!(founder.engine.waits_for(), Some(Wait::OtherSet));
+    }
+}
+
+/// The time in which a founder was frozen does not count as listening [HARD-395].
+#[test]
+fn a_frozen_founder_has_not_listened() {
+    let mut founder = replica(1, empty(&configuration([1])));
+    founder.now = founder.now + LONG;
+    founder.give(vec![]);
+    assert_eq!(founder.engine.waits_for(), Some(Wait::Learning));
+}
+
+/// Another founder's promise shows that this one has stood for election, and may have won [HARD-395].
+#[test]
+fn a_founder_that_was_promised_has_a_history() {
+    let mut founder = replica(1, empty(&configuration(1..=3)));
+    let third =
+        StatusResponse { max_ballot: ballot(1, 1), ..answer_of(&founder, 3, Position::default(), None) };
+    founder.receive(3, Message::StatusResponse(third));
+    founder.wait(LONG);
+    assert_eq!(founder.engine.waits_for(), Some(Wait::Founders { silent: vec![id(2)] }));
 }
 
 /// Those who have left a set of one cannot replace what its member has lost [HARD-395] [HARD-398].

@@ -117,17 +117,16 @@ fn the_newer_log_leads() {
     }
 }
 
-/// What has passed here is not missing, although a later primary has proposed it again elsewhere.
+/// Of what has passed here, only the last decree is worth learning under a later primary's ballot.
 #[test]
-fn a_vote_that_was_proposed_again_is_not_ahead() {
+fn an_earlier_vote_that_was_proposed_again_is_not_ahead() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
     let first = vote(at(5, 3, 2), 9, "held");
     let six = linked(at(6, 3, 2), &first, 5);
     replica
         .receive_all(vec![(2, Message::Vote(six.clone())), (2, Message::Vote(linked(at(7, 3, 2), &six, 6)))]);
     let newest = |decree| Newest { position: at(decree, 4, 2), is_linked: true };
-    assert!(!replica.engine.is_ahead(&newest(6)));
-    assert!(replica.engine.is_ahead(&newest(7)));
+    assert_eq!([5, 6, 7].map(|decree| replica.engine.is_ahead(&newest(decree))), [false, true, true]);
 }
 
 /// A candidate names the ballot of its newest vote. If that is older than this member's, more votes do not help it [V7-16].

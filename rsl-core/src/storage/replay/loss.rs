@@ -25,7 +25,8 @@ impl Replay<'_> {
     /// Drops a progress file from before the loaded checkpoint's configuration: a tool may have made that checkpoint from an
     /// older state.
     pub(super) fn drop_outdated_progress(&mut self) {
-        if self.checkpoint.is_some() && self.state_configuration.number > self.progress.configuration {
+        let is_earlier = self.state_configuration.number > self.progress.configuration;
+        if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
             self.progress = Progress::default();
         }
     }

@@ -13,7 +13,7 @@ fn repair(disk: &MemDisk) -> Result<(bool, Progress), RestoreError> {
 
 fn note(disk: &MemDisk, chosen: u64, log: u64) {
     let progress =
-        Progress { configuration: 1, chosen: Decree(chosen), log: Some(Decree(log)), newest: None };
+        Progress { configuration: 1, chosen: Decree(chosen), log: Some(Decree(log)), ..Progress::default() };
     open(disk).keep_progress(&progress).unwrap();
 }
 
@@ -48,15 +48,15 @@ fn a_checkpoint_beyond_the_logs_shows_a_loss() {
     }
 }
 
-/// A power failure may tear the progress file. It then proves nothing [HARD-398].
+/// A power failure may tear the progress file. That is no sign of a loss [HARD-398].
 #[test]
-fn a_damaged_progress_file_counts_as_missing() {
+fn a_damaged_progress_file_shows_no_loss() {
     for offset in 0..Progress::SIZE {
         let disk = disk();
         put_log(&disk, 0, &votes(0..=3));
         note(&disk, 7, 0);
         flip(&disk, &path("progress.dat"), offset);
-        assert_eq!(repair(&disk).unwrap(), (false, Progress::default()));
+        assert_eq!(repair(&disk).unwrap(), (false, Progress { is_damaged: true, ..Progress::default() }));
     }
 }
 
