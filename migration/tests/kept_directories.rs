@@ -94,6 +94,22 @@ fn a_directory_with_an_identity_opens() {
     }
 }
 
+/// [HARD-398] The directory opens whole, and its progress file still shows a log that was cut.
+#[test]
+fn a_directory_with_a_progress_file_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("progress", base.path());
+    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
+    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    cluster.kill(0);
+    fs::remove_dir_all(&dir).unwrap();
+    let dir = copy("progress", base.path());
+    fs::File::options().write(true).open(dir.join("0.log")).unwrap().set_len(5 * 512).unwrap();
+    cluster.restart(0, PATIENCE).unwrap();
+    assert!(dir.join("promise.dat").exists(), "the start marks the directory");
+}
+
 /// [V7-21] A log with votes of version 7: the replica has its state, and continues in the same way without being told to.
 #[test]
 fn a_directory_with_several_votes_in_flight_opens() {

@@ -1,0 +1,139 @@
+//! Processes whose directories are new or have lost something: when they vote, and what they say meanwhile [HARD-395].
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use migration::host::ports::PortLease;
+use migration::host::{Cluster, HostSettings, Member, Template};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const RSL: &str = env!("CARGO_BIN_EXE_rsl");
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Three hosts. The first has founded a set alone and is its primary; the others are not started.
+struct Set {
+    cluster: Cluster,
+    members: Vec<Member>,
+    _leases: Vec<PortLease>,
+    _base: TempDir,
+}
+
+impl Set {
+    fn new(extra: &[&str]) -> Set {
+        let base = tempfile::tempdir().unwrap();
+        let (mut all, leases) = HostSettings::three_on_loopback(base.path(), 6, extra).unwrap();
+        let members = all[0].members.clone();
+        all.iter_mut().for_each(|settings| settings.members.truncate(1));
+        let template = Template::rsl_replica(Path::new(RSL));
+        let others = all.split_off(1);
+        let mut cluster = Cluster::start(&template, all, PATIENCE).unwrap();
+        others.into_iter().for_each(|settings| cluster.add(&template, settings));
+        let mut set = Set { cluster, members, _leases: leases, _base: base };
+        set.replicate();
+        set
+    }
+
+    fn until(&mut self, what: &str, holds: impl Fn(&mut Cluster) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(&mut self.cluster) {
+            assert!(Instant::now() < deadline, "{what}");
+            self.cluster.watch().unwrap();
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Replicates five requests in five decrees. Returns the number of all that were executed.
+    fn replicate(&mut self) -> u64 {
+        self.until("the set serves", |cluster| {
+            let Some(primary) = cluster.primary() else { return false };
+            let answer = cluster.control(primary).unwrap().ask("replicate-random 5 16 1 10000", PATIENCE);
+            answer.is_ok_and(|answer| answer["executed"] == 5)
+        });
+        let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+        self.cluster.status(primary).unwrap()["count"].as_u64().unwrap()
+    }
+
+    /// Lets the first host change the set to the first `count` members.
+    fn grow(&mut self, count: usize) -> Value {
+        let line = format!("changeconfig {}", Member::list(&self.members[..count]));
+        self.cluster.control(0).unwrap().ask(&line, PATIENCE).unwrap()["rc"].clone()
+    }
+
+    fn until_said(&mut self, place: usize, text: &str) {
+        let output = self.cluster.host(place).settings().output();
+        let is_it = |line: &str| line.contains("ERROR") && line.contains(text);
+        self.until(text, |_| fs::read_to_string(&output).unwrap().lines().any(is_it));
+    }
+
+    fn vouch(&self, place: usize) -> bool {
+        let dir = &self.cluster.host(place).settings().dir;
+        Command::new(RSL).arg("vouch").arg(dir).output().unwrap().status.success()
+    }
+}
+
+/// An added member that ran before the change does not wait for one that never starts.
+#[test]
+fn a_known_member_needs_no_other_answer() {
+    let mut set = Set::new(&[]);
+    set.cluster.restart(1, PATIENCE).unwrap();
+    assert_eq!(set.grow(3), "RSLSuccess");
+    set.until("the change", |cluster| cluster.status(1).is_ok_and(|status| status["configNumber"] == 2));
+    assert!(set.replicate() >= 10);
+}
+
+/// One that starts after the change cannot be told from a wiped one. It names the absent member, until an operator vouches.
+#[test]
+fn an_unknown_member_waits_for_the_operator() {
+    let mut set = Set::new(&[]);
+    assert!(!set.vouch(0), "a sound directory needs nobody's word");
+    assert_eq!(set.grow(3), "RSLSuccess");
+    set.cluster.restart(1, PATIENCE).unwrap();
+    set.until_said(1, "it waits for 103");
+    assert_eq!(set.cluster.primary(), None);
+    assert!(set.vouch(1));
+    assert!(set.replicate() >= 10);
+    assert!(!set.cluster.host(1).settings().dir.join("vouched").exists(), "the word counts once");
+}
+
+/// The founder loses its disk and is started as on its first day. The others call it before it founds another set.
+#[test]
+fn a_wiped_founder_joins_its_set() {
+    let mut set = Set::new(&[]);
+    [1, 2].into_iter().for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
+    assert_eq!(set.grow(3), "RSLSuccess");
+    let follows = |cluster: &mut Cluster, place| {
+        let is_stable = |status: &Value| status["state"].as_str().unwrap().starts_with("Stable");
+        cluster.status(place).is_ok_and(|status| status["configNumber"] == 2 && is_stable(&status))
+    };
+    set.until("the change", |cluster| (0..3).all(|place| follows(cluster, place)));
+    let count = set.replicate();
+    set.cluster.kill(0);
+    fs::remove_dir_all(&set.cluster.host(0).settings().dir).unwrap();
+    set.cluster.restart(0, PATIENCE).unwrap();
+    set.until("the founder follows", |cluster| follows(cluster, 0));
+    assert!(set.replicate() >= count + 5);
+}
+
+/// A sole member whose log is emptied does not begin again [HARD-398].
+#[test]
+fn an_emptied_log_is_noticed() {
+    let mut set = Set::new(&[]);
+    set.cluster.kill(0);
+    fs::write(set.cluster.host(0).settings().dir.join("0.log"), []).unwrap();
+    set.cluster.restart(0, PATIENCE).unwrap();
+    set.until_said(0, "does not vote");
+    assert_eq!(set.cluster.primary(), None);
+}
+
+/// A legacy replica could not read the logs of a set that has several votes in flight [API-90].
+#[test]
+fn a_legacy_member_is_refused_in_version_7() {
+    let mut set = Set::new(&["--pipelining"]);
+    set.cluster.set_template(1, &Template::rsl_legacy_model(Path::new(RSL)));
+    set.cluster.restart(1, PATIENCE).unwrap();
+    assert_eq!(set.grow(2), "RSLInvalidParameter");
+    assert_eq!(set.replicate(), 10);
+}
