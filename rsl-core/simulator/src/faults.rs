@@ -12,7 +12,6 @@ use super::network::End;
 use super::plan::Fault;
 use super::world::{Check, Event, Phase, World};
 use rsl_core::engine::{BootstrapToken, Command, ReadToken, Request, RequestToken, Role, StopReason};
-use rsl_core::format::IDENTITY_FILE;
 use rsl_core::types::Decree;
 
 impl World<'_> {
@@ -114,14 +113,14 @@ impl World<'_> {
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
                 let done = if self.nodes[node].process.is_none() && self.may_lose(node) {
-                    let spared = (!self.others_know_identity(node)).then_some(IDENTITY_FILE);
-                    self.nodes[node].disk.harm(harm, spared, &mut self.rng)
+                    self.nodes[node].disk.harm(harm, &mut self.rng)
                 } else {
                     None
                 };
                 self.nodes[node].has_suffered |= done.is_some();
                 if harm == Harm::SmallFile {
                     self.nodes[node].written = Written::default();
+                    self.note_identity_loss();
                 }
                 self.counts.harmed += u64::from(done.is_some());
                 self.trace.note(now, &[22, node as u64], || {

@@ -7,7 +7,7 @@ use super::checker::Violation;
 use super::network::End;
 use super::plan::{Plan, address, member};
 use super::process::{DIRECTORY, Process};
-use super::world::{Check, World};
+use super::world::{Check, Phase, World};
 use rsl_core::engine::{Destination, Origin, SetIdentity, Step, View};
 use rsl_core::format::Identity;
 use rsl_core::storage::{Directory, read_identity};
@@ -53,13 +53,13 @@ impl Process {
 }
 
 impl World<'_> {
-    /// Whether every majority with this node includes another member whose directory has the identity of the set.
-    pub(super) fn others_know_identity(&self, node: usize) -> bool {
-        let knows = |other: usize| {
-            let file = read_identity(&self.nodes[other].disk, Path::new(DIRECTORY)).ok().flatten();
-            other != node && file.is_some_and(|file| file.claim.settled.is_some())
+    /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
+    pub(super) fn note_identity_loss(&mut self) {
+        let knows = |node: usize| {
+            let file = read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok().flatten();
+            file.is_some_and(|file| file.claim.settled.is_some())
         };
-        self.meets_every_majority(knows)
+        self.identity_is_lost |= !self.meets_every_majority(knows);
     }
 
     /// A message arrives at a replica, which has to take it: there are no strangers here.
@@ -113,6 +113,12 @@ impl World<'_> {
                     let Some(set) = claim.settled else { continue };
                     self.counts.settled += 1;
                     if *self.set_identity.get_or_insert(set) != set {
+                        if self.identity_is_lost {
+                            // Members are strangers to each other from here on, and the set may stop.
+                            self.counts.beyond += 1;
+                            self.phase = Phase::Done;
+                            return Ok(());
+                        }
                         let text = format!("node {} settles on another identity than others", end.node);
                         return Err(Violation::new("V7-26", text));
                     }

@@ -57,6 +57,7 @@ impl World<'_> {
             self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
             self.nodes[node].would_found_alone = has_grown && node == 0;
             self.note_loss(node, Loss::Disk);
+            self.note_identity_loss();
         }
         is_noticed
     }

@@ -165,13 +165,15 @@ impl World<'_> {
     }
 
     /// Vouches for the new directories that the set does not know, but only where the fault model says that they wait: a member
-    /// cannot answer, or the sound ones are too few.
+    /// cannot answer, the sound ones are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
         let is_begun =
             self.nodes.iter().flat_map(|node| &node.process).any(|run| run.core.promised() > Ballot::EMPTY);
         let may_vote =
             |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
-        if is_begun && !(self.all_answer() && self.meets_every_majority(may_vote)) {
+        if is_begun
+            && !(self.all_answer() && !self.returns_need_a_majority() && self.meets_every_majority(may_vote))
+        {
             let unknown: Vec<usize> =
                 (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
             unknown.into_iter().for_each(|node| self.vouch(node));

@@ -83,7 +83,7 @@ impl World<'_> {
 
     /// Whether a directory may be unable to return before a majority has decided something: a change of members that an intact
     /// replica has accepted, or the decree of a vote which only that directory has held.
-    fn returns_need_a_majority(&self) -> bool {
+    pub(super) fn returns_need_a_majority(&self) -> bool {
         let lacks_a_vote =
             self.nodes.iter().flat_map(|node| &node.process).any(|run| run.relearns && run.must_relearn());
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core.status().accepted);

@@ -253,6 +253,8 @@ pub(super) struct World<'a> {
     pub(super) absent: Vec<usize>,
     /// What the first replica settled on.
     pub(super) set_identity: Option<SetId>,
+    /// A majority has lost that, or had not stored it yet when one of them lost its file.
+    pub(super) identity_is_lost: bool,
     pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
@@ -292,6 +294,7 @@ impl<'a> World<'a> {
             phase: Phase::Safety,
             absent: Vec::new(),
             set_identity: None,
+            identity_is_lost: false,
             changes: Vec::new(),
             requests: 0,
             consistent_reads: 0,

@@ -119,8 +119,7 @@ impl SimDisk {
     }
 
     /// While nobody uses the disk, a stored page goes bad. What was done, if there was anything to be done it to.
-    /// A file of the name `spared` is left alone.
-    pub(crate) fn harm(&self, harm: Harm, spared: Option<&str>, rng: &mut Rng) -> Option<String> {
+    pub(crate) fn harm(&self, harm: Harm, rng: &mut Rng) -> Option<String> {
         let state = &mut *self.state();
         let mut targets = Vec::new();
         for (path, &file) in &state.durable_names {
@@ -136,7 +135,6 @@ impl SimDisk {
                 vote: None,
             };
             match FileName::parse(&name) {
-                _ if spared == Some(&name) => {}
                 _ if harm == Harm::SmallFile => {
                     targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
                 }

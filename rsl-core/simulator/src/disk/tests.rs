@@ -56,12 +56,12 @@ fn damage_is_seen_and_repaired() {
     let file = disk.open(&root.join("0.log"), OpenMode::Create).unwrap();
     file.write_at(0, &votes).unwrap();
     let mut rng = Rng::new(1, 0);
-    assert_eq!(disk.harm(Harm::Flip, None, &mut rng), None, "nothing is stored yet");
+    assert_eq!(disk.harm(Harm::Flip, &mut rng), None, "nothing is stored yet");
     file.sync().unwrap();
     disk.sync_dir(root).unwrap();
     let read = || rsl_core::storage::read_file(&disk, Path::new("d/0.log"), 1 << 20).unwrap();
     for harm in [Harm::Flip, Harm::Zero, Harm::Misdirected] {
-        while disk.harm(harm, None, &mut rng).is_none() {}
+        while disk.harm(harm, &mut rng).is_none() {}
         assert!(disk.is_wounded());
         let damaged = read();
         assert_eq!(damaged.len(), votes.len());
