@@ -74,6 +74,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps.run("simulator, with many votes in flight", || simulate("0..400", "pipelining"));
         steps.run("simulator, with damaged disks", || simulate("0..400", "damage"));
         steps.run("simulator, with a minority down", || simulate("0..200", "minority"));
+        steps.run("simulator, with any faults together", || simulate("0..2000", "swarm"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     steps.run("managed bindings", dotnet::step);

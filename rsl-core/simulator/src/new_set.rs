@@ -17,7 +17,8 @@ use super::plan::{address, member, member_set, node_of};
 use super::process::DIRECTORY;
 use super::world::{Check, World};
 use rsl_core::engine::{
-    Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Origin, Question, Settings,
+    Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Origin, Question,
+    SaveOutcome, Settings,
 };
 use rsl_core::storage::{
     CheckpointReader, Directory, Disk, RestoreSettings, RestoreTarget, SaveAnswer, Survivor, give_members,
@@ -209,6 +210,7 @@ fn turn(set: &mut [Member<'_>], own: usize, now: Instant) -> bool {
                 set[own].application.execute(&vote);
                 Input::Executed { decree: vote.decree(), save_state: false }
             }
+            Effect::Apply(Apply::Save(_)) => Input::Saved(SaveOutcome::Refused),
             Effect::Apply(Apply::PrimaryRecovered) => {
                 serves = true;
                 continue;
@@ -232,7 +234,7 @@ fn turn(set: &mut [Member<'_>], own: usize, now: Instant) -> bool {
                 }
                 continue;
             }
-            // The members have the same files, so nothing is learned; nobody restarts, so nothing is saved.
+            // The members have the same files, so nothing is learned, and nobody restarts.
             _ => continue,
         };
         set[own].inbox.push_back(input);

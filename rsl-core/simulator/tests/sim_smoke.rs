@@ -67,7 +67,7 @@ fn a_majority_makes_progress_alone() {
 #[test]
 fn any_faults_leave_one_history() {
     let mut reached = Counts::default();
-    for seed in 0..40 {
+    for seed in 0..48 {
         let outcome = simulate(seed, Profile::Swarm, None);
         assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
         reached.lost += outcome.counts.lost;
