@@ -59,8 +59,9 @@ impl World<'_> {
         };
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
-        while !members.is_empty() {
-            let node = members.swap_remove(self.rng.index(members.len()));
+        // Those that are down already come first.
+        members.sort_by_cached_key(|node| (self.nodes[*node].process.is_some(), self.rng.bits()));
+        for node in members {
             if self
                 .has_majority(|other| other != node && !self.absent.contains(&other) && self.is_intact(other))
             {

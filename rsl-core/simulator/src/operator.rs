@@ -1,11 +1,12 @@
 //! The operator: changes the members, and vouches for new directories that the set cannot tell from wiped ones.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use super::app::SAVE;
 use super::network::End;
-use super::plan::{address, member_set};
+use super::plan::{address, member_set, node_at};
 use super::process::DIRECTORY;
 use super::soundness::{Standing, nodes_of};
 use super::world::{Event, World};
@@ -29,8 +30,19 @@ pub(super) struct Change {
     token: Option<u64>,
     /// The primary has executed it as its own.
     is_done: bool,
-    /// The runs that the primary's invitation has reached.
-    invited: Vec<End>,
+    /// The nodes that have answered, and have got the invitation of this primary in the same run.
+    told: BTreeSet<usize>,
+}
+
+/// The senders and configurations of the invitations among the inputs of a turn.
+pub(super) fn invitations(inputs: &[Input]) -> Vec<(usize, u32)> {
+    let invitation = |input: &Input| match input {
+        Input::Message { from, message: Message::Join(join) } => {
+            Some((node_at(from.address), join.header.configuration))
+        }
+        _ => None,
+    };
+    inputs.iter().filter_map(invitation).collect()
 }
 
 impl World<'_> {
@@ -65,7 +77,7 @@ impl World<'_> {
         let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
         self.after(patience, Event::Change(self.changes.len()));
         let configuration = status.configuration + 1;
-        let (answers, invited) = (Vec::new(), Vec::new());
+        let (answers, told) = (Vec::new(), BTreeSet::new());
         self.changes.push(Change {
             primary,
             members,
@@ -73,7 +85,7 @@ impl World<'_> {
             answers,
             token: None,
             is_done: false,
-            invited,
+            told,
         });
     }
 
@@ -132,25 +144,21 @@ impl World<'_> {
         }
     }
 
-    /// An invitation to a configuration arrives.
-    pub(super) fn note_invitation(&mut self, from: End, to: End, configuration: u32) {
-        for change in &mut self.changes {
-            if (change.primary, change.configuration) == (from, configuration)
-                && !change.invited.contains(&to)
-            {
-                change.invited.push(to);
+    /// A replica has handled invitations, and has marked its directory.
+    pub(super) fn note_invitations(&mut self, to: End, invitations: &[(usize, u32)]) {
+        for &(from, configuration) in invitations {
+            let from = self.end(from);
+            let is_meant =
+                |change: &&mut Change| (Some(change.primary), change.configuration) == (from, configuration);
+            for change in self.changes.iter_mut().filter(is_meant) {
+                change.told.extend(change.answers.iter().any(|(run, _)| *run == to).then_some(to.node));
             }
         }
     }
 
-    /// Whether the set knew this run when it added its member, and has told it so.
+    /// Whether the set knew this directory when it added its member, and has told it so.
     fn is_introduced(&self, node: usize) -> bool {
-        let knows = |change: &Change, run: End| {
-            change.is_done
-                && change.invited.contains(&run)
-                && change.answers.iter().any(|(end, _)| *end == run)
-        };
-        self.end(node).is_some_and(|run| self.changes.iter().any(|change| knows(change, run)))
+        self.changes.iter().any(|change| change.is_done && change.told.contains(&node))
     }
 
     /// The operator vouches for a directory if it has never voted, which is always true to say.

@@ -10,6 +10,7 @@ use super::disk::Crash;
 use super::execution::Step;
 use super::marks::Written;
 use super::network::{Delivery, End};
+use super::operator::invitations;
 use super::plan::{address, member, node_at, node_of};
 use super::process::Process;
 use super::world::{Check, Event, MAX_SPINS, World};
@@ -90,6 +91,7 @@ impl World<'_> {
         let count = inputs.len() as u64;
         let mut effects = Vec::new();
         let lesson = self.lesson(end, &inputs);
+        let invitations = invitations(&inputs);
         self.allow_pipelining(end);
         let Some(process) = self.process(end) else { return Ok(()) };
         process.look_for_vouch();
@@ -105,6 +107,7 @@ impl World<'_> {
             return self.log_failed(end, &error);
         }
         self.note_standing(end.node);
+        self.note_invitations(end, &invitations);
         self.counts.turns += 1;
         self.trace.note(now, &[3, end.node as u64, count, after as u64, effects.len() as u64], || {
             let role =
@@ -471,9 +474,6 @@ impl World<'_> {
             let from = Origin { connection, direction, address: address(arrival.from.node) };
             if let Message::StatusResponse(_) = &message {
                 self.checker.heard(arrival.to.node, arrival.from.node);
-            }
-            if let Message::Join(join) = &message {
-                self.note_invitation(arrival.from, arrival.to, join.header.configuration);
             }
             self.recognize(arrival.to, &from, &message, &bytes)?;
             self.give(arrival.to, Input::Message { from, message });

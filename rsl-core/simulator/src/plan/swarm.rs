@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
 use super::{Fault, Plan, Stop, settings, versions, weather};
-use crate::disk::{Harm, Loss};
+use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
 use rsl_core::engine::Window;
 use rsl_core::storage::Retention;
@@ -21,6 +21,8 @@ enum Kind {
     Split,
     CutOff,
     Promote,
+    /// A node is down until the faults end.
+    Death,
     Step,
     Replace,
     Save,
@@ -39,7 +41,7 @@ fn kinds(rng: &mut Rng) -> Vec<Kind> {
     let mut kinds: Vec<Kind> = (0..COMMON_KINDS).map(Kind::Common).filter(|_| rng.chance(share)).collect();
     let families = [
         vec![Kind::Freeze, Kind::Split, Kind::CutOff],
-        vec![Kind::Freeze, Kind::Split, Kind::CutOff, Kind::Promote],
+        vec![Kind::Freeze, Kind::Split, Kind::CutOff, Kind::Promote, Kind::Death],
         vec![Kind::Step, Kind::Replace],
         [Loss::Disk].into_iter().chain(Loss::ALL).map(Kind::Lose).collect(),
         [Kind::Holes].into_iter().chain(Harm::ALL.map(Kind::Harm)).collect(),
@@ -64,6 +66,9 @@ fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
         Kind::Split => Fault::Split { side: some_of(rng, nodes), stop, lasts },
         Kind::CutOff => Fault::Isolate { node, inbound: true, outbound: true, stop, lasts },
         Kind::Promote => Fault::Promote { node },
+        Kind::Death => {
+            Fault::Crash { node, crash: Crash::Power, fuse: None, down: Duration::from_secs(3600) }
+        }
         Kind::Step => Fault::Reconfigure,
         Kind::Replace => Fault::Replace { members: some_of(rng, nodes) },
         Kind::Save => Fault::SaveState,
