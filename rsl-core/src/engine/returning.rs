@@ -38,6 +38,8 @@ struct Answer {
     version: ProtocolVersion,
     /// `None`: the member is sound.
     doubt: Option<Doubt>,
+    /// When the member has last answered.
+    heard_at: Instant,
 }
 
 /// A directory that may have lost something, and what it has found out.
@@ -164,14 +166,19 @@ impl Engine {
     pub(super) fn note_inquiry_answer(&mut self, number: u64, response: &StatusResponse) {
         let header = &response.header;
         let (newest, doubt) = (self.newest_in(header), response.doubt());
-        let answer = Answer { newest, promised: response.max_ballot, version: header.version, doubt };
+        let (promised, version) = (response.max_ballot, header.version);
+        let answer = Answer { newest, promised, version, doubt, heard_at: self.now };
         let first = self.run;
         let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;
         };
         let known = loss.answers.get(&header.member).copied();
         // The first answer of a sound member is enough, so that a primary under load cannot outrun this replica.
-        if known.is_some_and(|known| known.doubt.is_none() && !newest.is_behind(&known.newest)) {
+        if let Some(first) = loss.answers.get_mut(&header.member)
+            && first.doubt.or(doubt).is_none()
+            && !newest.is_behind(&first.newest)
+        {
+            first.heard_at = answer.heard_at;
             return;
         }
         if doubt.is_none() && number < loss.valid_from {

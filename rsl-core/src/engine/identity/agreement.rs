@@ -154,7 +154,9 @@ impl Agreement {
         {
             return Some(SetClaim { settled: Some(set), ..self.claim });
         }
-        let proposal = claim.proposal?;
+        // A member that has adopted the identity may never have seen its proposal.
+        let settled = claim.settled.map(|set| SetProposal { ballot: Ballot::EMPTY, set, accepted: false });
+        let proposal = claim.proposal.or(settled)?;
         let known = self.claim.proposal;
         let is_proposer = proposal.accepted && proposal.ballot.member == word.member;
         let is_new = known.is_none_or(|known| {

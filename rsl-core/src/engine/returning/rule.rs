@@ -58,7 +58,10 @@ impl Engine {
             |member: &MemberId| *member != self.settings.member && !loss.answers.contains_key(member);
         let silent: Vec<MemberId> = members.filter(is_silent).collect();
         let has_all = silent.is_empty() && !loss.answers.is_empty();
-        if loss.answers.values().any(|answer| self.is_ahead(&answer.newest)) {
+        // With an operator's word, nobody waits for what only a silent member holds.
+        let counts =
+            |answer: &&Answer| !loss.is_vouched || self.now.since(answer.heard_at) < self.election_delay;
+        if loss.answers.values().filter(counts).any(|answer| self.is_ahead(&answer.newest)) {
             return Err(if has_all || loss.is_vouched { Wait::Learning } else { Wait::Answers { silent } });
         }
         let has_listened = loss.listened >= LISTENING;
