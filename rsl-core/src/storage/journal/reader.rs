@@ -66,9 +66,15 @@ impl Contents {
         }
         let newest = used.last_key_value().map_or(0, |(number, _)| *number);
         let mut contents = Contents { newest, was_damaged, ..Contents::default() };
+        let begins_a_process =
+            |file: &UsedFile| !file.notes.iter().any(|note| matches!(note, FileNote::Follows { .. }));
+        let ends_a_process = |number: u64| {
+            number > newest
+                || (!used.contains_key(&number) && used.get(&(number + 1)).is_some_and(begins_a_process))
+        };
         for (path, file) in unused {
-            // A file that waits to be used again has older blocks only.
-            if has_block_after(&*file, 0, |number| number > newest)? {
+            // A file that waits to be used again was never the last one of a process.
+            if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
             contents.files.push(path);

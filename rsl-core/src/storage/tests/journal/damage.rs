@@ -73,6 +73,22 @@ fn no_damaged_byte_or_page_loses_a_record_unnoticed() {
     }
 }
 
+/// A start that fails leaves a newer file. The damaged one must not pass for a file that waits to be used again.
+#[test]
+fn a_damaged_first_block_is_noticed_after_a_failed_start() {
+    for files in [1, 2] {
+        let (disk, decree) = only_in_the_journal(files);
+        let paths = journal_files(&disk);
+        drop(open_journal(&disk));
+        for path in paths {
+            let (disk, mut bytes) = (disk.fork(), disk.get(&path).unwrap());
+            bytes[13] ^= 1;
+            disk.put(&path, &bytes);
+            assert!(refuses_or_finds(&disk, decree, &path.display().to_string()));
+        }
+    }
+}
+
 #[test]
 fn missing_files_are_noticed() {
     let (disk, decree) = only_in_the_journal(3);
