@@ -69,8 +69,13 @@ impl Promise {
     /// Combines two promises: the higher one of each field.
     #[must_use]
     pub fn merge(self, other: Promise) -> Promise {
-        let order = |position: &Position| (position.decree, position.ballot);
-        let relearn = self.relearn.into_iter().chain(other.relearn).max_by_key(order);
+        // A later linked vote may have a lower decree, so both parts have to be learned again. The mark of a total loss has no vote.
+        let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
+            (Some(_), None) => a,
+            (None, Some(_)) => b,
+            _ => Position::new(a.decree.max(b.decree), a.ballot.max(b.ballot)),
+        };
+        let relearn = self.relearn.into_iter().chain(other.relearn).reduce(both);
         Promise { promised: self.promised.max(other.promised), relearn }
     }
 

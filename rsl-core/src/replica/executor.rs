@@ -144,6 +144,7 @@ impl ExecutionQueue {
                         queue.jobs.extend(aborts(command, Refused::NotPrimary));
                     }
                     queue.primary = false;
+                    shared.progress.demoted();
                     queue.jobs.push_back(Job::Status(false));
                 }
                 Apply::PrimaryRecovered => queue.jobs.push_back(Job::PrimaryRecovered),
@@ -367,6 +368,9 @@ impl<D: ExecutionDisk> Executor<D> {
             Job::Status(is_primary) => {
                 let (_guard, _inside) = self.shared.callbacks.exclusive();
                 self.machine.notify_status(is_primary);
+                if !is_primary {
+                    self.shared.progress.told_demotion();
+                }
             }
             Job::PrimaryRecovered => {
                 let (_guard, _inside) = self.shared.callbacks.exclusive();

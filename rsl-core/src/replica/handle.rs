@@ -274,6 +274,12 @@ impl Replica {
         self.shared().admission.is_open()
     }
 
+    /// Whether the replica is primary, and the callbacks have told the application of the end of every earlier term.
+    #[cfg(feature = "async")]
+    pub(crate) fn is_primary_as_told(&self) -> bool {
+        self.is_primary() && !self.shared().progress.has_untold_demotion()
+    }
+
     /// Whether the replica is a stable primary or a stable secondary [API-88].
     #[must_use]
     pub fn is_in_stable_state(&self) -> bool {

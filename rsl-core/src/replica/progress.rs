@@ -21,6 +21,8 @@ pub(super) struct Progress {
     /// The number of decrees that were passed to the execution thread but not executed, and of other jobs that count
     /// like decrees [PROTO-138].
     pending: AtomicU64,
+    /// How often the replica has stopped being primary without the application knowing that yet.
+    untold_demotions: AtomicU64,
     /// The first decree whose vote may not be in the log yet, stored as the distance to the last possible decree. 0
     /// means that all votes are in the log.
     unlogged: AtomicU64,
@@ -140,6 +142,19 @@ impl Progress {
     /// The number of chosen decrees that are not executed yet.
     pub(super) fn pending(&self) -> u64 {
         self.pending.load(Ordering::Acquire)
+    }
+
+    pub(super) fn demoted(&self) {
+        self.untold_demotions.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn told_demotion(&self) {
+        self.untold_demotions.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    #[cfg(feature = "async")]
+    pub(super) fn has_untold_demotion(&self) -> bool {
+        self.untold_demotions.load(Ordering::SeqCst) > 0
     }
 
     pub(super) fn add_pending(&self, decrees: u64) {

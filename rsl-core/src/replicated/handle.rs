@@ -179,7 +179,8 @@ impl<A: Application> Replicated<A> {
                 Err(_) => machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?,
             };
             let term = machine.term();
-            if !replica.is_primary() {
+            // While the execution is still in an earlier term, `is_recovered` is about that one.
+            if !replica.is_primary_as_told() {
                 return Err(self.refusal(Refused::NotPrimary));
             }
             {

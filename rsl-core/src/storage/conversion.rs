@@ -14,6 +14,7 @@ use super::history::{History, open_log, owner, require_equal, wrong_result};
 use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
 use super::new_set::require_members;
+use super::progress::read_progress;
 use super::rewrite::{change_checkpoint, change_set, changed_header};
 use crate::format::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LogScanner, PROGRESS_FILE,
@@ -65,7 +66,6 @@ enum Change {
     FirstRecord(Decree),
     /// A file that is only true for the old set.
     OldSet(&'static str),
-    Progress,
     Guard,
     Journal,
 }
@@ -87,7 +87,6 @@ impl fmt::Display for Change {
             Change::Guard => write!(f, "{LEGACY_GUARD_FILE}: removed, a legacy replica may start here"),
             Change::FirstRecord(log) => write!(f, "{}: started", FileName::Log(*log)),
             Change::OldSet(name) => write!(f, "{name}: removed, the directory begins a new set"),
-            Change::Progress => write!(f, "{PROGRESS_FILE}: removed, a log becomes shorter"),
         }
     }
 }
@@ -159,9 +158,13 @@ impl<'a> Conversion<'a> {
             for log in &listing.logs {
                 self.plan_cut(*log, &mut plan);
             }
-            let cuts = plan.changes.iter().position(|change| matches!(change, Change::Cut { .. }));
-            if let Some(first) = cuts.filter(|_| self.members.is_none() && listing.has(PROGRESS_FILE)) {
-                plan.changes.insert(first, Change::Progress);
+            let (held, proved) =
+                (history.start.accepted.decree(), read_progress(&**self.disk, self.dir)?.chosen);
+            if self.members.is_none() && held < proved {
+                // After the cut, a legacy replica would vote with what is left.
+                plan.problems.push(format!(
+                    "the logs end at decree {held}, but have reached beyond {proved} ({PROGRESS_FILE}): let this library learn the rest"
+                ));
             }
         }
         if self.members.is_some() || !self.log_members.is_empty() {
@@ -346,7 +349,6 @@ impl<'a> Conversion<'a> {
                 Change::Guard => {}
                 Change::OldSet(name) if LOSS_FILES.contains(name) => {}
                 Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
-                Change::Progress => disk.remove(&self.dir.join(PROGRESS_FILE))?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));
                     let change = if self.members.is_some() { change_set } else { change_checkpoint };
@@ -354,6 +356,10 @@ impl<'a> Conversion<'a> {
                 }
             }
             disk.sync_dir(self.dir)?;
+        }
+        if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
+            // Earlier releases keep the mark of votes that they have learned again. It would keep legacy out.
+            directory.finish_relearning()?;
         }
         // Last: after an interruption the directory must not vote among its old members.
         if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
@@ -386,7 +392,14 @@ impl<'a> Conversion<'a> {
     }
 
     fn check(&self, plan: &ConversionPlan) -> io::Result<()> {
-        let Some(before) = &plan.before else { return History::of_owner(self.disk, self.dir).map(drop) };
+        let Some(before) = &plan.before else {
+            // Only the journal was left. Whether the other files allow a start has not changed by that.
+            return require_equal(
+                "the use of a journal",
+                read_journal_mark(&**self.disk, self.dir)?.is_some(),
+                false,
+            );
+        };
         let Some(members) = &self.members else {
             let after = History::of_owner(self.disk, self.dir)?;
             require_equal("the promise", after.start.promised, before.start.promised)?;

@@ -31,12 +31,7 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn progress(&self) -> io::Result<Progress> {
-        let damaged = Progress { is_damaged: true, ..Progress::default() };
-        match read_file(&*self.disk, &self.path().join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Progress::default()),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(damaged),
-            read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or(damaged)),
-        }
+        read_progress(&*self.disk, self.path())
     }
 
     /// Whether an operator has vouched for this directory; see [`vouch`].
@@ -72,5 +67,14 @@ pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     match disk.open(&directory.join(VOUCH_FILE), OpenMode::Create) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         created => created.and_then(|_| disk.sync_dir(directory)),
+    }
+}
+
+pub(super) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Progress> {
+    let damaged = Progress { is_damaged: true, ..Progress::default() };
+    match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Progress::default()),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(damaged),
+        read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or(damaged)),
     }
 }

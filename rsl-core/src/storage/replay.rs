@@ -202,6 +202,10 @@ impl<'a> Replay<'a> {
         self.promised =
             self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
         self.take_next_vote()?;
+        if let Some(directory) = save_to.filter(|_| self.ahead && self.has_replaced) {
+            // The log that leads to the checkpoint is set aside. After a crash, the next start must not take that for a loss.
+            self.mark(directory, self.executed)?;
+        }
         self.leave_log_of_unusable_checkpoint();
         self.require_members()?;
         let position = self.accepted.position();

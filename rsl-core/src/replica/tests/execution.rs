@@ -277,6 +277,18 @@ fn a_demotion_aborts_in_order_before_the_notification() {
     );
 }
 
+/// A replica can be primary again before its application knows that it has stopped being one.
+#[cfg(feature = "async")]
+#[test]
+fn a_demotion_counts_until_the_application_knows_it() {
+    let fixture = Fixture::new(vec![]);
+    fixture.submit([true, false, true].map(|is_primary| Apply::Status { is_primary }));
+    let shared = Arc::clone(&fixture.shared);
+    assert!(shared.admission.is_open() && shared.progress.has_untold_demotion());
+    fixture.start().finish_running();
+    assert!(!shared.progress.has_untold_demotion());
+}
+
 /// A promotion is announced before waiting decrees and after the end of an earlier term. No decree starts before
 /// that. The recovery is announced in its place in the queue, but not after a demotion [PROTO-129] [PROTO-130]
 /// [API-79].

@@ -43,7 +43,7 @@ impl Replay<'_> {
         let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
             RareBranch::LogsMissing.reached();
             Note::LogsMissing { checkpoint }
-        } else if (held < proved || self.lacks_newest_log()) && !is_explained {
+        } else if (held < proved && !is_explained) || self.lacks_newest_log() {
             RareBranch::Shortfall.reached();
             Note::Shortfall { held, proved }
         } else {

@@ -185,16 +185,24 @@ fn a_result_with_other_requests_is_refused() {
     }
 }
 
+/// A cut removes no complete record, so the progress file stays true. One that proves more shows a loss [HARD-398].
 #[test]
-fn a_cut_removes_the_progress_file() {
-    let disk = disk();
-    disk.put(&log_name(0), &[log(&votes(0..=3)), vec![0; 100]].concat());
-    disk.put(&path(PROGRESS_FILE), b"further");
-    let (shared, root) = (shared(&disk), root());
-    let mut conversion = Conversion::new(&shared, &root);
-    conversion.truncate = true;
-    conversion.perform(&conversion.plan().unwrap()).unwrap();
-    assert_eq!(names(&disk), ["0.log"]);
+fn a_cut_hides_no_shortfall() {
+    for (chosen, problems) in [(2, 0), (9, 1)] {
+        let disk = disk();
+        disk.put(&log_name(0), &[log(&votes(0..=3)), vec![0; 100]].concat());
+        let progress = crate::format::Progress { chosen: Decree(chosen), ..Default::default() };
+        disk.put(&path(PROGRESS_FILE), &progress.encode());
+        let (shared, root) = (shared(&disk), root());
+        let mut conversion = Conversion::new(&shared, &root);
+        conversion.truncate = true;
+        let plan = conversion.plan().unwrap();
+        assert_eq!(plan.problems.len(), problems);
+        if problems == 0 {
+            conversion.perform(&plan).unwrap();
+            assert_eq!(names(&disk), ["0.log", PROGRESS_FILE]);
+        }
+    }
 }
 
 fn assert_first_is_better(first: &MemDisk, second: &MemDisk, what: &str) {

@@ -48,6 +48,31 @@ fn a_checkpoint_beyond_the_logs_shows_a_loss() {
     }
 }
 
+/// The newest linked vote need not have the highest decree [V7-21] [HARD-374].
+#[test]
+fn a_missing_vote_keeps_decree_and_ballot() {
+    let missing = |decree, id| Promise {
+        promised: Ballot::EMPTY,
+        relearn: Some(Position::new(Decree(decree), ballot(id))),
+    };
+    assert_eq!(missing(15, 3).merge(missing(10, 4)), missing(15, 4));
+    let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(1)) };
+    assert_eq!((lost.merge(missing(10, 4)), missing(10, 4).merge(lost)), (lost, lost));
+}
+
+/// A vote that is known to be missing does not explain a missing log after it [HARD-398].
+#[test]
+fn a_gap_hides_no_missing_log() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=3));
+    let relearn = Some(Position::new(Decree(7), ballot(1)));
+    open(&disk).remember(Promise { promised: ballot(1), relearn }).unwrap();
+    note(&disk, 7, 0);
+    assert!(!repair(&disk).unwrap().0);
+    note(&disk, 7, 8);
+    assert!(repair(&disk).unwrap().0);
+}
+
 /// A power failure may tear the progress file. That is no sign of a loss [HARD-398].
 #[test]
 fn a_damaged_progress_file_shows_no_loss() {
