@@ -112,7 +112,8 @@ impl World<'_> {
             Fault::Drain { lasts } => self.drain(lasts),
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
-                let done = if self.nodes[node].process.is_none() && self.may_lose(node) {
+                let hides_a_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
+                let done = if self.nodes[node].process.is_none() && !hides_a_loss && self.may_lose(node) {
                     self.nodes[node].disk.harm(harm, &mut self.rng)
                 } else {
                     None

@@ -65,6 +65,8 @@ impl World<'_> {
     fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].standing = Standing::Lost;
         self.nodes[node].has_suffered = true;
+        self.nodes[node].needs_progress =
+            matches!(loss, Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog);
         self.nodes[node].written = Written::default();
         self.checker.lost_disk(node);
         self.counts.lost += 1;

@@ -34,10 +34,11 @@ pub(super) struct Change {
     told: BTreeSet<usize>,
 }
 
-/// The senders and configurations of the invitations among the inputs of a turn.
+/// The senders and configurations of the invitations among the inputs of a turn that name a run. Another one goes to all
+/// members, and may arrive alone.
 pub(super) fn invitations(inputs: &[Input]) -> Vec<(usize, u32)> {
     let invitation = |input: &Input| match input {
-        Input::Message { from, message: Message::Join(join) } => {
+        Input::Message { from, message: Message::Join(join) } if join.header.checksum != 0 => {
             Some((node_at(from.address), join.header.configuration))
         }
         _ => None,

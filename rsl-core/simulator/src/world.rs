@@ -84,6 +84,8 @@ pub(super) struct Node {
     pub(super) written: Written,
     /// Its directory has been damaged or has lost files, now or earlier.
     pub(super) has_suffered: bool,
+    /// Only `progress.dat` shows what it has lost, until a start has read that.
+    pub(super) needs_progress: bool,
     /// It does not start with what is left of its files, and emptying the directory would destroy the last trace of a history.
     pub(super) is_stranded: bool,
     /// It is the sole founder, and has lost its disk.
@@ -277,6 +279,7 @@ impl<'a> World<'a> {
             standing: Standing::New,
             written: Written::default(),
             has_suffered: false,
+            needs_progress: false,
             is_stranded: false,
             would_found_alone: false,
         };
@@ -516,7 +519,7 @@ impl<'a> World<'a> {
                 if self.plan.journal.is_some() && !process.must_relearn() {
                     self.checker.journal_has_all(node);
                 }
-                known.is_stranded = false;
+                (known.is_stranded, known.needs_progress) = (false, false);
                 known.process = Some(process);
                 self.counts.starts += 1;
                 self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
