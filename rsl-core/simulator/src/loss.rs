@@ -10,6 +10,7 @@ use super::process::DIRECTORY;
 use super::rng::Rng;
 use super::soundness::{Standing, nodes_of};
 use super::world::World;
+use rsl_core::types::Decree;
 
 /// In one run of four, one to three losses.
 pub(super) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
@@ -71,6 +72,14 @@ impl World<'_> {
         self.checker.lost_disk(node);
         self.counts.lost += 1;
         self.trace.note(self.now, &[24, node as u64], || format!("node {node} has lost: {loss:?}"));
+    }
+
+    /// Whether a wiped sole founder would get its list if its start were put off.
+    pub(super) fn awaits_call(&self, node: usize) -> bool {
+        let known = &self.nodes[node];
+        known.would_found_alone
+            && !self.gets_founding_list(node)
+            && known.disk.highest_decree() == Decree::ZERO
     }
 
     /// Whether a node is started with the list of the founders. A wiped sole founder gets it only while a primary calls it,

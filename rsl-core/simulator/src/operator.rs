@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::app::SAVE;
 use super::network::End;
 use super::plan::{address, member_set, node_at};
-use super::process::DIRECTORY;
+use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
 use super::world::{Event, World};
 use rsl_core::engine::{ChangeToken, Command, ConnectionId, Direction, Engine, Input, Origin};
@@ -176,8 +176,11 @@ impl World<'_> {
     /// Vouches for the new directories that the set does not know, but only where the fault model says that they wait: a member
     /// cannot answer, the sound ones are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
-        let is_begun =
-            self.nodes.iter().flat_map(|node| &node.process).any(|run| run.core.promised() > Ballot::EMPTY);
+        let has_promised = |run: &Process| run.core.promised() > Ballot::EMPTY;
+        let is_begun = self
+            .nodes
+            .iter()
+            .any(|node| node.standing != Standing::New || node.process.as_ref().is_some_and(has_promised));
         let may_vote =
             |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
         if is_begun

@@ -462,13 +462,11 @@ impl<'a> World<'a> {
             return Ok(());
         }
         let healed = self.is_healed();
-        let known = &self.nodes[node];
-        if known.would_found_alone
-            && !healed
-            && known.disk.highest_decree() == Decree::ZERO
-            && self.rng.chance(700)
-        {
-            // It starts when its set can call it.
+        if self.awaits_call(node) && self.rng.chance(if healed { 950 } else { 700 }) {
+            // Healing starts all that are down.
+            if healed {
+                self.after(Duration::from_millis(500), Event::Start(node));
+            }
             return Ok(());
         }
         if self.plan.upgrades && !healed && self.rng.chance(300) {
