@@ -307,7 +307,9 @@ impl Engine {
             // for a while, and the Joins of every second would prevent that [PROTO-150]. So the Prepare is also
             // resent after twice that time, whatever else was sent.
             let unheard = candidate.sent_at + self.settings.receive_timeout;
-            if self.resend(&message, self.settings.prepare_retry_interval, unheard) {
+            self.resend(&message, self.settings.prepare_retry_interval, unheard);
+            // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
+            if self.now >= unheard + self.settings.receive_timeout {
                 let now = self.now;
                 self.candidate.iter_mut().for_each(|candidate| candidate.sent_at = now);
             }

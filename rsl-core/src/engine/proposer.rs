@@ -27,7 +27,7 @@ pub(super) struct Candidate {
     pub(super) promised: AppendSeq,
     /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
     pub(super) freshest: Vote,
-    /// When the Prepare was last sent to any peer.
+    /// When the Prepare was last due for all peers.
     pub(super) sent_at: Instant,
     /// The candidacy ends without success at this time.
     pub(super) gives_up_at: Instant,
@@ -383,9 +383,8 @@ impl Engine {
     }
 
     /// Resends a message to each peer that has not answered it, and to which nothing was sent for a while
-    /// [PROTO-106]. `waits_since` is when this message was last sent to all; that time counts too. Returns
-    /// whether any peer was due.
-    pub(super) fn resend(&mut self, message: &Message, retry: Duration, waits_since: Instant) -> bool {
+    /// [PROTO-106]. `waits_since` is when this message was last sent to all; that time counts too.
+    pub(super) fn resend(&mut self, message: &Message, retry: Duration, waits_since: Instant) {
         let waited = |since: Instant, interval| self.now.since(since) >= interval;
         let due: Vec<_> = self
             .peers
@@ -401,11 +400,9 @@ impl Engine {
             })
             .map(|(id, _)| *id)
             .collect();
-        let sent = !due.is_empty();
         for peer in due {
             self.send(Destination::Peer(peer), message.clone());
         }
-        sent
     }
 }
 

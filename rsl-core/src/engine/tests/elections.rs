@@ -397,3 +397,16 @@ fn execution_holds_during_a_promotion() {
         .collect();
     assert_eq!(kinds, ["hold", "primary", "execute", "recovered"]);
 }
+
+/// A peer that gets other messages all the time gets the Prepare again, although a dead one is due more often [PROTO-95].
+#[test]
+fn a_dead_peer_does_not_keep_the_prepare_from_a_live_one() {
+    let mut replica = candidate();
+    replica.sent.clear();
+    for _ in 0..12 {
+        let dead = crate::engine::PeerLink { connected: false, ..link(3, None) };
+        replica.give(vec![Input::Links(vec![link(2, Some(replica.now)), dead])]);
+        replica.wait(Duration::from_secs(1));
+    }
+    assert!(replica.sent_messages().iter().any(|said| said.starts_with("peer 2: Prepare")));
+}
