@@ -70,6 +70,10 @@ impl Misreport {
     /// Nothing where it cannot be said at all.
     pub(super) fn apply(self, message: &Message, status: &Status, begins: Decree) -> Option<Message> {
         let mut said = message.clone();
+        // An answer of this age says that its vote is chosen, which is a decision [V7-29].
+        if matches!(message, Message::StatusResponse(response) if response.last_received_ago == i64::MIN) {
+            return Some(said);
+        }
         match self.value {
             Value::Configuration => self.configuration(&mut said, status, begins),
             Value::Defunct => self.defunct(&mut said, status),
