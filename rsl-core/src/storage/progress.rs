@@ -2,9 +2,10 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use super::directory::Directory;
-use super::disk::{Disk, OpenMode, read_file};
+use super::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
 
 /// The maximum size of a progress file. Later layouts may be longer.
@@ -17,12 +18,7 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn keep_progress(&self, progress: &Progress) -> io::Result<()> {
-        let path = self.path().join(PROGRESS_FILE);
-        let file = match self.disk.open(&path, OpenMode::Write) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.open(&path, OpenMode::Create),
-            opened => opened,
-        };
-        file?.write_at(0, &progress.encode())
+        write_progress(&*self.disk, self.path(), progress).map(drop)
     }
 
     /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart it goes to
@@ -77,4 +73,18 @@ pub(super) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Pro
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(damaged),
         read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or(damaged)),
     }
+}
+
+/// Overwrites the progress file in place, and returns it.
+pub(super) fn write_progress(
+    disk: &dyn Disk,
+    directory: &Path,
+    progress: &Progress,
+) -> io::Result<Arc<dyn DiskFile>> {
+    let path = directory.join(PROGRESS_FILE);
+    let file = match disk.open(&path, OpenMode::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create)?,
+        opened => opened?,
+    };
+    file.write_at(0, &progress.encode()).map(|()| file)
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use super::reader::{Contents, invalid};
 use crate::format::{
-    FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner, Step,
-    journal_id,
+    FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner,
+    Progress, Record, Step, journal_id,
 };
 use crate::storage::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::storage::guard;
+use crate::storage::progress::{read_progress, write_progress};
 use crate::types::Decree;
 
 /// The maximum size of `journal.dat`.
@@ -205,7 +206,8 @@ pub(in crate::storage) fn recover(
     let Some((key, logs)) = entries_of(disk, directory, earlier.as_deref())? else { return Ok(()) };
     for (log, entries) in logs {
         if let Some(file) = open_log(disk, directory, log, OpenMode::Write)? {
-            write_again(&*file, &entries)?;
+            let skipped = write_again(&*file, &entries)?;
+            note_skipped(disk, directory, skipped)?;
         }
     }
     disk.remove(&directory.join(JOURNAL_FILE))?;
@@ -215,17 +217,38 @@ pub(in crate::storage) fn recover(
 }
 
 /// Writes the entries to their log again. Whatever follows them stays: it is an interrupted write, which the restart handles as
-/// in any log, or another program has continued the log.
-fn write_again(log: &dyn DiskFile, entries: &[JournalEntry]) -> io::Result<()> {
-    let Some(first) = entries.first() else { return Ok(()) };
-    for entry in entries {
+/// in any log, or another program has continued the log. Returns the entries that other records have displaced.
+fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
+    let Some(first) = entries.first() else { return Ok(&[]) };
+    let mut rest = entries;
+    while let [entry, later @ ..] = rest {
         if !is_in_log(log, entry)? && has_other_record(log, entry)? {
             // The directory was used without its journal, so its log has another continuation.
             break;
         }
         log.write_at(entry.offset, &entry.bytes)?;
+        rest = later;
     }
-    log.rewrite(first.offset)
+    log.rewrite(first.offset).map(|()| rest)
+}
+
+/// The other record may also be a misplaced page. So a log that ends before the votes of these entries has to count as one that has
+/// lost something [HARD-398].
+fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    let mut progress = Progress { newest: None, ..read_progress(disk, directory)? };
+    for entry in skipped {
+        LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
+            if let Record::Vote(vote) = record {
+                progress.chosen = progress.chosen.max(vote.decree());
+                progress.configuration = progress.configuration.max(vote.header().configuration);
+            }
+        })?;
+    }
+    write_progress(disk, directory, &progress)?.sync()?;
+    disk.sync_dir(directory)
 }
 
 fn is_in_log(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
