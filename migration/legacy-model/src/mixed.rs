@@ -11,7 +11,7 @@ fn run(count: usize, models: u32, version: ProtocolVersion) {
     cluster.cut = cluster.primary();
     cluster.replicate("second");
     cluster.cut = None;
-    // A legacy primary does not step down before it hears of its successor.
+    // A legacy primary does not step down before its successor reaches it.
     let primaries = |cluster: &Cluster| (0..count).filter(|index| cluster.status(*index).is_primary).count();
     cluster.until("one primary", 120, |cluster| primaries(cluster) == 1);
     cluster.replicate("third");

@@ -148,14 +148,20 @@ impl World<'_> {
             }
             Record::Vote(_) | Record::Prepare(_) | Record::Decision(_) => None,
         });
-        let is_intact = self.plan.liar.is_none() && !self.nodes[process.last_source].disk.is_wounded();
+        let source = &self.nodes[process.last_source];
+        // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
+        let checkpoint = source.process.as_ref()?.core.status().log_range.checkpointed_decree;
+        let is_intact = self.plan.liar.is_none() && !source.disk.is_wounded();
         // By the old rules a transfer may also end well at the newest vote, if the cache has that too.
-        let chosen =
-            chosen.max().filter(|_| is_intact && self.checker.history.is_linked_at(status.accepted))?;
+        let chosen = chosen.max().filter(|_| {
+            is_intact
+                && status.accepted.decree > checkpoint
+                && self.checker.history.is_linked_at(status.accepted)
+        })?;
         Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
     }
 
-    /// Whatever an intact log holds can be learned: its member may be the only one that is left to ask [V7-18].
+    /// Whatever an intact log holds after its checkpoint can be learned: its member may be the only one that is left to ask [V7-18].
     pub(super) fn check_learned(&mut self, end: End, lesson: &Lesson, effects: &[Effect]) -> Check {
         let gives_up = effects
             .iter()

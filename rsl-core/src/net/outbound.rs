@@ -37,7 +37,7 @@ pub(super) struct Outbound {
 
 impl PacketService {
     /// When to connect to an address that has no connection. A peer that takes a greeting is called even without a packet: if it
-    /// has lost its disk, it must hear of its set before it founds another one [HARD-395].
+    /// has lost its disk, its set must reach it before it founds another one [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
