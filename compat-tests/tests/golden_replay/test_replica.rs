@@ -102,9 +102,11 @@ impl<C: Consensus> TestReplica<C> {
             restore(&directory, &restore_settings, &mut state).map_err(|error| error.to_string())?;
         let executed = restored.recovered.executed;
         let seed = start.seed;
-        let mut core = C::recover(settings(&start), restored.recovered, seed, start.now);
-        // A recording has no answers to inquiries, and the legacy replica in it has trusted its directory.
-        core.vouch();
+        // A recording has no answers to inquiries, and the legacy replica in it has trusted its directory. So does an engine whose
+        // log is not empty.
+        let mut recovered = restored.recovered;
+        recovered.logs.iter_mut().take(1).for_each(|log| log.len = log.len.max(1));
+        let core = C::recover(settings(&start), recovered, seed, start.now);
         Ok(TestReplica {
             core,
             member: start.member,
