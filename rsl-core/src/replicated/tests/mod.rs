@@ -244,7 +244,8 @@ async fn a_checkpoint_outlives_a_failed_copy() {
     write(&set, "a=1").await;
     let primary = leader(&set).await;
     let temporary = directory.0.join((primary + 1).to_string()).join(crate::format::TEMP_DIRECTORY);
-    std::fs::remove_dir(&temporary).unwrap();
+    // The member may be writing its identity there.
+    std::fs::rename(&temporary, temporary.with_extension("aside")).unwrap();
     std::fs::write(&temporary, "").unwrap();
     let repair = async {
         for wants_copy in [true, false] {
