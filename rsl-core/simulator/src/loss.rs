@@ -35,10 +35,13 @@ impl World<'_> {
         }
         let disk = self.nodes[node].disk.clone();
         let before = disk.keep();
-        disk.lose(loss, &mut self.rng);
+        let newest = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
         let shows = if loss == Loss::EndOfLog {
             written.shows_decree() > disk.highest_decree()
+        } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
+            // A log that an unfinished write has begun holds nothing that was acknowledged.
+            written.shows_log() && newest <= self.nodes[node].durable_log
         } else {
             written.shows_log()
         };

@@ -342,6 +342,7 @@ impl World<'_> {
         let defunct: Vec<_> = process.defunct.extract_if(.., written).collect();
         let (progress, turn) = std::mem::take(&mut process.progress);
         let is_noted = progress.is_none_or(|progress| process.directory.keep_progress(&progress).is_ok());
+        self.nodes[end.node].durable_log = process.log.index().files().last().map(|log| log.name);
         let known = &mut self.nodes[end.node].written;
         match turn {
             // A full disk keeps the file from being created. Any later note may be the first that succeeds.

@@ -82,6 +82,8 @@ pub(super) struct Node {
     pub(super) conditions: Conditions,
     pub(super) standing: Standing,
     pub(super) written: Written,
+    /// The newest log when a write last ended.
+    pub(super) durable_log: Option<rsl_core::types::Decree>,
     /// Its directory has been damaged or has lost files, now or earlier.
     pub(super) has_suffered: bool,
     /// Only `progress.dat` shows what it has lost, until a start has read that.
@@ -278,6 +280,7 @@ impl<'a> World<'a> {
             conditions: Conditions::default(),
             standing: Standing::New,
             written: Written::default(),
+            durable_log: None,
             has_suffered: false,
             needs_progress: false,
             is_stranded: false,

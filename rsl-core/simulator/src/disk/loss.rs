@@ -41,8 +41,8 @@ pub(super) fn file_name(path: &Path) -> Option<FileName> {
 }
 
 impl SimDisk {
-    /// Deletes or empties files.
-    pub(crate) fn lose(&self, loss: Loss, rng: &mut Rng) {
+    /// Deletes or empties files. Returns the name of the newest log that had a record.
+    pub(crate) fn lose(&self, loss: Loss, rng: &mut Rng) -> Option<Decree> {
         self.settle();
         let state = &mut *self.state();
         let log = |path: &Path| match file_name(path) {
@@ -70,6 +70,7 @@ impl SimDisk {
             state.names.retain(|path, _| !is_hit(path));
         }
         state.durable_names = state.names.clone();
+        newest
     }
 
     /// The highest decree that a log or a checkpoint has a vote for.
