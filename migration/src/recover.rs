@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rsl_core::format::{Identity, PROGRESS_FILE, Progress, Promise};
-use rsl_core::storage::{Directory, Disk, OsDisk, PlannedStart, Survivor, data_directory, read_identity};
+use rsl_core::storage::{
+    Directory, Disk, OsDisk, PlannedStart, Preallocation, Survivor, data_directory, read_identity,
+};
 use rsl_core::types::{Decree, DirectoryId, Node, SetId};
 
 use crate::convert::List;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::is_host_directory;
-use crate::inspect::restart::{Members, is_usable, plan_start, refusal};
+use crate::inspect::restart::{Members, is_usable, plan_over_zeroes, refusal};
 use crate::inspect::survey::{journal_problem, require_directory};
 use crate::output;
 
@@ -159,7 +161,13 @@ fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
         return Err(io::Error::other(problem));
     }
     let directory = WorkingDir::open(path)?;
-    if let Some(why) = refusal(&directory, &plan_start(&directory, &Members::Assumed)?) {
+    // The files do not say whether their replica has written over zeroes.
+    let refusal = |zeroes| {
+        plan_over_zeroes(&directory, &Members::Assumed, zeroes).map(|plan| refusal(&directory, &plan))
+    };
+    if let Some(why) = refusal(0)?
+        && refusal(Preallocation::ZEROES)?.is_some()
+    {
         return Ok(Err(why));
     }
     let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), is_host_directory(&directory)?);

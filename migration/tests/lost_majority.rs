@@ -86,6 +86,10 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     let missing = Position::new(Decree(1 << 20), Ballot::new(9, "101".parse().unwrap()));
     let promise = Promise { promised: missing.ballot, relearn: Some(missing) };
     std::fs::write(old_base.join("103/promise.dat"), promise.encode()).unwrap();
+    // It wrote its log over zeroes, and only the second page of its last record has arrived.
+    let log = old_base.join("103/0.log");
+    let torn = [std::fs::read(&log).unwrap(), vec![0; 512], vec![7; 512], vec![0; 4096]].concat();
+    std::fs::write(log, torn).unwrap();
     // The first member was a copy of little use, and the second one is not even there.
     std::fs::remove_dir_all(old_base.join("101")).unwrap();
     std::fs::create_dir(old_base.join("101")).unwrap();

@@ -111,6 +111,11 @@ impl Restart {
 /// # Errors
 /// When a file cannot be read.
 pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
+    plan_over_zeroes(dir, members, 0)
+}
+
+/// The same for a replica that zeroes so many bytes ahead of its log.
+pub(crate) fn plan_over_zeroes(dir: &WorkingDir, members: &Members, zeroes_ahead: usize) -> io::Result<Plan> {
     let initial_members = match members {
         Members::Assumed => Some(Arc::default()),
         Members::Given(members) => Some(Arc::clone(members)),
@@ -124,7 +129,7 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
         initial_members,
         retention: Retention::default(),
         refuse_damaged_tail: false,
-        zeroes_ahead: 0,
+        zeroes_ahead,
     };
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let host = legacy::is_host_directory(dir)?;

@@ -42,12 +42,30 @@ impl History {
         member: MemberId,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<History> {
-        History::read_with(disk, dir, member, Help::None, usable)
+        History::read_with(disk, dir, &settings(member, ProtocolVersion::V6), Help::None, usable)
+    }
+
+    /// Like [`read`](Self::read), for a replica that writes its log over zeroes. Its last record may lack any pages.
+    pub(super) fn read_over_zeroes(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        member: MemberId,
+        usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
+    ) -> io::Result<History> {
+        let zeroes_ahead = super::Preallocation::ZEROES;
+        let settings = RestoreSettings { zeroes_ahead, ..settings(member, ProtocolVersion::V6) };
+        History::read_with(disk, dir, &settings, Help::None, usable)
     }
 
     /// Reads `dir` as the start of a member of a new set would. Fails if that would not vote at once.
     pub(super) fn of_new_member(disk: &Arc<dyn Disk>, dir: &Path, member: MemberId) -> io::Result<History> {
-        let history = History::read_with(disk, dir, member, Help::Checkpoints, &mut |_| true)?;
+        let history = History::read_with(
+            disk,
+            dir,
+            &settings(member, ProtocolVersion::V6),
+            Help::Checkpoints,
+            &mut |_| true,
+        )?;
         require_equal("what has to be learned again", history.start.relearn, None)?;
         Ok(history)
     }
@@ -55,13 +73,12 @@ impl History {
     fn read_with(
         disk: &Arc<dyn Disk>,
         dir: &Path,
-        member: MemberId,
+        settings: &RestoreSettings,
         help: Help,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<History> {
         let mut recorder = Recorder::new(usable);
-        let (plan, mut tail) =
-            plan_for(disk, dir, &settings(member, ProtocolVersion::V6), help, &mut recorder);
+        let (plan, mut tail) = plan_for(disk, dir, settings, help, &mut recorder);
         let start = plan.outcome.map_err(io::Error::other)?;
         // A placeholder was never proposed.
         if start.accepted.ballot().id > 0

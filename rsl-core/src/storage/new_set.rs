@@ -40,10 +40,11 @@ impl Survivor {
         if super::missing_from_logs(&**disk, path)? > 0 {
             return Err(io::Error::other("the newest records are only in the journal"));
         }
-        Ok(Survivor {
-            path: path.to_owned(),
-            history: History::read(disk, path, owner(&**disk, path), usable)?,
-        })
+        let member = owner(&**disk, path);
+        // The files do not say whether their replica has written over zeroes.
+        let history = History::read(disk, path, member, usable)
+            .or_else(|error| History::read_over_zeroes(disk, path, member, usable).map_err(|_| error))?;
+        Ok(Survivor { path: path.to_owned(), history })
     }
 
     /// The directory.
