@@ -94,6 +94,8 @@ async fn accept(listener: TcpListener) {
             let _place = place;
             let mut connection = http1::Builder::new();
             connection.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(16 * 1024);
+            // A vectored write to a client that has hung up raises SIGPIPE. A plain one does not.
+            connection.writev(false);
             let answers = connection.serve_connection(TokioIo::new(stream), service_fn(answer));
             // Broken connections and bad requests are the client's business.
             let _ = tokio::time::timeout(LONGEST, answers).await;
