@@ -784,7 +784,8 @@ rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
 // to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
 // abort_request.
 //
-// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty, RSL_SHUTTING_DOWN, RSL_E_STATE, RSL_E_TOO_LARGE.
+// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
+// RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_fast_read(struct rsl_machine *machine,
                                           uint64_t max_seen,
                                           const void *request,
@@ -796,7 +797,7 @@ rsl_status RSL_CALL rsl_machine_fast_read(struct rsl_machine *machine,
 // majority for that and writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
 // exactly one execute_fast_read or, after timeout_ms, abort_request.
 //
-// RSL_INVALID_PARAMETER when it is empty, RSL_SHUTTING_DOWN, RSL_E_STATE, RSL_E_TOO_LARGE.
+// RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
                                                 const void *request,
                                                 size_t len,

@@ -7,7 +7,7 @@ use rsl_core::replica::{Grouping, Replica};
 use rsl_core::types::Decree;
 
 use crate::callbacks::cookie_in;
-use crate::codes::rsl_status;
+use crate::codes::{RSL_E_TOO_LARGE, rsl_status};
 use crate::convert;
 use crate::guard::Fail;
 use crate::machine::rsl_machine;
@@ -28,6 +28,14 @@ fn grouping(flags: u32) -> Result<Grouping, Fail> {
     }
 }
 
+/// No message can encode a longer request [HARD-560].
+fn below_4_gib(request: &[u8]) -> Result<&[u8], Fail> {
+    match u32::try_from(request.len()) {
+        Ok(_) => Ok(request),
+        Err(_) => Err(Fail::new(RSL_E_TOO_LARGE, "the request is longer than 4 GiB")),
+    }
+}
+
 /// Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, any value, comes back
 /// in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
 ///
@@ -45,9 +53,9 @@ pub unsafe extern "C" fn rsl_machine_replicate(
     flags: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (grouping, request) = (grouping(flags)?, convert::request(request)?);
+        let (grouping, request) = (grouping(flags)?, below_4_gib(request)?);
         let cookie = cookie_in(cookie);
-        machine.machine.require(|replica| replica.replicate(request, cookie, grouping))?.map_err(Fail::from)
+        machine.machine.require(|replica| replica.replicate_copy(request, cookie, grouping))?.map_err(Fail::from)
     })
 }
 
@@ -55,7 +63,8 @@ pub unsafe extern "C" fn rsl_machine_replicate(
 /// to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
 /// abort_request.
 ///
-/// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty, RSL_SHUTTING_DOWN, RSL_E_STATE, RSL_E_TOO_LARGE.
+/// RSL_FAST_READ_STALE, RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL,
+/// RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -69,9 +78,9 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (request, cookie) = (convert::request(request)?, cookie_in(cookie));
+        let (request, cookie) = (below_4_gib(request)?, cookie_in(cookie));
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        let read = |replica: &Replica| replica.fast_read(Decree(max_seen), request, cookie, timeout);
+        let read = |replica: &Replica| replica.fast_read_copy(Decree(max_seen), request, cookie, timeout);
         machine.machine.require(read)?.map_err(Fail::from)
     })
 }
@@ -80,7 +89,7 @@ pub unsafe extern "C" fn rsl_machine_fast_read(
 /// majority for that and writes nothing to the log. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in
 /// exactly one execute_fast_read or, after timeout_ms, abort_request.
 ///
-/// RSL_INVALID_PARAMETER when it is empty, RSL_SHUTTING_DOWN, RSL_E_STATE, RSL_E_TOO_LARGE.
+/// RSL_INVALID_PARAMETER when it is empty or too large, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.
@@ -93,9 +102,9 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
     timeout_ms: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), request = bytes(request, len)] {
-        let (request, cookie) = (convert::request(request)?, cookie_in(cookie));
+        let (request, cookie) = (below_4_gib(request)?, cookie_in(cookie));
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        machine.machine.require(|replica| replica.consistent_read(request, cookie, timeout))?.map_err(Fail::from)
+        machine.machine.require(|replica| replica.consistent_read_copy(request, cookie, timeout))?.map_err(Fail::from)
     })
 }
 

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use rsl_core::replica::{ByteSize, Config, ConfigError, PeerHealth, Span, Stats};
-use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVersion};
 
-use crate::codes::{RSL_E_TOO_LARGE, RSL_INVALID_PARAMETER};
+use crate::codes::RSL_INVALID_PARAMETER;
 use crate::guard::{Fail, bytes, items};
 use crate::types::{
     RSL_CFG_CANCEL_DISK_IO, RSL_CFG_GLOBAL_ACCEPT_FLAG, RSL_CFG_MEMBER_ID_IN_WORKING_DIR,
@@ -85,7 +85,9 @@ pub(crate) unsafe fn members(view: &rsl_member_view) -> Result<MemberSet, Fail> 
     // SAFETY: as the caller promises.
     let cookie =
         unsafe { bytes(view.cookie, view.cookie_len as usize) }.map_err(|fail| fail.about("cookie"))?;
-    let nodes = nodes.iter().map(node).collect::<Result<_, _>>()?;
+    // One more than the limit is enough for the set to be refused, so the rest is not copied.
+    let cookie = &cookie[..cookie.len().min(MAX_MEMBER_SET_COOKIE + 1)];
+    let nodes = nodes.iter().take(usize::from(u16::MAX) + 1).map(node).collect::<Result<_, _>>()?;
     Ok(MemberSet { nodes, cookie: Bytes::copy_from_slice(cookie) })
 }
 
@@ -246,14 +248,6 @@ pub(crate) fn stats(stats: &Stats) -> rsl_stats {
         voting_time_max_us: short(stats.voting.max),
         pad1: 0,
     }
-}
-
-/// A request; more than 4 GiB cannot be said in any message [HARD-560].
-pub(crate) fn request(request: &[u8]) -> Result<Bytes, Fail> {
-    if u32::try_from(request.len()).is_err() {
-        return Err(Fail::new(RSL_E_TOO_LARGE, "the request is longer than 4 GiB"));
-    }
-    Ok(Bytes::copy_from_slice(request))
 }
 
 #[cfg(test)]

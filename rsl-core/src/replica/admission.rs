@@ -18,6 +18,7 @@ use self::explored::Mutex;
 use super::{Cookie, Refused};
 use crate::engine::{ChangeToken, Command, Request, RequestToken};
 use crate::types::{MemberSet, ProtocolVersion};
+use crate::wire::member_set_size;
 
 /// The assumed overhead of a queued request. It makes the limit also hold for very many tiny requests.
 const OVERHEAD: u64 = 64;
@@ -110,11 +111,13 @@ impl Admission {
         }
     }
 
-    /// Accepts a request, or returns the reason for refusing it [API-108].
-    pub(super) fn submit(&self, payload: Bytes, cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
-        let len = payload.len() as u64;
-        let mut state = self.state.lock();
-        if len == 0 || len + ENVELOPE + state.cookie_len > self.max_vote_len {
+    /// Whether a request of `len` bytes would be accepted now.
+    pub(super) fn admits(&self, len: u64) -> Result<(), Refused> {
+        self.check(&self.state.lock(), len)
+    }
+
+    fn check(&self, state: &State, len: u64) -> Result<(), Refused> {
+        if len == 0 || !self.fits(state, len) {
             return Err(Refused::InvalidParameter);
         }
         state.check()?;
@@ -122,6 +125,20 @@ impl Admission {
         if queued > 0 && queued + len + OVERHEAD > self.queue_limit {
             return Err(Refused::QueueFull);
         }
+        Ok(())
+    }
+
+    /// Whether a vote with `len` bytes of content fits in a message [HARD-558].
+    const fn fits(&self, state: &State, len: u64) -> bool {
+        len + ENVELOPE + state.cookie_len <= self.max_vote_len
+    }
+
+    /// Accepts a request, or returns the reason for refusing it [API-108].
+    pub(super) fn submit(&self, payload: Bytes, cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
+        let len = payload.len() as u64;
+        let mut state = self.state.lock();
+        self.check(&state, len)?;
+        state.requests.try_reserve(1).map_err(|_| Refused::QueueFull)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
         state.draining = grouping == Grouping::LastDecree;
         if state.requests.is_empty() {
@@ -140,8 +157,16 @@ impl Admission {
     }
 
     /// Accepts a valid configuration change [PROTO-101] [API-90].
-    pub(super) fn change(&self, members: Arc<MemberSet>, cookie: Cookie) -> Result<(), Refused> {
+    pub(super) fn change(
+        &self,
+        members: Arc<MemberSet>,
+        version: ProtocolVersion,
+        cookie: Cookie,
+    ) -> Result<(), Refused> {
         let mut state = self.state.lock();
+        if !self.fits(&state, member_set_size(&members, version)) {
+            return Err(Refused::InvalidParameter);
+        }
         state.check()?;
         state.add(Command::ChangeConfiguration { members, token: ChangeToken(cookie.0) });
         Ok(())
@@ -228,9 +253,9 @@ impl Admission {
         self.state.lock().cookie_len = len;
     }
 
-    /// Whether a vote can contain a primary cookie of this length [HARD-522].
-    pub(super) fn cookie_fits(&self, len: u64) -> bool {
-        len + ENVELOPE < self.max_vote_len
+    /// The longest primary cookie that leaves space for a request in a vote [HARD-522].
+    pub(super) const fn max_cookie_len(&self) -> u64 {
+        self.max_vote_len - ENVELOPE - 1
     }
 
     /// The number of requests that the loop has not taken yet.
@@ -322,7 +347,7 @@ mod tests {
     #[test]
     fn a_change_keeps_its_place() {
         let admission = admission();
-        let change = |cookie| admission.change(Arc::default(), Cookie(cookie));
+        let change = |cookie| admission.change(Arc::default(), ProtocolVersion::V6, Cookie(cookie));
         assert_eq!(change(1), Err(Refused::NotPrimary));
         admission.open();
         assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
@@ -353,7 +378,22 @@ mod tests {
         assert_eq!(of(room), Ok(()));
         admission.set_cookie_len(1);
         assert_eq!(of(room), Err(Refused::InvalidParameter));
-        assert!(admission.cookie_fits(0) && !admission.cookie_fits(4096 - ENVELOPE));
+        assert_eq!(admission.admits(room as u64), Err(Refused::InvalidParameter));
+        assert_eq!(admission.admits(room as u64 - 1), Ok(()));
+        assert_eq!(admission.max_cookie_len(), room as u64 - 1);
+    }
+
+    /// A member set travels in a vote, so it has the limit of a request [HARD-558].
+    #[test]
+    fn a_change_above_the_message_limit_is_refused() {
+        let admission = admission();
+        admission.open();
+        let change = |len| {
+            let members = MemberSet { cookie: vec![0; len].into(), ..MemberSet::default() };
+            admission.change(Arc::new(members), ProtocolVersion::V6, Cookie(1))
+        };
+        assert_eq!(change(3000), Ok(()));
+        assert_eq!(change(4096), Err(Refused::InvalidParameter));
     }
 
     /// The queued bytes are limited, with a separate result code [DEC-16]. Executed requests free space

@@ -183,22 +183,19 @@ fn ask_application(
             if shared.no_candidate_until.is_some_and(|until| shared.clock.now() < until) {
                 return Answer::MayLead(None);
             }
-            let mut sink = CookieSink::default();
-            let may = machine.can_become_primary(&mut sink);
-            let cookie = sink.into_bytes();
-            let len = cookie.len() as u64;
-            if !may {
+            let mut sink = CookieSink::with_limit(shared.admission.max_cookie_len());
+            if !machine.can_become_primary(&mut sink) {
                 return Answer::MayLead(None);
             }
-            if !shared.admission.cookie_fits(len) {
+            let cookie = sink.into_bytes().inspect_err(|len| {
                 tracing::error!(
                     len,
                     "the primary cookie exceeds the message size limit: this replica does not start an election \
                      [HARD-522]"
                 );
-                return Answer::MayLead(None);
-            }
-            shared.admission.set_cookie_len(len);
+            });
+            let Ok(cookie) = cookie else { return Answer::MayLead(None) };
+            shared.admission.set_cookie_len(cookie.len() as u64);
             Answer::MayLead(Some(cookie.into()))
         }
         Question::AcceptMessage { cookie, .. } => {

@@ -82,7 +82,7 @@ impl Replica {
     /// While a legacy member is connected, a question may take up to 100 ms longer, because such members log it.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty, or `ShuttingDown`.
+    /// `InvalidParameter` when the request is empty or [too large](super::Setup::queue_limit), `QueueFull`, or `ShuttingDown`.
     pub fn consistent_read(
         &self,
         request: impl Into<Bytes>,
@@ -90,9 +90,7 @@ impl Replica {
         timeout: Duration,
     ) -> Result<(), Refused> {
         let payload = request.into();
-        if payload.is_empty() {
-            return Err(Refused::InvalidParameter);
-        }
+        self.shared().reads.check_len(payload.len())?;
         self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
     }
 
@@ -101,7 +99,7 @@ impl Replica {
     /// be older again.
     ///
     /// # Errors
-    /// `ShuttingDown`. Then `done` is not called.
+    /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
     pub fn when_current(
         &self,
         timeout: Duration,
@@ -124,8 +122,8 @@ impl Replica {
     /// the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
     ///
     /// # Errors
-    /// `InvalidParameter` when the request is empty, `FastReadStale`, or `ShuttingDown`. The last one also before the
-    /// start and after the end.
+    /// `InvalidParameter` when the request is empty or [too large](super::Setup::queue_limit), `FastReadStale`,
+    /// `QueueFull`, or `ShuttingDown`. The last one also before the start and after the end.
     pub fn fast_read(
         &self,
         at: Decree,
@@ -188,7 +186,7 @@ impl Replica {
                 return Err(Refused::NotPrimary);
             }
         }
-        self.shared().admission.change(Arc::new(members), cookie)?;
+        self.shared().admission.change(Arc::new(members), version, cookie)?;
         self.shared().mailbox.wake();
         Ok(())
     }

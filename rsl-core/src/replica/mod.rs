@@ -84,6 +84,7 @@
 mod address_check;
 mod admission;
 mod batch_delay;
+mod borrowed;
 mod callback_thread;
 mod callbacks;
 mod config;

@@ -12,10 +12,13 @@ use parking_lot::Mutex;
 
 use super::callbacks::{CallbackLock, Inside};
 use super::progress::Progress;
-use super::{Cookie, Refused, StateMachine};
+use super::{ByteSize, Config, Cookie, Refused, StateMachine};
 use crate::engine::ReadToken;
 use crate::threads::{Next, Signal};
 use crate::types::Decree;
+
+/// The assumed overhead of a queued read. It makes the limit also hold for very many tiny reads.
+const OVERHEAD: u64 = 128;
 
 /// What happens when the state is new enough, or the time is over.
 pub(super) enum Answer {
@@ -23,6 +26,15 @@ pub(super) enum Answer {
     Callback { payload: Bytes, cookie: Cookie },
     /// A function. It returns quickly, because any thread of the replica may call it.
     Call(Box<dyn FnOnce(Result<(), Refused>) + Send>),
+}
+
+impl Answer {
+    fn payload_len(&self) -> usize {
+        match self {
+            Answer::Callback { payload, .. } => payload.len(),
+            Answer::Call(_) => 0,
+        }
+    }
 }
 
 impl fmt::Debug for Answer {
@@ -52,6 +64,10 @@ struct Queue {
     consistent: BTreeMap<(Decree, u64), Read>,
     /// Consistent reads whose decree is not known yet, by number.
     asked: BTreeMap<u64, Read>,
+    /// The reads of the three maps by deadline and number, with the decree that they need.
+    deadlines: BTreeMap<(Instant, u64), Decree>,
+    /// The size of all reads in the queue.
+    bytes: u64,
     next: u64,
     /// When a reader thread looks for late reads next, if it waits.
     wakes_at: Option<Instant>,
@@ -61,18 +77,33 @@ struct Queue {
 impl Queue {
     /// The next time at which a waiting read ends.
     fn deadline(&self) -> Option<Instant> {
-        let waiting = self.waiting.values().chain(self.consistent.values()).chain(self.asked.values());
-        waiting.map(|read| read.deadline).min()
+        self.deadlines.first_key_value().map(|((deadline, _), _)| *deadline)
     }
 
     /// Takes a read whose time is over.
     fn take_late(&mut self) -> Option<Read> {
-        let now = Instant::now();
-        let is_late = |read: &mut Read| read.deadline <= now;
-        let late = self.waiting.extract_if(.., |_, read| is_late(read)).next().map(|(_, read)| read);
-        late.or_else(|| self.consistent.extract_if(.., |_, read| is_late(read)).next().map(|(_, read)| read))
-            .or_else(|| self.asked.extract_if(.., |_, read| is_late(read)).next().map(|(_, read)| read))
+        let first = self.deadlines.first_entry().filter(|first| first.key().0 <= Instant::now())?;
+        let ((_, number), at) = first.remove_entry();
+        let late = self.waiting.remove(&(at, number)).or_else(|| self.consistent.remove(&(at, number)));
+        late.or_else(|| self.asked.remove(&number))
     }
+
+    /// Ends the wait of a read that was taken from its map.
+    fn stop_waiting(&mut self, ((_, number), read): ((Decree, u64), Read)) -> Read {
+        self.deadlines.remove(&(read.deadline, number));
+        read
+    }
+
+    /// Releases the space of a read that leaves the queue.
+    fn release(&mut self, read: Read) -> Read {
+        self.bytes -= size(read.answer.payload_len());
+        read
+    }
+}
+
+/// What a read with a payload of `len` bytes counts against the limit.
+const fn size(len: usize) -> u64 {
+    len as u64 + OVERHEAD
 }
 
 fn deadline(timeout: Duration) -> Instant {
@@ -93,18 +124,57 @@ pub(super) struct FastReads {
     /// The last decree that was executed as a whole.
     finished: AtomicU64,
     threshold: u64,
+    /// The limit of `Queue::bytes`. An empty queue takes any read up to `max_len`.
+    queue_limit: u64,
+    max_len: u64,
     progress: Arc<Progress>,
 }
 
 impl FastReads {
-    pub(super) fn new(threshold: u32, progress: Arc<Progress>) -> FastReads {
+    pub(super) fn new(config: &Config, queue_limit: ByteSize, progress: Arc<Progress>) -> FastReads {
         FastReads {
             queue: Mutex::default(),
             changed: Signal::default(),
             smallest: AtomicU64::new(u64::MAX),
             finished: AtomicU64::new(0),
-            threshold: threshold.into(),
+            threshold: config.fast_read_threshold().into(),
+            queue_limit: queue_limit.as_bytes(),
+            // A read is never sent, so legacy takes one above the message limit.
+            max_len: queue_limit.as_bytes().max(config.packet_limit()),
             progress,
+        }
+    }
+
+    /// Refuses a read that is empty or too large in every state [HARD-312].
+    pub(super) fn check_len(&self, len: usize) -> Result<(), Refused> {
+        if (1..=self.max_len).contains(&(len as u64)) { Ok(()) } else { Err(Refused::InvalidParameter) }
+    }
+
+    /// Whether a read of `len` bytes that needs decree `at` would be accepted now.
+    pub(super) fn admits(&self, at: Decree, len: usize, timeout: Duration) -> Result<(), Refused> {
+        self.check(&self.queue.lock(), at, len, timeout).map(drop)
+    }
+
+    /// The number of decrees that a fast read has to wait for, or the reason for refusing it.
+    fn check(&self, queue: &Queue, at: Decree, len: usize, timeout: Duration) -> Result<u64, Refused> {
+        self.check_len(len)?;
+        if queue.closed {
+            return Err(Refused::ShuttingDown);
+        }
+        // The subtraction is unsigned, so a distance of 2^63 or more counts as far ahead, not as reached [HARD-562].
+        let distance = at.0.saturating_sub(self.progress.executed().0);
+        if distance > 0 && (distance > self.threshold || timeout.is_zero() || self.progress.is_saving()) {
+            return Err(Refused::FastReadStale);
+        }
+        self.check_space(queue, len)?;
+        Ok(distance)
+    }
+
+    const fn check_space(&self, queue: &Queue, len: usize) -> Result<(), Refused> {
+        if queue.bytes > 0 && queue.bytes + size(len) > self.queue_limit {
+            Err(Refused::QueueFull)
+        } else {
+            Ok(())
         }
     }
 
@@ -116,19 +186,10 @@ impl FastReads {
         cookie: Cookie,
         timeout: Duration,
     ) -> Result<(), Refused> {
-        // An empty read is invalid [HARD-312].
-        if payload.is_empty() {
-            return Err(Refused::InvalidParameter);
-        }
         let mut queue = self.queue.lock();
-        if queue.closed {
-            return Err(Refused::ShuttingDown);
-        }
-        // The subtraction is unsigned, so a distance of 2^63 or more counts as far ahead, not as reached [HARD-562].
-        let distance = at.0.saturating_sub(self.progress.executed().0);
-        if distance > 0 && (distance > self.threshold || timeout.is_zero() || self.progress.is_saving()) {
-            return Err(Refused::FastReadStale);
-        }
+        let distance = self.check(&queue, at, payload.len(), timeout)?;
+        queue.ready.try_reserve(1).map_err(|_| Refused::QueueFull)?;
+        queue.bytes += size(payload.len());
         let answer = Answer::Callback { payload, cookie };
         let read = Read { at, whole: false, answer, deadline: deadline(timeout) };
         if distance == 0 {
@@ -136,6 +197,7 @@ impl FastReads {
         } else {
             queue.next += 1;
             let key = (at, queue.next);
+            queue.deadlines.insert((read.deadline, key.1), at);
             queue.waiting.insert(key, read);
             self.note_smallest(&queue);
         }
@@ -150,10 +212,13 @@ impl FastReads {
         if queue.closed {
             return Err(Refused::ShuttingDown);
         }
+        self.check_space(&queue, answer.payload_len())?;
+        queue.bytes += size(answer.payload_len());
         queue.next += 1;
         let number = queue.next;
         let read = Read { at: Decree(u64::MAX), whole: true, answer, deadline: deadline(timeout) };
         let is_first = queue.wakes_at.is_none_or(|at| read.deadline < at);
+        queue.deadlines.insert((read.deadline, number), read.at);
         queue.asked.insert(number, read);
         drop(queue);
         if is_first {
@@ -172,8 +237,13 @@ impl FastReads {
         for (number, mut read) in std::mem::replace(&mut queue.asked, later) {
             read.at = decree;
             if !self.is_reached(&read) {
+                queue.deadlines.insert((read.deadline, number), decree);
                 queue.consistent.insert((decree, number), read);
-            } else if let Answer::Call(call) = read.answer {
+                continue;
+            }
+            queue.deadlines.remove(&(read.deadline, number));
+            if let Answer::Call(call) = read.answer {
+                queue.bytes -= size(0);
                 calls.push(call);
             } else {
                 queue.ready.push_back(read);
@@ -281,13 +351,15 @@ impl FastReads {
             self.note_smallest(&queue);
             let executed = self.progress.executed();
             while queue.waiting.first_key_value().is_some_and(|((at, _), _)| *at <= executed) {
-                if let Some((_, read)) = queue.waiting.pop_first() {
+                if let Some(first) = queue.waiting.pop_first() {
+                    let read = queue.stop_waiting(first);
                     queue.ready.push_back(read);
                 }
             }
             let finished = self.finished();
             while queue.consistent.first_key_value().is_some_and(|((at, _), _)| *at <= finished) {
-                if let Some((_, read)) = queue.consistent.pop_first() {
+                if let Some(first) = queue.consistent.pop_first() {
+                    let read = queue.stop_waiting(first);
                     queue.ready.push_back(read);
                 }
             }
@@ -296,14 +368,13 @@ impl FastReads {
                 if !queue.ready.is_empty() {
                     self.changed.notify_one();
                 }
-                return Next::Work(read);
+                return Next::Work(queue.release(read));
             }
             let given_up = self.progress.is_saving() && !self.progress.is_leading();
-            let first = if given_up { queue.waiting.first_key_value().map(|(key, _)| *key) } else { None };
-            if let Some(read) = first.and_then(|key| queue.waiting.remove(&key)).or_else(|| queue.take_late())
-            {
+            let first = if given_up { queue.waiting.pop_first() } else { None };
+            if let Some(read) = first.map(|first| queue.stop_waiting(first)).or_else(|| queue.take_late()) {
                 self.note_smallest(&queue);
-                return Next::Work(read);
+                return Next::Work(queue.release(read));
             }
             queue.wakes_at = queue.deadline();
             let is_thread = match queue.wakes_at {
@@ -335,7 +406,8 @@ mod tests {
     fn reads(threshold: u32) -> (Arc<Progress>, FastReads) {
         let progress = Arc::new(Progress::default());
         progress.set_executed(Decree(10));
-        (Arc::clone(&progress), FastReads::new(threshold, progress))
+        let config = Config::builder("d").fast_read_threshold(threshold).max_message_size(ByteSize::mib(1));
+        (Arc::clone(&progress), FastReads::new(&config.build().unwrap(), ByteSize::mib(2), progress))
     }
 
     fn submit(reads: &FastReads, at: u64, cookie: u64, timeout: Duration) -> Result<(), Refused> {
@@ -359,6 +431,37 @@ mod tests {
         assert_eq!(empty, Err(Refused::InvalidParameter));
         reads.close();
         assert_eq!(submit(&reads, 10, 1, LONG), Err(Refused::ShuttingDown));
+    }
+
+    /// Reads of all kinds share one limit, and every way out of the queue releases their space [DEC-16].
+    #[test]
+    fn a_full_queue_refuses_reads() {
+        let (progress, reads) = reads(5);
+        let payload = |len| Bytes::from(vec![0; len]);
+        let of = |at, len, timeout| reads.submit(Decree(at), payload(len), Cookie(1), timeout);
+        let consistent = |len| Answer::Callback { payload: payload(len), cookie: Cookie(1) };
+        let take = |count| (0..count).for_each(|_| assert!(matches!(reads.next(), Next::Work(_))));
+        assert_eq!(of(10, (2 << 20) + 1, LONG), Err(Refused::InvalidParameter));
+        assert_eq!(of(10, 2 << 20, LONG), Ok(()), "above the message limit");
+        assert_eq!(of(10, 1, LONG), Err(Refused::QueueFull));
+        assert_eq!(reads.admits(Decree(11), 1, LONG), Err(Refused::QueueFull));
+        assert_eq!(reads.submit_consistent(consistent(1), LONG), Err(Refused::QueueFull));
+        take(1);
+
+        // They leave at their deadlines, when their decree is found, and when it is executed.
+        of(15, 100, Duration::from_nanos(1)).unwrap();
+        of(11, 100, LONG).unwrap();
+        reads.submit_consistent(Answer::Call(Box::new(drop)), LONG).unwrap();
+        reads.found(reads.submit_consistent(consistent(100), LONG).unwrap(), Decree(0));
+        reads.found(reads.submit_consistent(consistent(100), LONG).unwrap(), Decree(11));
+        reads.found(reads.submit_consistent(consistent(100), NO_WAIT).unwrap(), Decree(12));
+        reads.submit_consistent(consistent(100), NO_WAIT).unwrap();
+        progress.set_executed(Decree(11));
+        reads.executed(Decree(11));
+        take(6);
+        assert_eq!(reads.queue.lock().deadline(), None);
+        let tiny = (0..).take_while(|_| of(10, 1, LONG).is_ok()).count();
+        assert_eq!(tiny as u64, (2 << 20) / size(1));
     }
 
     /// With the default threshold no read waits [PROTO-179].

@@ -194,7 +194,8 @@ impl Setup {
         self
     }
 
-    /// Limits the total size of waiting requests [DEC-16]. Default 512 MiB.
+    /// Limits the total size of waiting requests, and separately of waiting reads [DEC-16]. One read may be as large as
+    /// this limit or the message limit, whichever is larger. Default 512 MiB.
     #[must_use]
     pub fn queue_limit(mut self, limit: ByteSize) -> Setup {
         self.queue_limit = limit;

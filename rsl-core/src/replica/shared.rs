@@ -120,7 +120,7 @@ impl Shared {
             tls: setup.tls.clone(),
             admission: Admission::new(setup.queue_limit.as_bytes(), config.max_vote_len()),
             execution: ExecutionQueue::new(config.execution_queue_limit().as_bytes()),
-            reads: FastReads::new(config.fast_read_threshold(), Arc::clone(&progress)),
+            reads: FastReads::new(config, setup.queue_limit, Arc::clone(&progress)),
             progress,
             mailbox: Mailbox::default(),
             callbacks: CallbackLock::default(),

@@ -63,16 +63,32 @@ impl Execution {
 
 /// Receives the primary cookie from [`StateMachine::can_become_primary`] [API-27].
 #[derive(Debug, Default)]
-pub struct CookieSink(Vec<u8>);
+pub struct CookieSink {
+    cookie: Vec<u8>,
+    limit: Option<u64>,
+    /// The length of the last cookie, if it was too long to be copied.
+    refused: Option<usize>,
+}
 
 impl CookieSink {
     /// Sets the cookie. A later call replaces it [HARD-522].
     pub fn set(&mut self, cookie: &[u8]) {
-        cookie.clone_into(&mut self.0);
+        self.cookie.clear();
+        let too_long = self.limit.is_some_and(|limit| cookie.len() as u64 > limit);
+        self.refused =
+            (too_long || self.cookie.try_reserve_exact(cookie.len()).is_err()).then_some(cookie.len());
+        if self.refused.is_none() {
+            self.cookie.extend_from_slice(cookie);
+        }
     }
 
-    pub(super) fn into_bytes(self) -> Vec<u8> {
-        self.0
+    pub(super) fn with_limit(limit: u64) -> CookieSink {
+        CookieSink { limit: Some(limit), ..CookieSink::default() }
+    }
+
+    /// The cookie, or the length of one that is too long.
+    pub(super) fn into_bytes(self) -> Result<Vec<u8>, usize> {
+        self.refused.map_or(Ok(self.cookie), Err)
     }
 }
 
@@ -254,6 +270,13 @@ mod tests {
         let mut sink = CookieSink::default();
         sink.set(b"first and longer");
         sink.set(b"second");
-        assert_eq!(sink.into_bytes(), b"second");
+        assert_eq!(sink.into_bytes().unwrap(), b"second");
+        let limited = |cookies: &[&[u8]]| {
+            let mut sink = CookieSink::with_limit(2);
+            cookies.iter().for_each(|cookie| sink.set(cookie));
+            (sink.cookie.capacity() < 100, sink.into_bytes())
+        };
+        assert_eq!(limited(&[b"ab", &[0; 100]]), (true, Err(100)));
+        assert_eq!(limited(&[b"abc", b"ab"]), (true, Ok(b"ab".to_vec())));
     }
 }

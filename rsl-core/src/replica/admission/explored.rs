@@ -164,7 +164,7 @@ fn a_change_keeps_its_place() {
             let admission = Arc::clone(&admission);
             thread::spawn(move || {
                 submit(&admission, 1, Grouping::Batched).unwrap();
-                admission.change(Arc::default(), Cookie(2)).unwrap();
+                admission.change(Arc::default(), ProtocolVersion::V6, Cookie(2)).unwrap();
                 submit(&admission, 3, Grouping::Batched).unwrap();
             })
         };

@@ -108,7 +108,10 @@ fn what_is_not_a_request_is_not_kept_waiting() {
         assert_eq!(fixture.take(0), 1);
         fixture.submit(1);
         match last {
-            0 => fixture.admission.change(Default::default(), Cookie(2)).unwrap(),
+            0 => fixture
+                .admission
+                .change(Default::default(), crate::types::ProtocolVersion::V6, Cookie(2))
+                .unwrap(),
             1 => assert!(fixture.admission.relinquish()),
             _ => {
                 let last = bytes::Bytes::from_static(b"x");
