@@ -1,4 +1,4 @@
-//! `cargo xtask compatibility`: writes the table of hardened behaviour into docs/COMPATIBILITY.md.
+//! `cargo xtask compatibility`: writes the table of hardened behaviour into docs/HARDENING.md.
 //!
 //! A row per HARD clause that a test cites: what legacy does, what we do, where the test is. The texts are those of the
 //! specification; what no test proves does not appear.
@@ -12,7 +12,7 @@ use super::citations;
 use super::sources::{files, root};
 use super::spec::ClauseId;
 
-const PATH: &str = "docs/COMPATIBILITY.md";
+const PATH: &str = "docs/HARDENING.md";
 const BEGIN: &str = "<!-- written by cargo xtask compatibility -->";
 const END: &str = "<!-- end -->";
 

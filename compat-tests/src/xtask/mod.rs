@@ -107,7 +107,7 @@ enum Command {
     Scenarios,
     /// Check what rustc and clippy cannot: file headers, file lengths, layering, stray paths.
     Tidy,
-    /// Write the table of hardened behaviour into docs/COMPATIBILITY.md.
+    /// Write the table of hardened behaviour into docs/HARDENING.md.
     Compatibility {
         /// Only look whether it is up to date.
         #[arg(long)]

@@ -50,7 +50,7 @@ pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Resu
     guest::add_steps(&mut steps, None);
     dist::add_steps(&mut steps);
     steps.run("package of the managed bindings", || Ok(Outcome::check(nuget::run(true)?)));
-    steps.run("docs/COMPATIBILITY.md", || Ok(Outcome::check(compatibility::run(true)?)));
+    steps.run("docs/HARDENING.md", || Ok(Outcome::check(compatibility::run(true)?)));
     steps.run("licences, bans, sources", || {
         steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
     });
