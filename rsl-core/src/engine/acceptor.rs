@@ -219,7 +219,10 @@ impl Engine {
             return;
         }
         let claim = Claim::Position(position);
-        if position.is_lower(&self.accepted.position()) {
+        // With several votes in flight the refuser can be behind the newest one for ever, and be needed for a majority.
+        let is_in_flight =
+            self.outstanding.front().is_some_and(|first| first.vote.decree() <= position.decree);
+        if position.is_lower(&self.accepted.position()) && !is_in_flight {
             if self.role == Role::Preparing
                 && position.ballot > self.promised
                 && self.may_act_on(header.member, Subject::Refusal)
@@ -246,7 +249,7 @@ impl Engine {
         } else {
             // Promises the ballot to its owner, as if its Prepare had arrived, in the version of the message
             // [WIRE-108].
-            let header = Header { checksum: 0, payload: 0, ..*header };
+            let header = Header { decree: self.accepted.decree(), checksum: 0, payload: 0, ..*header };
             self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
             self.become_secondary();
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::harness::{Cluster, TestReplica, at, ballot, header, id, status_response, vote};
 use crate::engine::window::{Newest, Place};
-use crate::engine::{AbortReason, Apply, Effect, Input, ReadToken, Window};
+use crate::engine::{AbortReason, Apply, Effect, Input, ReadToken, Role, Window};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Join, Link, LogRange, Message, Prepare, Vote, VoteContent};
@@ -48,6 +48,24 @@ fn votes_do_not_wait_for_each_other() {
     replica.engine.allow_pipelining(false);
     replica.replicate(6, "request");
     assert_eq!(replica.sent_messages(), ["all: Vote 10@4.1"]);
+}
+
+/// A member that has promised a higher ballot accepts none of the votes in flight, so it never reaches the newest [PROTO-92].
+#[test]
+fn a_refusal_of_any_vote_in_flight_counts() {
+    let mut replica = TestReplica::primary(|_| {});
+    replica.engine.allow_pipelining(true);
+    replica.replicate(1, "request");
+    replica.receive(2, accepted(6));
+    replica.replicate(2, "request");
+    replica.replicate(3, "request");
+    for (refused, role) in
+        [(at(6, 5, 3), Role::Primary), (at(7, 4, 1), Role::Primary), (at(7, 5, 3), Role::Secondary)]
+    {
+        replica.receive(2, Message::NotAccepted(header(refused, 2)));
+        assert_eq!(replica.engine.status().role, role, "{refused:?}");
+    }
+    assert_eq!(replica.engine.status().promised, ballot(5, 3));
 }
 
 /// No more votes than the limit, and none after one that ends the leadership [V7-11] [V7-19].
