@@ -40,7 +40,9 @@
 #include <string.h>
 #include <wchar.h>
 
+#include <exception>
 #include <limits>
+#include <map>
 #include <new>
 #include <stdexcept>
 #include <string>
@@ -411,6 +413,70 @@ inline RSLib::RSLNode FromC(const rsl_node& node) {
     return out;
 }
 
+// Copies of the requests of one decree. A service may change them, and use them until the requests of the next decree
+// begin; the library's own bytes may still be on their way to the log and to peers.
+class Requests {
+public:
+    void Begin() {
+        // The largest chunk is used again, unless it is above 1 MiB.
+        const bool reuse = !m_chunks.empty() && m_chunks.back().capacity() <= 1024 * 1024;
+        m_chunks.erase(m_chunks.begin(), m_chunks.end() - (reuse ? 1 : 0));
+        if (reuse) {
+            m_chunks[0].clear();
+        }
+    }
+
+    // A zero follows the copy, as it follows the last request in a legacy vote.
+    void* Keep(const void* request, size_t length) {
+        const size_t before = m_chunks.empty() ? 0 : m_chunks.back().capacity();
+        if (m_chunks.empty() || before - m_chunks.back().size() <= length) {
+            m_chunks.emplace_back();
+            m_chunks.back().reserve(length < 2 * before ? 2 * before : length + 1);
+        }
+        std::vector<char>& chunk = m_chunks.back();
+        const size_t start = chunk.size();
+        chunk.insert(chunk.end(), static_cast<const char*>(request), static_cast<const char*>(request) + length);
+        chunk.push_back('\0');
+        return &chunk[start];
+    }
+
+private:
+    // None grows beyond its capacity, so none moves.
+    std::vector<std::vector<char> > m_chunks;
+};
+
+// What a callback is shown of a peer. Services keep these pointers, so each peer has one place as long as the machine lives.
+class Peer {
+public:
+    Peer() { memset(&m_given, 0, sizeof m_given); }
+
+    // What the service wrote into the node stays until the library's node changes.
+    RSLib::RSLNode* Node(const rsl_node& given) {
+        if (memcmp(&given, &m_given, sizeof given) != 0) {
+            m_given = given;
+            m_node = FromC(given);
+        }
+        return &m_node;
+    }
+
+    // The cookie of the peer's previous term stays valid, too: votes of that term may still wait for execution.
+    void* Cookie(const void* data, size_t length) {
+        if (length == 0) {
+            return NULL;
+        }
+        if (length != m_cookie.size() || memcmp(data, m_cookie.data(), length) != 0) {
+            m_previous.swap(m_cookie);
+            m_cookie.assign(static_cast<const char*>(data), static_cast<const char*>(data) + length);
+        }
+        return m_cookie.data();
+    }
+
+private:
+    rsl_node m_given;
+    RSLib::RSLNode m_node;
+    std::vector<char> m_cookie, m_previous;
+};
+
 } // namespace RslDetail_
 
 namespace RSLib {
@@ -418,46 +484,64 @@ namespace RSLib {
 // Deprecated; RSLNodeCollection crosses library boundaries.
 typedef std::vector<RSLNode> RSLNodeArray;
 
+// The nodes lie in one array with room for at least five. References stay valid until the collection outgrows it.
 class RSLNodeCollection {
 public:
-    RSLNodeCollection() {}
-    RSLNodeCollection(const RSLNodeCollection& other) : m_rslNodes_(other.m_rslNodes_) {}
+    RSLNodeCollection() : m_rslNodes_(5 + 1), m_rslCount_(0) {}
+    RSLNodeCollection(const RSLNodeCollection& other) : m_rslNodes_(5 + 1), m_rslCount_(0) { *this = other; }
     RSLNodeCollection& operator=(const RSLNodeCollection& other) {
-        m_rslNodes_ = other.m_rslNodes_;
+        const size_t count = other.m_rslCount_;
+        Clear();
+        for (size_t i = 0; i < count; i++) {
+            Append(other.m_rslNodes_[i]);
+        }
         return *this;
     }
     ~RSLNodeCollection() {}
 
-    size_t Count() const { return m_rslNodes_.size(); }
+    size_t Count() const { return m_rslCount_; }
 
     void Append(const RSLNode& node) {
         // The node may be one of ours.
         const RSLNode copy(node);
-        m_rslNodes_.push_back(copy);
-    }
-
-    void Remove(size_t index) {
-        RslCheckIndex_(index);
-        m_rslNodes_.erase(m_rslNodes_.begin() + static_cast<std::ptrdiff_t>(index));
+        if (m_rslCount_ == RslCapacity_()) {
+            // The legacy collection moves at every multiple of five, so this one moves only when that one does.
+            m_rslNodes_.resize(2 * m_rslCount_ + 1);
+        }
+        m_rslNodes_[m_rslCount_++] = copy;
     }
 
     // Ends the process for an index at or past Count().
+    void Remove(size_t index) {
+        RslCheckIndex_(index, m_rslCount_);
+        for (m_rslCount_--; index < m_rslCount_; index++) {
+            m_rslNodes_[index] = m_rslNodes_[index + 1];
+        }
+    }
+
+    // &nodes[Count()] is the end of the nodes. Unused places hold default or former nodes; past them the process ends.
     RSLNode& operator[](size_t index) const {
-        RslCheckIndex_(index);
+        RslCheckIndex_(index, m_rslNodes_.size());
         return m_rslNodes_[index];
     }
 
-    void Clear() { m_rslNodes_.clear(); }
+    void Clear() { m_rslCount_ = 0; }
 
 private:
-    void RslCheckIndex_(size_t index) const {
-        if (index >= m_rslNodes_.size()) {
+    friend class RSLMemberSet;
+
+    // The last place is never used: it is the end of a full collection.
+    size_t RslCapacity_() const { return m_rslNodes_.size() - 1; }
+
+    static void RslCheckIndex_(size_t index, size_t end) {
+        if (index >= end) {
             rsl_fatal("RSLNodeCollection: index out of range");
         }
     }
 
     // operator[] hands out nodes that can be changed, also of a const collection.
     mutable std::vector<RSLNode> m_rslNodes_;
+    size_t m_rslCount_;
 };
 
 class RSLMemberSet {
@@ -482,9 +566,9 @@ public:
 
     size_t GetNumMembers() const { return m_rslNodes_.Count(); }
 
-    // NULL past the end; else valid until the set changes.
+    // Valid until the set outgrows its array. Past the last member come the unused places of that, then NULL.
     const RSLNode* GetMemberInfo(unsigned short whichMember) const {
-        return whichMember < m_rslNodes_.Count() ? &m_rslNodes_[whichMember] : NULL;
+        return whichMember < m_rslNodes_.RslCapacity_() ? &m_rslNodes_[whichMember] : NULL;
     }
 
     void GetMemberCollection(RSLNodeCollection& nodes) const { nodes = m_rslNodes_; }
@@ -743,30 +827,15 @@ public:
     }
     ~RSLCheckpointStreamReader() { RslRelease_(); }
 
-    // Points at *bytesRead <= length bytes, valid until the next call. Short reads are normal: call again.
+    // Points at *bytesRead <= length bytes, which the service may change. They stay valid at least until the reader has left
+    // their block. Short reads are normal: call again. After an error both results are untouched.
     unsigned int GetDataPointer(void** pointer, unsigned long length, unsigned long* bytesRead) {
-        const void* data = NULL;
-        uint64_t got = 0;
-        const unsigned int error =
-            m_rslReader_ == NULL ? ERROR_INVALID_HANDLE : rsl_reader_data_pointer(m_rslReader_, length, &data, &got);
-        if (bytesRead != NULL) {
-            *bytesRead = static_cast<unsigned long>(got);
-        }
-        if (error == NO_ERROR && pointer != NULL) {
-            *pointer = const_cast<void*>(data);
-        }
-        return error;
+        return RslPoint_(pointer, length, bytesRead);
     }
 
     // As GetDataPointer, but copies.
     unsigned int GetData(void* buffer, unsigned long length, unsigned long* bytesRead) {
-        uint64_t got = 0;
-        const unsigned int error =
-            m_rslReader_ == NULL ? ERROR_INVALID_HANDLE : rsl_reader_read(m_rslReader_, buffer, length, &got);
-        if (bytesRead != NULL) {
-            *bytesRead = static_cast<unsigned long>(got);
-        }
-        return error;
+        return RslCopy_(buffer, length, bytesRead);
     }
 
 #ifndef _WIN32
@@ -774,23 +843,13 @@ public:
     template <typename Dword>
     typename std::enable_if<std::is_same<Dword, unsigned int>::value, unsigned int>::type
     GetDataPointer(void** pointer, unsigned long length, Dword* bytesRead) {
-        unsigned long got = 0;
-        const unsigned int error = GetDataPointer(pointer, length > 0xffffffffUL ? 0xffffffffUL : length, &got);
-        if (bytesRead != NULL) {
-            *bytesRead = static_cast<unsigned int>(got);
-        }
-        return error;
+        return RslPoint_(pointer, length > 0xffffffffUL ? 0xffffffffUL : length, bytesRead);
     }
 
     template <typename Dword>
     typename std::enable_if<std::is_same<Dword, unsigned int>::value, unsigned int>::type
     GetData(void* buffer, unsigned long length, Dword* bytesRead) {
-        unsigned long got = 0;
-        const unsigned int error = GetData(buffer, length > 0xffffffffUL ? 0xffffffffUL : length, &got);
-        if (bytesRead != NULL) {
-            *bytesRead = static_cast<unsigned int>(got);
-        }
-        return error;
+        return RslCopy_(buffer, length > 0xffffffffUL ? 0xffffffffUL : length, bytesRead);
     }
 #endif
 
@@ -804,13 +863,17 @@ public:
 
     unsigned long long Size() { return m_rslReader_ == NULL ? 0 : rsl_reader_size(m_rslReader_); }
 
-    // Opens a checkpoint file; one that is open already is closed.
+    // Opens a checkpoint file. One that is open already is closed if that succeeds.
     unsigned int Init(const char* fileName) {
-        RslRelease_();
         const RslDetail_::Text path(fileName);
-        const unsigned int error = rsl_reader_open(path.Get(), &m_rslReader_);
-        m_rslOwn_ = error == NO_ERROR;
-        m_rslName_ = m_rslOwn_ ? fileName : "";
+        rsl_reader* reader = NULL;
+        const unsigned int error = rsl_reader_open(path.Get(), &reader);
+        if (error == NO_ERROR) {
+            RslRelease_();
+            m_rslReader_ = reader;
+            m_rslOwn_ = true;
+            m_rslName_ = fileName;
+        }
         return error;
     }
 
@@ -818,7 +881,7 @@ public:
     char* GetFileName() { return m_rslReader_ == NULL ? NULL : &m_rslName_[0]; }
 
     // Creates or overwrites a file that gets new state under the header of this reader's file. The caller deletes the
-    // writer after CloseWriterForThisReader. NULL on failure, and for the reader of LoadState.
+    // writer after CloseWriterForThisReader. NULL on failure, for the reader's own file, and for the reader of LoadState.
     RSLCheckpointStreamWriter* CreateWriterForThisReader(const char* fileName) {
         const RslDetail_::Text path(fileName);
         rsl_writer* writer = NULL;
@@ -845,6 +908,34 @@ private:
         : m_rslReader_(reader), m_rslOwn_(false), m_rslName_(RslDetail_::FromUtf8(rsl_reader_path(reader))) {}
     RSLCheckpointStreamReader(const RSLCheckpointStreamReader&) = delete;
     RSLCheckpointStreamReader& operator=(const RSLCheckpointStreamReader&) = delete;
+
+    template <typename T>
+    unsigned int RslPoint_(void** pointer, unsigned long length, T* bytesRead) {
+        const void* data = NULL;
+        uint64_t got = 0;
+        const unsigned int error = m_rslReader_ == NULL
+                                       ? ERROR_INVALID_HANDLE
+                                       : rsl_reader_data_pointer(m_rslReader_, length, &data, bytesRead == NULL ? NULL : &got);
+        if (error == NO_ERROR && bytesRead != NULL) {
+            *bytesRead = static_cast<T>(got);
+        }
+        if (error == NO_ERROR && pointer != NULL) {
+            *pointer = const_cast<void*>(data);
+        }
+        return error;
+    }
+
+    template <typename T>
+    unsigned int RslCopy_(void* buffer, unsigned long length, T* bytesRead) {
+        uint64_t got = 0;
+        const unsigned int error = m_rslReader_ == NULL
+                                       ? ERROR_INVALID_HANDLE
+                                       : rsl_reader_read(m_rslReader_, buffer, length, bytesRead == NULL ? NULL : &got);
+        if (error == NO_ERROR && bytesRead != NULL) {
+            *bytesRead = static_cast<T>(got);
+        }
+        return error;
+    }
 
     void RslRelease_() {
         if (m_rslOwn_) {
@@ -1084,19 +1175,21 @@ public:
         *node = m_rsl_.machine != NULL && rsl_machine_current_primary(m_rsl_.machine, &found) == RSL_OK ? RslDetail_::FromC(found) : RSLNode();
     }
 
-    // On the primary: the peers, then this replica. Returns 0, or the number of entries that are needed.
+    // On the primary: the peers, then this replica; the other entries get an empty id. Returns 0 if all fit. Otherwise it
+    // fills the entries and returns the number of peers, which is one less than the entries that are needed.
     unsigned short GetReplicasInformation(unsigned short numEntries, ReplicaHealth* replicaHealthArray) {
         std::vector<rsl_health> found(numEntries == 0 ? 1 : numEntries);
         found[0].struct_size = sizeof found[0];
         size_t count = 0;
-        const rsl_status status = rsl_machine_replicas_health(m_rsl_.Handle(this), found.data(), numEntries, &count);
-        if (status == RSL_E_BUFFER_TOO_SMALL) {
-            return static_cast<unsigned short>(count);
-        }
+        rsl_machine_replicas_health(m_rsl_.Handle(this), found.data(), numEntries, &count);
         for (unsigned short i = 0; replicaHealthArray != NULL && i < numEntries; i++) {
-            replicaHealthArray[i] = i < count ? m_rsl_.ToHealth(found[i]) : ReplicaHealth();
+            if (i < count) {
+                replicaHealthArray[i] = m_rsl_.ToHealth(found[i]);
+            } else {
+                replicaHealthArray[i].m_memberId[0] = '\0';
+            }
         }
-        return 0;
+        return static_cast<unsigned short>(count > numEntries ? count - 1 : 0);
     }
 
     // On the primary: the member named by m_memberId.
@@ -1186,7 +1279,7 @@ protected:
     // What a service implements. Threads and exclusion are as the comment of rsl_callbacks in rsl_c.h says. An exception
     // that leaves a callback ends the process.
 
-    // NULL: start empty. False: not usable, an older checkpoint is tried.
+    // NULL: start empty; the result is ignored. False for a checkpoint: not usable, an older one is tried.
     virtual bool LoadState(RSLCheckpointStreamReader* reader) = 0;
     virtual void BeforeExecuteReplicatedRequests() {}
     virtual void AfterExecuteReplicatedRequests() {}
@@ -1238,6 +1331,10 @@ private:
         rsl_machine* machine;
         SpawnRoutine spawner;
         RslDetail_::Options options;
+        RslDetail_::Requests requests;
+        // By member id; one map for each callback, because the two may overlap.
+        std::map<std::string, RslDetail_::Peer> senders;
+        std::map<std::string, RSLNode> resolved;
 
         RslPrivate_() : machine(NULL), spawner(NULL) {}
 
@@ -1424,15 +1521,19 @@ private:
             return done;
         }
         static void RSL_CALL OnBefore(void* ctx) {
-            Guarded("BeforeExecuteReplicatedRequests", [&] { Self(ctx)->BeforeExecuteReplicatedRequests(); });
+            Guarded("BeforeExecuteReplicatedRequests", [&] {
+                Self(ctx)->m_rsl_.requests.Begin();
+                Self(ctx)->BeforeExecuteReplicatedRequests();
+            });
         }
         static void RSL_CALL OnAfter(void* ctx) {
             Guarded("AfterExecuteReplicatedRequests", [&] { Self(ctx)->AfterExecuteReplicatedRequests(); });
         }
         static void RSL_CALL OnExecute(void* ctx, const void* request, size_t len, void* cookie, int32_t* save_state) {
             bool save = false;
-            Guarded("ExecuteReplicatedRequest",
-                    [&] { Self(ctx)->ExecuteReplicatedRequest(const_cast<void*>(request), len, cookie, &save); });
+            Guarded("ExecuteReplicatedRequest", [&] {
+                Self(ctx)->ExecuteReplicatedRequest(Self(ctx)->m_rsl_.requests.Keep(request, len), len, cookie, &save);
+            });
             *save_state = save;
         }
         static void RSL_CALL OnFastRead(void* ctx, const void* request, size_t len, void* cookie) {
@@ -1485,15 +1586,16 @@ private:
         static int32_t RSL_CALL OnAccept(void* ctx, const rsl_node* from, const void* data, uint32_t len) {
             bool accept = false;
             Guarded("AcceptMessageFromReplica", [&] {
-                RSLNode node = RslDetail_::FromC(*from);
-                accept = Self(ctx)->AcceptMessageFromReplica(&node, const_cast<void*>(data), len);
+                RslDetail_::Peer& peer = Self(ctx)->m_rsl_.senders[from->member_id];
+                accept = Self(ctx)->AcceptMessageFromReplica(peer.Node(*from), peer.Cookie(data, len), len);
             });
             return accept;
         }
         static int32_t RSL_CALL OnResolve(void* ctx, rsl_node* node) {
             bool found = false;
             Guarded("ResolveNode", [&] {
-                RSLNode peer = RslDetail_::FromC(*node);
+                RSLNode& peer = Self(ctx)->m_rsl_.resolved[node->member_id];
+                peer = RslDetail_::FromC(*node);
                 found = Self(ctx)->ResolveNode(&peer);
                 *node = RslDetail_::ToC(peer);
             });

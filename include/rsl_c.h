@@ -8,7 +8,7 @@
  * - A status is RSL_OK (0), a legacy code above 0, or a negative code with a text (rsl_last_error). On a machine that is
  *   not initialised, functions with a status give RSL_E_STATE, others 0; structs of a wrong size give RSL_E_ABI.
  * - What is handed out has one function that releases it; nothing is freed across the boundary otherwise.
- * - Strings are UTF-8 and end with a NUL.
+ * - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */
 
@@ -92,7 +92,7 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 7
+#define RSL_ABI_MINOR 8
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1
@@ -865,7 +865,7 @@ rsl_status RSL_CALL rsl_machine_get_configuration(struct rsl_machine *machine,
 // What a primary knows of its members: peers in the order of the configuration, then itself; nothing elsewhere. The caller
 // sets struct_size of the first element; it is the distance of the elements. *count always gets the number of members.
 //
-// RSL_E_BUFFER_TOO_SMALL when cap is below that. Must not be called inside resolve_node.
+// RSL_E_BUFFER_TOO_SMALL when cap is below that; the array then has the first cap members.
 rsl_status RSL_CALL rsl_machine_replicas_health(struct rsl_machine *machine,
                                                 struct rsl_health *array,
                                                 size_t cap,
@@ -873,7 +873,7 @@ rsl_status RSL_CALL rsl_machine_replicas_health(struct rsl_machine *machine,
 
 // What a primary knows of one member, itself included.
 //
-// RSL_E_NOT_FOUND when it is not primary, or does not know the member. Must not be called inside resolve_node.
+// RSL_E_NOT_FOUND when it is not primary, or does not know the member.
 rsl_status RSL_CALL rsl_machine_replica_health(struct rsl_machine *machine,
                                                const char *member_id,
                                                struct rsl_health *out);
@@ -924,9 +924,10 @@ rsl_win32 RSL_CALL rsl_reader_open(const char *path,
 // Releases a reader that rsl_reader_open made; never one from load_state. NULL is allowed.
 void RSL_CALL rsl_reader_close(struct rsl_reader *reader);
 
-// Points *data at the next *got <= want bytes of state, valid until the next call on this reader. Less than want comes
-// where a block ends: call again. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data
-// untouched. got may be NULL.
+// Points *data at the next *got <= want bytes of state, in memory that the caller may change. Less than want comes where
+// a block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks:
+// pieces of about 4 MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0
+// and *data untouched. got may be NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
 rsl_win32 RSL_CALL rsl_reader_data_pointer(struct rsl_reader *reader,
                                            uint64_t want,
                                            const void **data,
@@ -953,7 +954,7 @@ const char *RSL_CALL rsl_reader_path(const struct rsl_reader *reader);
 // Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open: one made by
 // rsl_reader_open. The file is no checkpoint before rsl_writer_finish. Release it with rsl_writer_free.
 //
-// ERROR_ACCESS_DENIED for a reader from load_state.
+// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 rsl_win32 RSL_CALL rsl_writer_create_like(struct rsl_reader *like,
                                           const char *path,
                                           struct rsl_writer **out);
@@ -966,6 +967,9 @@ rsl_win32 RSL_CALL rsl_writer_write(struct rsl_writer *writer,
 // Nothing more will be written. May be repeated, and need not be called.
 rsl_win32 RSL_CALL rsl_writer_close(struct rsl_writer *writer);
 
+// Makes the checkpoint fail as an error of a write does: no file appears. For an application that cannot write all its state.
+rsl_win32 RSL_CALL rsl_writer_abandon(struct rsl_writer *writer);
+
 // Completes a file of rsl_writer_create_like: from now on it is a checkpoint. path is the one it was created with. After
 // an error the file is gone.
 rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer,
@@ -976,7 +980,7 @@ rsl_win32 RSL_CALL rsl_writer_finish(struct rsl_writer *writer,
 void RSL_CALL rsl_writer_free(struct rsl_writer *writer);
 
 // Writes `<dir>/<last_seq>.codex`, the checkpoint of a replica that has executed last_seq > 0 in the configuration
-// configuration_number. Members may be NULL in versions 1 and 2 only. Calls save once, on this thread. The file appears
+// configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
 // when it is complete.
 //
 // RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
@@ -1002,7 +1006,8 @@ rsl_status RSL_CALL rsl_checkpoint_set_members(const char *path,
 rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path, struct rsl_member_set **out);
 
 // The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at.
-// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND, ERROR_INSUFFICIENT_BUFFER.
+// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when
+// the buffer has only the beginning of the path.
 rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir,
                                          char *buffer,
                                          size_t cap);

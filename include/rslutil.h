@@ -18,7 +18,8 @@ public:
 class RSLCheckpointUtility {
 public:
     // Writes <directory>/<lastSequenceNumber>.codex. Members may be NULL in versions 1 and 2. Wrong arguments are logged
-    // and nothing is written; a failing disk ends the process, because there is no result to say so.
+    // and nothing is written; a failing disk ends the process, because there is no result to say so. An exception of
+    // the creator reaches the caller, and nothing is written.
     static void SaveCheckpoint(char* directoryName, RSLProtocolVersion version, unsigned long long lastSequenceNumber,
                                unsigned int configurationNumber, RSLMemberSet* memberSet,
                                IRSLCheckpointCreator* checkpointCreator) {
@@ -32,9 +33,12 @@ public:
             view = memberSet->RslView_(nodes);
         }
         const RslDetail_::Text directory(directoryName);
+        RslSave_ save = {checkpointCreator, std::exception_ptr()};
         const rsl_status status = rsl_checkpoint_save(directory.Get(), version, lastSequenceNumber, configurationNumber,
-                                                      memberSet == NULL ? NULL : &view, RslOnSave_, checkpointCreator);
-        if (status == RSL_E_IO) {
+                                                      memberSet == NULL ? NULL : &view, RslOnSave_, &save);
+        if (save.m_thrown) {
+            std::rethrow_exception(save.m_thrown);
+        } else if (status == RSL_E_IO) {
             rsl_fatal("SaveCheckpoint: writing the checkpoint failed");
         } else if (status != RSL_OK) {
             rsl_log(4, "SaveCheckpoint: the arguments cannot be used");
@@ -69,8 +73,8 @@ public:
     static DWORD GetLatestCheckpoint(const char* directoryName, char* buffer, size_t size) {
         const RslDetail_::Text directory(directoryName);
 #ifdef _WIN32
-        std::vector<char> found(size * 4 + 1);
-        const DWORD error = rsl_checkpoint_latest(directory.Get(), buffer == NULL || size == 0 ? NULL : found.data(), found.size());
+        std::vector<char> found(directory.Get() == NULL ? 1 : strlen(directory.Get()) + 32);
+        const DWORD error = rsl_checkpoint_latest(directory.Get(), buffer == NULL ? NULL : found.data(), found.size());
         if (error != NO_ERROR) {
             return error;
         }
@@ -78,11 +82,8 @@ public:
         if (path.empty()) {
             return ERROR_INVALID_PARAMETER;
         }
-        if (path.size() >= size) {
-            return ERROR_INSUFFICIENT_BUFFER;
-        }
-        memcpy(buffer, path.c_str(), path.size() + 1);
-        return NO_ERROR;
+        snprintf(buffer, size, "%s", path.c_str());
+        return path.size() < size ? NO_ERROR : ERROR_INSUFFICIENT_BUFFER;
 #else
         return rsl_checkpoint_latest(directory.Get(), buffer, size);
 #endif
@@ -101,12 +102,21 @@ private:
         return rsl_checkpoint_set_members(path.Get(), version, &view) == RSL_OK;
     }
 
-    static void RSL_CALL RslOnSave_(void* creator, rsl_writer* writer) {
+    struct RslSave_ {
+        IRSLCheckpointCreator* m_creator;
+        std::exception_ptr m_thrown;
+    };
+
+    static void RSL_CALL RslOnSave_(void* ctx, rsl_writer* writer) {
+        RslSave_* save = static_cast<RslSave_*>(ctx);
         RSL_TRY_ {
             RSLCheckpointStreamWriter stream(writer, false);
-            static_cast<IRSLCheckpointCreator*>(creator)->SaveState(&stream);
+            save->m_creator->SaveState(&stream);
         }
-        RSL_CATCH_ALL_ { rsl_fatal("exception escaped IRSLCheckpointCreator::SaveState"); }
+        RSL_CATCH_ALL_ {
+            save->m_thrown = std::current_exception();
+            rsl_writer_abandon(writer);
+        }
     }
 };
 

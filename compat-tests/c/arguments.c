@@ -116,6 +116,7 @@ static void null_pointers(rsl_machine *machine)
     rsl_reader_close(NULL);
     SAME(rsl_writer_create_like(NULL, "x", &writer), RSL_WIN32_INVALID_PARAMETER);
     SAME(rsl_writer_write(NULL, "x", 1), RSL_WIN32_INVALID_PARAMETER);
+    SAME(rsl_writer_abandon(NULL), RSL_WIN32_INVALID_PARAMETER);
     SAME(rsl_writer_close(NULL), RSL_WIN32_INVALID_PARAMETER);
     SAME(rsl_writer_finish(NULL, "x"), RSL_WIN32_INVALID_PARAMETER);
     rsl_writer_free(NULL);

@@ -41,7 +41,7 @@ static void requests(void)
     uint64_t now = rsl_machine_current_sequence(self.machine);
     SAME(rsl_machine_fast_read(self.machine, now, "r", 1, (void *)(uintptr_t)5, 0), RSL_OK);
     WAIT_FOR(atomic_load(&self.reads) == 5);
-    SAME(rsl_machine_fast_read(self.machine, UINT64_MAX, "r", 1, NULL, 100), RSL_FAST_READ_STALE);
+    SAME(rsl_machine_fast_read(self.machine, INT64_MAX, "r", 1, NULL, 100), RSL_FAST_READ_STALE);
     SAME(rsl_machine_fast_read(self.machine, now, NULL, 0, NULL, 0), RSL_INVALID_PARAMETER);
 #if RSL_ABI_MINOR >= 5
     SAME(rsl_machine_consistent_read(self.machine, "r", 1, (void *)(uintptr_t)7, 10000), RSL_OK);
@@ -177,6 +177,9 @@ static void streams(const char *copy)
     rsl_reader_close(reader);
     SAME(rsl_reader_open(copy, &reader), 0);
     SAME(rsl_reader_size(reader), 9);
+    SAME(rsl_writer_create_like(reader, copy, &writer), RSL_WIN32_SHARING_VIOLATION);
+    rsl_reader_close(reader);
+    SAME(rsl_reader_open(self.saved_file, &reader), 0);
     /* One that is not finished leaves nothing. */
     SAME(rsl_writer_create_like(reader, copy, &writer), 0);
     rsl_writer_free(writer);

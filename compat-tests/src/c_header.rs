@@ -18,7 +18,7 @@ const HEADER: &str = "\
  * - A status is RSL_OK (0), a legacy code above 0, or a negative code with a text (rsl_last_error). On a machine that is
  *   not initialised, functions with a status give RSL_E_STATE, others 0; structs of a wrong size give RSL_E_ABI.
  * - What is handed out has one function that releases it; nothing is freed across the boundary otherwise.
- * - Strings are UTF-8 and end with a NUL.
+ * - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
 

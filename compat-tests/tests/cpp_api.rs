@@ -108,6 +108,7 @@ fn programs_compile(build: &Build) {
         "contract.cc",
         "cookies.cc",
         "replay.cc",
+        "answers.cc",
     ];
     let build = Build { language: Language::Cpp(20), ..build.clone() };
     programs.iter().for_each(|name| run(build.command().arg("-fsyntax-only").arg(source(name))).unwrap());
@@ -206,6 +207,41 @@ fn checkpoint_utilities() {
 fn checkpoint_streams() {
     let dir = tempfile::tempdir().unwrap();
     succeeds(&program("streams", &["streams.cc"]), &[dir.path().to_str().unwrap()]);
+}
+
+/// Runs one part of `answers.cc`, with three ports.
+fn answers(part: &str) {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    let dir = tempfile::tempdir().unwrap();
+    let words = [part, dir.path().to_str().unwrap(), &free_port(), &free_port(), &free_port()];
+    succeeds(PROGRAM.get_or_init(|| program("answers", &["answers.cc"])), &words);
+}
+
+/// [API-17] [API-28] [API-94] [API-104] [HARD-523] Every field of a node comes back where legacy keeps it; the primary has the
+/// address in use; the node and cookie of a callback stay valid; a short array of health gets the peers.
+#[test]
+fn nodes_come_back_as_with_legacy() {
+    answers("nodes");
+}
+
+/// [API-93] [API-104] [HARD-68] [HARD-573] What a service sees during a restore and a replay; it may refuse every checkpoint; a
+/// member set that an operator has changed by one bit counts.
+#[test]
+fn answers_during_a_restore() {
+    answers("restore");
+}
+
+/// [API-30] [API-75] [HARD-562] [HARD-566] The requests of a decree can be changed, and used after it.
+#[test]
+fn requests_belong_to_the_service() {
+    answers("requests");
+}
+
+/// [API-25] [API-46] [HARD-506] [HARD-516] Backslashes, other encodings and percent signs in paths; a failed start names the
+/// directory, with a title that stays valid.
+#[test]
+fn paths_are_read_as_legacy_reads_them() {
+    answers("paths");
 }
 
 /// [API-50] [API-56] Ten rings in one process.

@@ -120,7 +120,7 @@ namespace ManagedRSLib.Tests
                 var read = new object();
                 Expect.Same(RSLResponse.RSLSuccess, machine.FastReadRequest(0, Request, read), "a read");
                 Expect.Soon(() => TestMachine.Count(machine.Executed, read) == 1, "its execution");
-                Expect.Same(RSLResponse.RSLFastReadStale, machine.FastReadRequest(ulong.MaxValue, Request, new object()), "a read of the future");
+                Expect.Same(RSLResponse.RSLFastReadStale, machine.FastReadRequest(long.MaxValue, Request, new object()), "a read of the future");
                 Expect.Throws<ArgumentException>(() => machine.FastReadRequest(0, Request, 1, 3, read, 10), "a range past the end");
                 Expect.Same(RSLResponse.RSLSuccess, machine.ReplicateRequest(Request, "last", true), "the last request");
                 Expect.Soon(() => TestMachine.Count(machine.Executed, (object)"last") == 1, "its execution");
@@ -163,7 +163,7 @@ namespace ManagedRSLib.Tests
         private static WeakReference Refused(TestMachine machine)
         {
             var cookie = new object();
-            Expect.Same(RSLResponse.RSLFastReadStale, machine.FastReadRequest(ulong.MaxValue, Request, cookie), "a stale read");
+            Expect.Same(RSLResponse.RSLFastReadStale, machine.FastReadRequest(long.MaxValue, Request, cookie), "a stale read");
             return new WeakReference(cookie);
         }
 

@@ -13,9 +13,9 @@ use rsl_core::types::{Decree, Node};
 
 use crate::codes::{RSL_E_ABI, rsl_status};
 use crate::convert::{c_node, node as rust_node};
-use crate::fatal::c_text;
 use crate::guard::{Fail, Inside, born, dead, no_panic};
 use crate::machine::{Life, Machine};
+use crate::paths::c_path;
 use crate::process::exit_policy;
 use crate::streams::{Reader, Writer, rsl_reader, rsl_writer};
 use crate::types::{RSL_EXIT_REASON_SHUTDOWN, rsl_node, rsl_spawn};
@@ -201,12 +201,12 @@ impl StateMachine for Machine {
     }
 
     fn state_saved(&self, decree: Decree, file: &Path) {
-        let file = c_text(&file.to_string_lossy());
+        let file = c_path(file);
         call!(self, state_saved(decree.0, file.as_ptr()), else ());
     }
 
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
-        let file = file.map(|file| c_text(&file.to_string_lossy()));
+        let file = file.map(c_path);
         let path = file.as_ref().map_or(std::ptr::null(), |file| file.as_ptr());
         call!(self, state_copied(decree.0, path, cookie_out(cookie)), else ());
     }
@@ -253,8 +253,8 @@ impl StateMachine for Machine {
         }
         match rust_node(&given) {
             Ok(answer) => {
-                // Nothing else of a member may change [API-94].
-                (node.ip, node.rsl_port, node.learn_port) = (answer.ip, answer.rsl_port, answer.learn_port);
+                // The id of a member cannot change [API-94].
+                *node = Node { id: node.id, ..answer };
                 true
             }
             Err(fail) => {

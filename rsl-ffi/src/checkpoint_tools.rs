@@ -19,6 +19,7 @@ use crate::codes::{
 use crate::convert;
 use crate::guard::{Fail, born, dead};
 use crate::members::{MemberList, rsl_member_set};
+use crate::paths::c_path;
 use crate::streams::{Writer, rsl_writer};
 use crate::types::rsl_member_view;
 
@@ -38,7 +39,7 @@ fn refused(error: &RewriteError) -> Fail {
 }
 
 /// Writes `<dir>/<last_seq>.codex`, the checkpoint of a replica that has executed last_seq > 0 in the configuration
-/// configuration_number. Members may be NULL in versions 1 and 2 only. Calls save once, on this thread. The file appears
+/// configuration_number. Members are ignored in versions 1 and 2, and may be NULL there. Calls save once, on this thread. The file appears
 /// when it is complete.
 ///
 /// RSL_E_ARGUMENT, RSL_INVALID_PARAMETER when the members cannot be used, RSL_E_IO.
@@ -55,7 +56,7 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
     save: rsl_save_fn,
     ctx: *mut c_void,
 ) -> rsl_status {
-    guard!(status, [dir = text(dir), members = sized_or_null(members_or_null)] {
+    guard!(status, [dir = path(dir), members = sized_or_null(members_or_null)] {
         let version = convert::version(version)?;
         let save = save.ok_or_else(|| Fail::argument("save: is NULL"))?;
         // SAFETY: the caller passes a valid view.
@@ -70,8 +71,7 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
             let failed = |code| io::Error::other(format!("writing the state failed with {code}"));
             writer.result().map_err(|code| RewriteError::Io(failed(code)))
         };
-        let (dir, last) = (Path::new(dir), Decree(last_seq));
-        make_checkpoint(&disk(), dir, version, last, configuration_number, members, fill)
+        make_checkpoint(&disk(), &dir, version, Decree(last_seq), configuration_number, members, fill)
             .map_err(|error| refused(&error))
     })
 }
@@ -89,7 +89,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
     version_or_0: i32,
     members: *const rsl_member_view,
 ) -> rsl_status {
-    guard!(status, [path = text(path), members = sized(members)] {
+    guard!(status, [path = path(path), members = sized(members)] {
         // SAFETY: the caller passes a valid view.
         let members = unsafe { convert::members(&members) }?;
         let version = match version_or_0 {
@@ -98,7 +98,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
             4 => Some(ProtocolVersion::V4),
             other => return Err(Fail::argument(format!("version_or_0: {other}"))),
         };
-        change_checkpoint(&disk(), Path::new(path), version, members).map_err(|error| refused(&error))
+        change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
     })
 }
 
@@ -117,9 +117,9 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
     path: *const c_char,
     out: *mut *mut rsl_member_set,
 ) -> rsl_status {
-    guard!(status, [path = text(path), out = out(out)] {
-        let reader = CheckpointReader::open(&OsDisk, Path::new(path))
-            .map_err(|error| Fail::new(RSL_E_CORRUPT, format!("{path}: {error}")))?;
+    guard!(status, [path = path(path), out = out(out)] {
+        let reader = CheckpointReader::open(&OsDisk, &path)
+            .map_err(|error| Fail::new(RSL_E_CORRUPT, format!("{}: {error}", path.display())))?;
         let configuration = reader.header().configuration.as_ref();
         let configuration = configuration.ok_or_else(|| refused(&RewriteError::TooOld))?;
         let handle = MemberList::new(&configuration.members).into_handle();
@@ -130,7 +130,8 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
 }
 
 /// The path of the newest checkpoint in a directory: the one with the highest number; its content is not looked at.
-/// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND, ERROR_INSUFFICIENT_BUFFER.
+/// ERROR_INVALID_PARAMETER for NULL or nothing, ERROR_PATH_NOT_FOUND, ERROR_FILE_NOT_FOUND; ERROR_INSUFFICIENT_BUFFER when
+/// the buffer has only the beginning of the path.
 ///
 /// # Safety
 /// `dir` is a string; `buffer` is valid for `cap` bytes.
@@ -141,23 +142,23 @@ pub unsafe extern "C" fn rsl_checkpoint_latest(
     cap: usize,
 ) -> rsl_win32 {
     let mut code = RSL_WIN32_INVALID_PARAMETER;
-    guard!(status, [dir = text(dir), target = buffer(buffer.cast::<u8>(), cap)] {
-        if dir.is_empty() || target.is_empty() {
+    guard!(status, [dir = path(dir), target = buffer(buffer.cast::<u8>(), cap)] {
+        if dir.as_os_str().is_empty() || buffer.is_null() {
             return Err(Fail::new(RSL_E_ARGUMENT, "is empty"));
         }
-        code = latest(dir, target);
+        code = latest(&dir, target);
         Ok(())
     });
     code
 }
 
-fn latest(dir: &str, target: &mut [u8]) -> rsl_win32 {
-    let Ok(listing) = Listing::read(&OsDisk, Path::new(dir)) else { return RSL_WIN32_PATH_NOT_FOUND };
+fn latest(dir: &Path, target: &mut [u8]) -> rsl_win32 {
+    let Ok(listing) = Listing::read(&OsDisk, dir) else { return RSL_WIN32_PATH_NOT_FOUND };
     let Some(newest) = listing.checkpoints.iter().max() else { return RSL_WIN32_FILE_NOT_FOUND };
-    let path = Path::new(dir).join(Listing::checkpoint_name(*newest));
-    let path = path.to_string_lossy();
-    let Some(room) = target.get_mut(..=path.len()) else { return RSL_WIN32_INSUFFICIENT_BUFFER };
-    room[..path.len()].copy_from_slice(path.as_bytes());
-    room[path.len()] = 0;
-    RSL_WIN32_OK
+    let path = c_path(&dir.join(Listing::checkpoint_name(*newest)));
+    let Some(room) = target.len().checked_sub(1) else { return RSL_WIN32_INSUFFICIENT_BUFFER };
+    let count = path.count_bytes().min(room);
+    target[..count].copy_from_slice(&path.as_bytes()[..count]);
+    target[count] = 0;
+    if count < path.count_bytes() { RSL_WIN32_INSUFFICIENT_BUFFER } else { RSL_WIN32_OK }
 }

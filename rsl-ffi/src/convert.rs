@@ -2,14 +2,17 @@
 
 use std::ffi::c_char;
 use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use rsl_core::replica::{ByteSize, Config, ConfigError, PeerHealth, Span, Stats};
+use rsl_core::replica::{ByteSize, Config, ConfigError, PeerHealth, Span, StartError, Stats};
+use rsl_core::storage::{DirectoryError, data_directory};
 use rsl_core::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVersion};
 
 use crate::codes::RSL_INVALID_PARAMETER;
 use crate::guard::{Fail, bytes, items};
+use crate::priority;
 use crate::types::{
     RSL_CFG_CANCEL_DISK_IO, RSL_CFG_GLOBAL_ACCEPT_FLAG, RSL_CFG_MEMBER_ID_IN_WORKING_DIR,
     RSL_CFG_NO_REMOTE_BOOTSTRAP, RSL_CFG_PROMOTE_WHILE_CATCHING_UP, RSL_HOST_NAME_SIZE, RSL_MEMBER_ID_SIZE,
@@ -46,7 +49,7 @@ pub(crate) fn node(node: &rsl_node) -> Result<Node, Fail> {
         rsl_port: node.rsl_port,
         learn_port: node.learn_port,
         app_port: node.app_port,
-        host_name: host_name.into(),
+        host_name: priority::attach(host_name, node.priority),
     })
 }
 
@@ -59,7 +62,7 @@ pub(crate) fn c_node(node: &Node) -> rsl_node {
         learn_port: node.learn_port,
         app_port: node.app_port,
         pad0: 0,
-        priority: 0,
+        priority: priority::of(&node.host_name),
     }
 }
 
@@ -116,7 +119,7 @@ fn mib(count: i64) -> ByteSize {
 }
 
 /// The configuration, checked.
-pub(crate) fn config(config: &rsl_config, working_dir: &str) -> Result<Config, ConfigError> {
+pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Result<Config, ConfigError> {
     let has = |flag| config.flags & flag != 0;
     let short = |count: u32| seconds(i64::from(count));
     let size = |count: u32| mib(i64::from(count));
@@ -155,6 +158,22 @@ pub(crate) fn config(config: &rsl_config, working_dir: &str) -> Result<Config, C
         .use_global_accept_flag(has(RSL_CFG_GLOBAL_ACCEPT_FLAG))
         .remote_bootstrap(!has(RSL_CFG_NO_REMOTE_BOOTSTRAP))
         .build()
+}
+
+/// The title with which legacy notifies a failed start. It names the first directory that could not be created [API-46].
+pub(crate) fn title(error: &StartError, config: &Config, member: MemberId) -> &'static str {
+    let StartError::Directory(error) = error else { return error.title() };
+    let working = config.working_dir();
+    let data = data_directory(working, member, config.member_id_in_working_dir()).ok();
+    if !working.exists() && !matches!(error, DirectoryError::MemberId(_)) {
+        "Failed to create data directory"
+    } else if !data.as_deref().is_some_and(Path::exists) {
+        "Failed to create data member directory"
+    } else if !data.is_some_and(|data| data.join("Temp").exists()) {
+        "Failed to create temp directory"
+    } else {
+        "Failed to restore state"
+    }
 }
 
 /// The legacy defaults [API-23].

@@ -12,6 +12,7 @@ use rsl_core::replica::Refused;
 
 use crate::codes::{RSL_E_ARGUMENT, RSL_E_REENTRANT, RSL_OK, rsl_status};
 use crate::fatal::fatal;
+pub(crate) use crate::paths::{path, string};
 pub(crate) use crate::sized::{out_sized, sized, sized_or_null};
 
 /// Why a call fails.

@@ -7,6 +7,7 @@
 //! | `guard.rs` | the macro that guards every exported function; the last error; live handles |
 //! | `sized.rs` | structs with `struct_size` in and out |
 //! | `convert.rs` | C values <-> values of the library |
+//! | `paths.rs`, `priority.rs`, `lasting.rs` | paths; the priority of a node; texts that outlive a callback |
 //! | `fatal.rs` | the one path that ends the process after a failed assertion |
 //! | `callbacks.rs` | the application's table as a state machine; threads of its own |
 //! | `machine.rs`, `lifecycle.rs` | a machine: its handle; start, unload, end |
@@ -25,7 +26,7 @@
 //!   replaying and destroying one machine is done in turn. No panic leaves the library: it ends the process as
 //!   `rsl_fatal` does.
 //! - A status is 0, a legacy code above it, or a negative code with a text; RSL_E_STATE on a machine that is not initialised.
-//! - Strings are UTF-8 and end with a NUL.
+//! - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
 
 // The names of the C header are the names of the types.
 #![expect(non_camel_case_types, reason = "the names of the C header are the names of the types")]
@@ -44,12 +45,15 @@ mod codes;
 mod convert;
 mod environment;
 mod fatal;
+mod lasting;
 mod lifecycle;
 mod log;
 mod log_files;
 mod machine;
 mod members;
 mod metrics;
+mod paths;
+mod priority;
 mod process;
 mod queries;
 mod sized;

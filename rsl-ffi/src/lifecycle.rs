@@ -1,7 +1,6 @@
 //! From the creation of a machine to its destruction.
 
 use std::ffi::{c_char, c_void};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,16 +78,24 @@ pub unsafe extern "C" fn rsl_machine_initialize(
     ] {
         outside_callback("initialize")?;
         // SAFETY: the caller passes a string or NULL.
-        let directory = unsafe { crate::guard::text(config.working_dir) }.map_err(|fail| fail.about("working_dir"))?;
+        let directory = unsafe { crate::paths::working_directory(config.working_dir) }.map_err(|fail| fail.about("working_dir"))?;
         // SAFETY: the caller passes a valid view.
         let members = members.map(|view| unsafe { convert::members(&view) }).transpose()?;
         let (version, node) = (convert::version(version)?, convert::node(node)?);
         if config.flags & !RSL_CFG_ALL != 0 {
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
-        let config_error = |error: rsl_core::replica::ConfigError| failed(&StartError::Config(error));
-        let checked = convert::config(&config, directory).map_err(config_error)?;
-        let ip = node.ip;
+        let checked = convert::config(&config, directory).map_err(|error| {
+            // Legacy looks at the members first.
+            let error = match &members {
+                Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
+                None if !version.has_string_ids() => StartError::NeedsMembers(version),
+                None => error.into(),
+            };
+            failed(&error, error.title())
+        })?;
+        let (ip, id, for_title) = (node.ip, node.id, checked.clone());
+        let fail = |error| failed(&error, convert::title(&error, &for_title, id));
         let mut setup = Setup::new(checked, version, node)
             .serialize_fast_reads(serialize_fast_reads != 0)
             .independent_heartbeat(independent_heartbeat != 0)
@@ -122,14 +129,14 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             }
             setup = setup.spawner(Arc::new(AppThreads(spawn)));
         }
-        start(&machine.machine, machine, setup, own_threads)
+        start(&machine.machine, machine, setup, own_threads, fail)
     })
 }
 
 /// Logs why a start fails, and notifies [API-46].
-fn failed(error: &StartError) -> Fail {
-    tracing::error!(%error, "{}", error.title());
-    notify(LEVEL_ERROR, LOG_RSL, error.title());
+fn failed(error: &StartError, title: &str) -> Fail {
+    tracing::error!(%error, "{title}");
+    notify(LEVEL_ERROR, LOG_RSL, title);
     let code = match error {
         StartError::Config(_) => RSL_E_CONFIG,
         StartError::Restore(_) | StartError::NoMemberSet => RSL_E_CORRUPT,
@@ -137,10 +144,16 @@ fn failed(error: &StartError) -> Fail {
         StartError::Directory(_) | StartError::Thread(_) => RSL_E_IO,
         _ => crate::codes::RSL_INVALID_PARAMETER,
     };
-    Fail::new(code, format!("{}: {error}", error.title()))
+    Fail::new(code, format!("{title}: {error}"))
 }
 
-fn start(machine: &Arc<Machine>, handle: &rsl_machine, setup: Setup, own_threads: bool) -> Result<(), Fail> {
+fn start(
+    machine: &Arc<Machine>,
+    handle: &rsl_machine,
+    setup: Setup,
+    own_threads: bool,
+    fail: impl FnOnce(StartError) -> Fail,
+) -> Result<(), Fail> {
     {
         let mut life = machine.life.lock();
         if *life != Life::Idle {
@@ -157,7 +170,7 @@ fn start(machine: &Arc<Machine>, handle: &rsl_machine, setup: Setup, own_threads
     }
     machine.handle.store((&raw const *handle).addr(), Ordering::Relaxed);
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    let started = Replica::start(setup, application).map_err(|error| failed(&error));
+    let started = Replica::start(setup, application).map_err(fail);
     let replica = started.inspect_err(|_| {
         machine.replica.store(None);
         machine.set_life(Life::Idle);
@@ -305,9 +318,9 @@ pub unsafe extern "C" fn rsl_machine_replay(
     directory: *const c_char,
     max_seq: u64,
 ) -> rsl_status {
-    guard!(status, [machine = handle(machine), directory = text(directory)] {
+    guard!(status, [machine = handle(machine), directory = path(directory)] {
         replay(&machine.machine, |application| {
-            Replica::replay(Path::new(directory), Decree(max_seq), application)
+            Replica::replay(&directory, Decree(max_seq), application)
         })
     })
 }
@@ -327,10 +340,9 @@ pub unsafe extern "C" fn rsl_machine_replay_to_checkpoint(
     checkpoint_seq: u64,
     checkpoint_dir: *const c_char,
 ) -> rsl_status {
-    guard!(status, [machine = handle(machine), directory = text(directory), into = text(checkpoint_dir)] {
+    guard!(status, [machine = handle(machine), directory = path(directory), into = path(checkpoint_dir)] {
         replay(&machine.machine, |application| {
-            let (directory, into) = (Path::new(directory), Path::new(into));
-            Replica::replay_to_checkpoint(directory, Decree(max_seq), Decree(checkpoint_seq), into, application)
+            Replica::replay_to_checkpoint(&directory, Decree(max_seq), Decree(checkpoint_seq), &into, application)
         })
     })
 }

@@ -1,9 +1,10 @@
 //! Log entries of the library: to the application, to files, or to standard error; and notifications.
 
 use std::cell::Cell;
-use std::ffi::{CString, c_void};
+use std::ffi::c_void;
 use std::fmt::{self, Write as _};
 use std::io;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::codes::RSL_E_IO;
 use crate::fatal::c_text;
 use crate::guard::{Fail, Inside};
+use crate::lasting::lasting;
 use crate::log_files::{Line, LogFiles};
 use crate::standard::error_line;
 use crate::types::{RSL_INIT_DEBUG_LOG, rsl_init_params, rsl_log_fn, rsl_log_record, rsl_notify_fn};
@@ -91,7 +93,7 @@ pub(crate) fn connect() {
 }
 
 /// Callbacks first, also when the rest fails [API-10] [HARD-501].
-pub(crate) fn install(params: &rsl_init_params, path: Option<&str>) -> Result<(), Fail> {
+pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(), Fail> {
     connect();
     *NOTIFY.write() = (params.notify, Context(params.notify_ctx));
     let least = if params.flags & RSL_INIT_DEBUG_LOG != 0 { LEVEL_DEBUG } else { LEVEL_INFO };
@@ -100,7 +102,9 @@ pub(crate) fn install(params: &rsl_init_params, path: Option<&str>) -> Result<()
         (None, None) => (Sink::Nowhere, Ok(())),
         (None, Some(path)) => match write_files(path) {
             Ok(thread) => (Sink::Files(thread, least), Ok(())),
-            Err(error) => (Sink::Nowhere, Err(Fail::new(RSL_E_IO, format!("log files in {path}: {error}")))),
+            Err(error) => {
+                (Sink::Nowhere, Err(Fail::new(RSL_E_IO, format!("log files in {}: {error}", path.display()))))
+            }
         },
     };
     replace(sink);
@@ -108,7 +112,7 @@ pub(crate) fn install(params: &rsl_init_params, path: Option<&str>) -> Result<()
 }
 
 /// Log files, written on a thread of their own.
-fn write_files(path: &str) -> io::Result<LogThread<Line>> {
+fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
     let mut files = LogFiles::open(path)?;
     LogThread::start(move |work| match work {
         LogWork::Line(line, lost) => files.write(&line, lost),
@@ -150,7 +154,7 @@ fn replace(sink: Sink) {
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
     let (notify, context) = *NOTIFY.read();
     if let Some(notify) = notify {
-        let title = c_text(title);
+        let title = lasting(title);
         let _inside = Inside::enter();
         // SAFETY: as `rsl_init` demands; the text lives until it returns.
         unsafe { notify(context.0, level, log_id, title.as_ptr(), std::ptr::null()) };
@@ -192,7 +196,8 @@ fn deliver(entry: &Entry) {
 
 fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
     let Some(log) = log else { return };
-    let texts: [CString; 4] = [entry.file, &entry.function, &entry.title, &entry.text].map(c_text);
+    let texts = [entry.file, &entry.function, &entry.title].map(lasting);
+    let text = c_text(&entry.text);
     let record = rsl_log_record {
         struct_size: u32::try_from(size_of::<rsl_log_record>()).unwrap_or(0),
         level: entry.level,
@@ -201,7 +206,7 @@ fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
         file: texts[0].as_ptr(),
         function: texts[1].as_ptr(),
         title: texts[2].as_ptr(),
-        text: texts[3].as_ptr(),
+        text: text.as_ptr(),
     };
     let _inside = Inside::enter();
     // SAFETY: as `rsl_init` demands; record and texts live until it returns.
@@ -407,7 +412,7 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let params = rsl_init_params { flags, ..params(None) };
-            install(&params, Some(dir.path().to_str().unwrap())).unwrap();
+            install(&params, Some(dir.path())).unwrap();
             tracing::debug!("rsl debug");
             tracing::info!("rsl info");
             tracing::warn!("rsl warning");

@@ -44,8 +44,8 @@ pub(crate) struct LogFiles {
 
 impl LogFiles {
     /// Continues the newest file if it is short enough. A full disk is no error: a file is created when there is space again.
-    pub(crate) fn open(path: &str) -> io::Result<LogFiles> {
-        let directory = Path::new(if path.is_empty() { "." } else { path }).join("Logs");
+    pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<LogFiles> {
+        let directory = path.as_ref().join("Logs");
         unless_full(fs::create_dir_all(&directory))?;
         let program = std::env::current_exe().ok();
         let program = program.as_ref().and_then(|path| path.file_name()).map(|name| name.to_string_lossy());

@@ -23,7 +23,7 @@ use crate::types::{
 /// Changes that break callers.
 pub const RSL_ABI_MAJOR: u32 = 1;
 /// Additions.
-pub const RSL_ABI_MINOR: u32 = 7;
+pub const RSL_ABI_MINOR: u32 = 8;
 
 /// Machines listen on all addresses.
 pub(crate) static LISTEN_ON_ALL: AtomicBool = AtomicBool::new(false);
@@ -111,8 +111,8 @@ pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_sta
 pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status {
     guard!(status, [params = sized(params)] {
         // SAFETY: the caller passes a string or NULL.
-        let path = unsafe { crate::guard::text_or_null(params.log_path) }.map_err(|fail| fail.about("log_path"))?;
-        log::install(&params, path)
+        let path = (!params.log_path.is_null()).then(|| unsafe { crate::guard::path(params.log_path) });
+        log::install(&params, path.transpose().map_err(|fail| fail.about("log_path"))?.as_deref())
     })
 }
 

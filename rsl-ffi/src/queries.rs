@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use rsl_core::replica::{Replica, Role, Status};
+use rsl_core::replica::{Replica, Role, Span, Status};
 use rsl_core::types::MemberId;
 
 use crate::codes::{RSL_E_ARGUMENT, RSL_E_BUFFER_TOO_SMALL, RSL_E_NOT_FOUND, RSL_E_STATE, rsl_status};
@@ -99,7 +99,7 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
 /// What a primary knows of its members: peers in the order of the configuration, then itself; nothing elsewhere. The caller
 /// sets struct_size of the first element; it is the distance of the elements. *count always gets the number of members.
 ///
-/// RSL_E_BUFFER_TOO_SMALL when cap is below that. Must not be called inside resolve_node.
+/// RSL_E_BUFFER_TOO_SMALL when cap is below that; the array then has the first cap members.
 ///
 /// # Safety
 /// `machine` is a handle; `array` is valid for `cap` elements of its size; `count` can be written.
@@ -115,14 +115,14 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
         let array = if cap > 0 { Some(unsafe { crate::guard::out_sized(array) }?) } else { None };
         let members = machine.machine.with(Replica::replicas_information).unwrap_or_default();
         count.set(members.len());
-        if members.len() > cap {
-            return Err(Fail::new(RSL_E_BUFFER_TOO_SMALL, format!("{} members", members.len())));
-        }
         if let Some(array) = array {
-            for (index, member) in members.iter().enumerate() {
+            for (index, member) in members.iter().take(cap).enumerate() {
                 // SAFETY: below `cap`.
                 unsafe { array.set_at(index, &convert::health(member)) };
             }
+        }
+        if members.len() > cap {
+            return Err(Fail::new(RSL_E_BUFFER_TOO_SMALL, format!("{} members", members.len())));
         }
         Ok(())
     })
@@ -130,7 +130,7 @@ pub unsafe extern "C" fn rsl_machine_replicas_health(
 
 /// What a primary knows of one member, itself included.
 ///
-/// RSL_E_NOT_FOUND when it is not primary, or does not know the member. Must not be called inside resolve_node.
+/// RSL_E_NOT_FOUND when it is not primary, or does not know the member.
 ///
 /// # Safety
 /// `machine` is a handle; `member_id` is a string; `out` is valid for the size it names.
@@ -140,9 +140,8 @@ pub unsafe extern "C" fn rsl_machine_replica_health(
     member_id: *const c_char,
     out: *mut rsl_health,
 ) -> rsl_status {
-    guard!(status, [machine = handle(machine), member = text(member_id), out = out_sized(out)] {
-        let id: MemberId =
-            member.parse().map_err(|_| Fail::new(RSL_E_ARGUMENT, "the member id is too long"))?;
+    guard!(status, [machine = handle(machine), member = string(member_id), out = out_sized(out)] {
+        let id = MemberId::from_bytes(member).map_err(|_| Fail::new(RSL_E_ARGUMENT, "the member id is too long"))?;
         let found = machine.machine.with(|replica| replica.replica_information(id)).flatten();
         let found = found.ok_or_else(|| Fail::new(RSL_E_NOT_FOUND, "not primary, or no such member"))?;
         out.set(&convert::health(&found));
@@ -160,7 +159,11 @@ pub unsafe extern "C" fn rsl_machine_stats(machine: *mut rsl_machine, out: *mut 
         if out.size() < 16 {
             return Err(Fail::new(RSL_E_ARGUMENT, "struct_size is too small for a field"));
         }
-        let stats = machine.machine.require(Replica::take_stats)?;
+        let mut stats = machine.machine.require(Replica::take_stats)?;
+        // Voting is the wait for other members [API-30].
+        if machine.machine.require(Replica::configuration)?.1.nodes.len() == 1 {
+            stats.voting = Span::default();
+        }
         out.set(&convert::stats(&stats));
         Ok(())
     })

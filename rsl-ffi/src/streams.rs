@@ -1,8 +1,10 @@
 //! Checkpoint streams: the application's part of a checkpoint, to be read and to be written.
 
+use std::collections::VecDeque;
 use std::ffi::{CString, c_char, c_void};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::Path;
+use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rsl_core::replica::StateReader;
@@ -10,10 +12,10 @@ use rsl_core::storage::{CheckpointReader, CheckpointRewrite, OsDisk};
 
 use crate::codes::{
     RSL_E_STATE, RSL_WIN32_ACCESS_DENIED, RSL_WIN32_CRC, RSL_WIN32_HANDLE_EOF, RSL_WIN32_INVALID_HANDLE,
-    RSL_WIN32_INVALID_PARAMETER, RSL_WIN32_OK, rsl_win32, win32,
+    RSL_WIN32_INVALID_PARAMETER, RSL_WIN32_OK, RSL_WIN32_SHARING_VIOLATION, rsl_win32, win32,
 };
-use crate::fatal::c_text;
 use crate::guard::{Fail, born, dead};
+use crate::paths::{c_path, is_same_file};
 
 /// A checkpoint to be read. Used by one thread at a time.
 pub struct rsl_reader {
@@ -27,15 +29,17 @@ pub struct rsl_writer {
 
 /// Longest file name in bytes [API-39].
 const MAX_PATH: usize = 65_534;
-/// How much is read at a time where the file does not say.
-const CHUNK: u64 = 64 << 20;
+/// Legacy reads a file without blocks in windows of this size, which begin at its multiples in the file.
+const WINDOW: u64 = 4 << 20;
+/// The pieces of state that pointers can point into. Legacy has one block, or four windows and a buffer for a read across two.
+const PIECES: usize = 5;
 const SKIP: usize = 1 << 20;
 
 enum Source<'a> {
     /// In `load_state`: the library's.
     State(&'a mut dyn StateReader),
-    /// Opened by the application.
-    File(Box<CheckpointReader>),
+    /// Opened by the application, with its path.
+    File(Box<CheckpointReader>, PathBuf),
 }
 
 /// What is behind `rsl_reader`.
@@ -44,53 +48,91 @@ pub(crate) struct Reader<'a> {
     path: CString,
     size: u64,
     position: u64,
-    /// What `rsl_reader_data_pointer` points into.
-    buffer: Vec<u8>,
+    /// The bytes of state in a block; `None` in a file without blocks.
+    block_len: Option<u64>,
+    header_len: u64,
+    /// What `rsl_reader_data_pointer` has pointed into, the newest last. The application may write there [API-33].
+    pieces: VecDeque<Vec<u8>>,
+    /// The offsets of the newest piece, while further pointers go into it.
+    held: Option<Range<u64>>,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn borrowed(state: &'a mut dyn StateReader) -> Reader<'a> {
-        let path = c_text(&state.path().to_string_lossy());
-        let size = state.size();
-        Reader { source: Source::State(state), path, size, position: 0, buffer: Vec::new() }
+        Reader::new(Source::State(state))
+    }
+
+    fn new(source: Source<'a>) -> Reader<'a> {
+        let (path, size, block_len, header_len) = match &source {
+            Source::State(state) => {
+                (c_path(state.path()), state.size(), state.block_len(), state.header_len())
+            }
+            Source::File(file, path) => (c_path(path), file.len(), file.block_len(), file.header_len()),
+        };
+        Reader { source, path, size, position: 0, block_len, header_len, pieces: VecDeque::new(), held: None }
+    }
+
+    /// Reads up to the end of a block.
+    fn read_at(&mut self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        let start = SeekFrom::Start(offset);
+        match &mut self.source {
+            Source::State(state) => state.seek(start).and_then(|_| state.read(into)),
+            Source::File(file, _) => file.seek(start).and_then(|_| file.read(into)),
+        }
     }
 
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = match &mut self.source {
-            Source::State(state) => state.read(into),
-            Source::File(file) => file.read(into),
-        }?;
+        let count = self.read_at(self.position, into)?;
         self.position += count as u64;
         Ok(count)
     }
 
-    fn move_to(&mut self, position: u64) -> io::Result<()> {
-        match &mut self.source {
-            Source::State(state) => state.seek(SeekFrom::Start(position)),
-            Source::File(file) => file.seek(SeekFrom::Start(position)),
-        }?;
-        self.position = position;
-        Ok(())
+    /// Whether a read of `want` bytes fails because the state ends. Without blocks, reading nothing always works, and a caller
+    /// that takes no count gets all or nothing [API-34].
+    fn ends_before(&self, want: u64, takes_count: bool) -> bool {
+        let needed = match self.block_len {
+            Some(_) => 1,
+            None if takes_count => want.min(1),
+            None => want,
+        };
+        needed > self.size - self.position
     }
 
-    /// Reads up to `want` bytes into the buffer; less where a block ends [API-33].
-    fn fill(&mut self, want: u64) -> io::Result<()> {
-        let mut buffer = std::mem::take(&mut self.buffer);
-        buffer.clear();
-        let want = want.min(self.size - self.position);
-        while (buffer.len() as u64) < want {
-            let start = buffer.len();
-            let step = usize::try_from((want - start as u64).min(CHUNK)).unwrap_or(usize::MAX);
-            buffer.try_reserve(step).map_err(|_| io::ErrorKind::OutOfMemory)?;
-            buffer.resize(start + step, 0);
-            let count = self.read(&mut buffer[start..])?;
-            buffer.truncate(start + count);
-            if count < step {
-                break;
+    /// Up to `want` bytes in a piece; less where a block ends [API-33].
+    fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
+        let (position, wanted) = (self.position, self.position.saturating_add(want));
+        let piece = match self.block_len {
+            Some(len) => position / len * len..(position / len + 1) * len,
+            // An offset and its address have the same alignment.
+            None => {
+                let in_file = self.header_len + wanted.min(self.size);
+                position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
             }
-        }
-        self.buffer = buffer;
-        Ok(())
+        };
+        let piece = piece.start..piece.end.min(self.size);
+        let end = wanted.min(piece.end);
+        let start = match &self.held {
+            Some(held) if held.start <= position && end <= held.end => held.start,
+            _ => self.load(piece)?,
+        };
+        self.position = end;
+        let index = |offset: u64| usize::try_from(offset - start).map_err(io::Error::other);
+        let range = index(position)?..index(end)?;
+        self.pieces.back_mut().and_then(|piece| piece.get_mut(range)).ok_or(io::ErrorKind::InvalidData.into())
+    }
+
+    /// Reads a new piece, into the memory of the oldest one if there are enough. Returns its offset.
+    fn load(&mut self, piece: Range<u64>) -> io::Result<u64> {
+        self.held = None;
+        let oldest = if self.pieces.len() == PIECES { self.pieces.pop_front() } else { None };
+        let mut bytes = oldest.unwrap_or_default();
+        let len = usize::try_from(piece.end - piece.start).map_err(io::Error::other)?;
+        bytes.try_reserve_exact(len.saturating_sub(bytes.len())).map_err(|_| io::ErrorKind::OutOfMemory)?;
+        bytes.resize(len, 0);
+        let count = self.read_at(piece.start, &mut bytes)?;
+        bytes.truncate(count);
+        self.pieces.push_back(bytes);
+        Ok(self.held.insert(piece).start)
     }
 
     /// Moves on; every block passed is verified [API-37].
@@ -111,19 +153,15 @@ impl<'a> Reader<'a> {
 
     /// [API-38] [HARD-527] [HARD-528] [HARD-529]
     fn seek(&mut self, offset: u64) -> rsl_win32 {
-        let target = offset.min(self.size);
-        let moved = self.move_to(target).and_then(|()| {
-            if target < self.size {
-                // The block is needed by the next read: verify it now.
-                self.read(&mut [0])?;
-                self.move_to(target)?;
-            }
-            Ok(())
-        });
-        match moved {
+        let (from, target) = (self.position, offset.min(self.size));
+        // A piece that the reader has left is read again, without what the application wrote into it.
+        self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
+        self.position = target;
+        // The next read needs the block: verify it now.
+        match self.read_at(target, &mut [0]) {
             Err(error) => win32(&error),
-            Ok(()) if offset > self.size => RSL_WIN32_HANDLE_EOF,
-            Ok(()) => RSL_WIN32_OK,
+            Ok(_) if offset > self.size => RSL_WIN32_HANDLE_EOF,
+            Ok(_) => RSL_WIN32_OK,
         }
     }
 }
@@ -150,22 +188,20 @@ macro_rules! stream {
 /// `path` is a string; `out` can be written.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_reader_open(path: *const c_char, out: *mut *mut rsl_reader) -> rsl_win32 {
-    stream!([path = text(path), out = out(out)] {
-        if path.len() > MAX_PATH {
+    stream!([path = path(path), out = out(out)] {
+        if path.as_os_str().len() > MAX_PATH {
             RSL_WIN32_INVALID_PARAMETER
         } else {
-            match CheckpointReader::open(&OsDisk, Path::new(path)) {
+            match CheckpointReader::open(&OsDisk, &path) {
                 Ok(file) => {
-                    let size = file.len();
-                    let source = Source::File(Box::new(file));
-                    let reader = Reader { source, path: c_text(path), size, position: 0, buffer: Vec::new() };
+                    let reader = Reader::new(Source::File(Box::new(file), path));
                     let handle = Box::into_raw(Box::new(reader)).cast::<rsl_reader>();
                     born(handle);
                     out.set(handle);
                     RSL_WIN32_OK
                 }
                 Err(error) => {
-                    tracing::warn!(path, %error, "the checkpoint cannot be opened");
+                    tracing::warn!(path = %path.display(), %error, "the checkpoint cannot be opened");
                     RSL_WIN32_CRC
                 }
             }
@@ -183,7 +219,7 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
         if !reader.is_null() {
             // SAFETY: the caller passes a handle.
             let found = unsafe { crate::guard::handle(reader.cast::<Reader<'_>>()) }?;
-            if !matches!(found.source, Source::File(_)) {
+            if !matches!(found.source, Source::File(..)) {
                 return Err(Fail::new(RSL_E_STATE, "the reader of load_state belongs to the library"));
             }
             dead(reader);
@@ -194,9 +230,10 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
     });
 }
 
-/// Points *data at the next *got <= want bytes of state, valid until the next call on this reader. Less than want comes
-/// where a block ends: call again. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0 and *data
-/// untouched. got may be NULL.
+/// Points *data at the next *got <= want bytes of state, in memory that the caller may change. Less than want comes where
+/// a block ends, or above 4 MiB: call again. The reader keeps the last five blocks that it pointed into (without blocks:
+/// pieces of about 4 MiB) until it is released. ERROR_HANDLE_EOF at the end, ERROR_CRC for a damaged block; then *got is 0
+/// and *data untouched. got may be NULL; a file without blocks then gives all of want, or ERROR_HANDLE_EOF.
 ///
 /// # Safety
 /// `reader` is a handle; `data` can be written, `got_or_null` too unless it is NULL.
@@ -214,14 +251,18 @@ pub unsafe extern "C" fn rsl_reader_data_pointer(
     ] {
         let set_got = |count| if let Some(got) = &got { got.set(count) };
         set_got(0);
-        if reader.position >= reader.size {
+        if reader.ends_before(want, got.is_some()) {
             RSL_WIN32_HANDLE_EOF
-        } else if let Err(error) = reader.fill(want) {
-            win32(&error)
         } else {
-            set_got(reader.buffer.len() as u64);
-            data.set(reader.buffer.as_ptr().cast());
-            RSL_WIN32_OK
+            let limit = if got.is_some() { reader.block_len.unwrap_or(WINDOW) } else { want };
+            match reader.point(want.min(limit)) {
+                Ok(bytes) => {
+                    set_got(bytes.len() as u64);
+                    data.set(bytes.as_mut_ptr().cast_const().cast());
+                    RSL_WIN32_OK
+                }
+                Err(error) => win32(&error),
+            }
         }
     })
 }
@@ -244,7 +285,7 @@ pub unsafe extern "C" fn rsl_reader_read(
     ] {
         let set_got = |count| if let Some(got) = &got { got.set(count) };
         set_got(0);
-        if reader.position >= reader.size {
+        if reader.ends_before(want, got.is_some()) {
             RSL_WIN32_HANDLE_EOF
         } else {
             match reader.read(into) {
@@ -303,12 +344,6 @@ pub unsafe extern "C" fn rsl_reader_path(reader: *const rsl_reader) -> *const c_
     guard!(std::ptr::null(), [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.path.as_ptr()) })
 }
 
-/// Whether two paths mean one file.
-fn is_same_file(one: &Path, other: &Path) -> bool {
-    let same = || Some(one.canonicalize().ok()? == other.canonicalize().ok()?);
-    one == other || same().unwrap_or(false)
-}
-
 enum Sink<'a> {
     /// In `try_save_state`: the library's.
     State(&'a mut dyn Write),
@@ -352,7 +387,7 @@ impl<'a> Writer<'a> {
 /// Creates or overwrites a file that gets new state under the header of the checkpoint that `like` has open: one made by
 /// rsl_reader_open. The file is no checkpoint before rsl_writer_finish. Release it with rsl_writer_free.
 ///
-/// ERROR_ACCESS_DENIED for a reader from load_state.
+/// ERROR_ACCESS_DENIED for a reader from load_state, ERROR_SHARING_VIOLATION for the reader's own file.
 ///
 /// # Safety
 /// `like` is a handle; `path` is a string; `out` can be written.
@@ -362,10 +397,11 @@ pub unsafe extern "C" fn rsl_writer_create_like(
     path: *const c_char,
     out: *mut *mut rsl_writer,
 ) -> rsl_win32 {
-    stream!([like = handle(like.cast::<Reader<'_>>()), path = text(path), out = out(out)] {
+    stream!([like = handle(like.cast::<Reader<'_>>()), path = path(path), out = out(out)] {
         match &like.source {
             Source::State(_) => RSL_WIN32_ACCESS_DENIED,
-            Source::File(file) => match CheckpointRewrite::like(Arc::new(OsDisk), file, Path::new(path)) {
+            Source::File(_, own) if is_same_file(own, &path) => RSL_WIN32_SHARING_VIOLATION,
+            Source::File(file, _) => match CheckpointRewrite::like(Arc::new(OsDisk), file, &path) {
                 Ok(rewrite) => {
                     let sink = Sink::File(Box::new(rewrite));
                     let writer = Writer { sink, closed: false, failed: None };
@@ -408,6 +444,18 @@ pub unsafe extern "C" fn rsl_writer_close(writer: *mut rsl_writer) -> rsl_win32 
     })
 }
 
+/// Makes the checkpoint fail as an error of a write does: no file appears. For an application that cannot write all its state.
+///
+/// # Safety
+/// `writer` is a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_writer_abandon(writer: *mut rsl_writer) -> rsl_win32 {
+    stream!([writer = handle_mut(writer.cast::<Writer<'_>>())] {
+        writer.failed.get_or_insert(RSL_WIN32_INVALID_HANDLE);
+        RSL_WIN32_OK
+    })
+}
+
 /// Completes a file of rsl_writer_create_like: from now on it is a checkpoint. path is the one it was created with. After
 /// an error the file is gone.
 ///
@@ -415,11 +463,11 @@ pub unsafe extern "C" fn rsl_writer_close(writer: *mut rsl_writer) -> rsl_win32 
 /// `writer` is a handle; `path` is a string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_writer_finish(writer: *mut rsl_writer, path: *const c_char) -> rsl_win32 {
-    stream!([writer = handle_mut(writer.cast::<Writer<'_>>()), path = text(path)] {
+    stream!([writer = handle_mut(writer.cast::<Writer<'_>>()), path = path(path)] {
         let failed = writer.failed;
         match &mut writer.sink {
             Sink::State(_) => RSL_WIN32_INVALID_HANDLE,
-            Sink::File(file) if !is_same_file(file.path(), Path::new(path)) => RSL_WIN32_INVALID_PARAMETER,
+            Sink::File(file) if !is_same_file(file.path(), &path) => RSL_WIN32_INVALID_PARAMETER,
             Sink::File(_) if failed.is_some() => failed.unwrap_or(RSL_WIN32_INVALID_HANDLE),
             Sink::File(file) => {
                 writer.closed = true;

@@ -26,7 +26,7 @@ int main(int argc, char** argv) {
     const RSLNode self = TestNode("1", port);
     RSLNodeCollection nodes;
     if (way == "index") {
-        nodes[0].m_ip = 1;
+        nodes[6].m_ip = 1;
         return 98;
     }
     nodes.Append(self);

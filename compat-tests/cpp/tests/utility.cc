@@ -18,6 +18,13 @@ public:
     }
 };
 
+class Thrower : public IRSLCheckpointCreator {
+    void SaveState(RSLCheckpointStreamWriter* writer) {
+        CHECK(writer->Write("half", 4) == NO_ERROR);
+        throw 7;
+    }
+};
+
 static RSLNode Node(const char* id) {
     RSLNode node;
     strcpy(node.m_memberIdString, id);
@@ -47,7 +54,7 @@ int main(int argc, char** argv) {
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(NULL, path, sizeof path) == ERROR_INVALID_PARAMETER);
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint("", path, sizeof path) == ERROR_INVALID_PARAMETER);
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, NULL, sizeof path) == ERROR_INVALID_PARAMETER);
-    CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, 0) == ERROR_INVALID_PARAMETER);
+    CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, 0) == ERROR_FILE_NOT_FOUND);
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint((directory + "/none").c_str(), path, sizeof path) == ERROR_PATH_NOT_FOUND);
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, sizeof path) == ERROR_FILE_NOT_FOUND);
 
@@ -70,11 +77,19 @@ int main(int argc, char** argv) {
     RSLCheckpointUtility::SaveCheckpoint(dir, RSLProtocolVersion_4, 9, 1, &one, NULL);
     RSLCheckpointUtility::SaveCheckpoint(NULL, RSLProtocolVersion_4, 9, 1, &one, &creator);
     CHECK(creator.calls == 0);
+    // An exception of the creator reaches the caller, and nothing is written either.
+    try {
+        Thrower thrower;
+        RSLCheckpointUtility::SaveCheckpoint(dir, RSLProtocolVersion_4, 9, 1, &one, &thrower);
+        CHECK(false);
+    } catch (int thrown) {
+        CHECK(thrown == 7);
+    }
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, sizeof path) == ERROR_FILE_NOT_FOUND);
 
     for (int version = 1; version <= 6; version++) {
         RSLCheckpointUtility::SaveCheckpoint(dir, static_cast<RSLProtocolVersion>(version), static_cast<unsigned long long>(version), 5,
-                                             version < 3 ? NULL : &one, &creator);
+                                             version == 1 ? NULL : version == 2 ? &empty : &one, &creator);
         CHECK(creator.calls == version);
         const std::string file = directory + "/" + std::to_string(version) + ".codex";
         CheckState(file);
@@ -94,6 +109,7 @@ int main(int argc, char** argv) {
     CHECK(directory + "/6.codex" == path);
 #endif
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, strlen(path)) == ERROR_INSUFFICIENT_BUFFER);
+    CHECK(strlen(path) == directory.size() + 7 && RSLCheckpointUtility::GetLatestCheckpoint(dir, path, 0) == ERROR_INSUFFICIENT_BUFFER);
     CHECK(RSLCheckpointUtility::GetLatestCheckpoint(dir, path, directory.size() + 9) == NO_ERROR);
 
     // Up from 1, with the cookie; down from 6, with a plain body; ids that version 3 cannot say are refused.

@@ -4,6 +4,7 @@
 #include "rsl.h"
 #include "rslutil.h"
 
+#include <algorithm>
 #include <type_traits>
 
 #include "check.h"
@@ -86,10 +87,33 @@ static void Collections() {
     CHECK(nodes.Count() == 0 && copy.Count() == 40);
 }
 
+// A reference moves only when the legacy collection would move it: when it outgrows a multiple of five.
+static void References() {
+    RSLNodeCollection nodes, other;
+    nodes[3].m_appPort = 7;
+    CHECK(nodes[0].m_rslPort == 0 && nodes[3].m_appPort == 7);
+    for (size_t count = 0; count < 100; count++) {
+        const RSLNode* first = &nodes[0];
+        nodes.Append(Node(std::to_string(199 - count).c_str()));
+        CHECK(first == &nodes[0] || (count > 0 && count % 5 == 0));
+        CHECK(&nodes[nodes.Count()] == &nodes[0] + nodes.Count());
+    }
+    RSLNode* first = &nodes[0];
+    std::sort(first, &nodes[nodes.Count()], [](const RSLNode& a, const RSLNode& b) { return strcmp(a.m_memberIdString, b.m_memberIdString) < 0; });
+    CHECK(first->GetMemberIdAsUInt64() == 100);
+    nodes.Remove(0);
+    CHECK(first->GetMemberIdAsUInt64() == 101 && nodes[nodes.Count()].GetMemberIdAsUInt64() == 199);
+    nodes.Clear();
+    CHECK(first == &nodes[0] && first->GetMemberIdAsUInt64() == 101);
+    other.Append(Node("7"));
+    nodes = other;
+    CHECK(first == &nodes[0] && first->GetMemberIdAsUInt64() == 7);
+}
+
 static void MemberSets() {
     RSLMemberSet empty;
     unsigned int length = 5;
-    CHECK(empty.GetNumMembers() == 0 && empty.GetMemberInfo(0) == NULL);
+    CHECK(empty.GetNumMembers() == 0 && empty.GetMemberInfo(0)->m_memberIdString[0] == 0);
     CHECK(empty.GetConfigurationCookie(&length) == NULL && length == 0 && empty.GetConfigurationCookie(NULL) == NULL);
     RSLNodeCollection nodes;
     nodes.Append(Node("a"));
@@ -100,7 +124,7 @@ static void MemberSets() {
     nodes[0] = Node("z");
     CHECK(set.GetNumMembers() == 2 && strcmp(set.GetMemberInfo(0)->m_memberIdString, "a") == 0);
     CHECK(memcmp(set.GetConfigurationCookie(&length), "cookie", 6) == 0 && length == 6);
-    CHECK(set.GetMemberInfo(2) == NULL && set.GetMemberInfo(65535) == NULL);
+    CHECK(set.GetMemberInfo(4)->m_rslPort == 0 && set.GetMemberInfo(5) == NULL && set.GetMemberInfo(65535) == NULL);
     CHECK(set.IncludesMember("b") && !set.IncludesMember("z") && !set.IncludesMember(NULL));
     set.GetMemberCollection(nodes);
     CHECK(nodes.Count() == 2 && strcmp(nodes[0].m_memberIdString, "a") == 0);
@@ -147,8 +171,8 @@ static void Streams() {
     unsigned long got = 3;
     DWORD alsoGot = 3;
     void* data = &got;
-    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_INVALID_HANDLE && got == 0 && data == &got);
-    CHECK(reader.GetData(data, 1, &alsoGot) == ERROR_INVALID_HANDLE && alsoGot == 0 && reader.Skip(1) == ERROR_INVALID_HANDLE);
+    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_INVALID_HANDLE && got == 3 && data == &got);
+    CHECK(reader.GetData(data, 1, &alsoGot) == ERROR_INVALID_HANDLE && alsoGot == 3 && reader.Skip(1) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetDataPointer(&data, 1, &alsoGot) == ERROR_INVALID_HANDLE && reader.GetData(data, 1, &got) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetData(data, 1, NULL) == ERROR_INVALID_HANDLE && reader.GetData(data, 1, nullptr) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetData(data, 1, static_cast<DWORD*>(NULL)) == ERROR_INVALID_HANDLE);
@@ -183,6 +207,7 @@ int main() {
     Layouts();
     Nodes();
     Collections();
+    References();
     MemberSets();
     Defaults();
     Streams();

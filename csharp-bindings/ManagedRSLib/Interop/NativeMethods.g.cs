@@ -25,7 +25,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 7;
+        internal const int RSL_ABI_MINOR = 8;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
         internal const int RSL_OK = 0;
@@ -554,6 +554,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern uint rsl_writer_close(WriterHandle writer);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern uint rsl_writer_abandon(WriterHandle writer);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern uint rsl_writer_finish(WriterHandle writer, byte* path);

@@ -55,7 +55,7 @@ impl Copier {
         }
         // This closes the connection.
         canceller.cancel();
-        if let Some(info) = copied {
+        if let Some(info) = copied.filter(|info| info.size > 0) {
             // From this point on, other replicas can copy this checkpoint [XFER-27].
             self.files.set_checkpoint(info.decree);
             self.shared.mailbox.input(Input::Command(Command::InstallCheckpoint(info)));
@@ -77,6 +77,11 @@ impl Copier {
         let answer = learn::status_with(peer, &query, self.timeouts, &self.tls);
         let (status, _) = answer.map_err(|error| error.to_string())?;
         let decree = status.log.checkpointed_decree;
+        let is_bootstrap = decree == Decree::ZERO && sources.at_least == Decree::ZERO;
+        if is_bootstrap && status.log.checkpoint_size == 0 && self.files.checkpoint_path(decree).exists() {
+            // Both have only the checkpoint of their bootstrap. Legacy keeps the file that exists, and reports success.
+            return Ok(CheckpointInfo { decree, size: 0 });
+        }
         if decree < sources.at_least || decree == Decree::ZERO && status.log.checkpoint_size == 0 {
             return Err(format!("its checkpoint is {decree}"));
         }

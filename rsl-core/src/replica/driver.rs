@@ -198,8 +198,8 @@ impl<C: Consensus> Driver<C> {
             if self.engine.role() == Role::Preparing {
                 self.shared.counters.election();
             }
-            if is_primary {
-                // This replica still owns the newest ballot that it knows, but it is not a primary [PROTO-126].
+            if is_primary && self.engine.status().promised.member == self.shared.node.id {
+                // It has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
                 self.shared.current_primary.lock().take_if(|owner| owner.id == self.shared.node.id);
             }
             self.shared.reads.wake();
@@ -254,6 +254,8 @@ impl<C: Consensus> Driver<C> {
                     if let Some(identity) = &mut self.identity {
                         identity.moved(node.id, node.rsl_port);
                     }
+                    let mut primary = self.shared.current_primary.lock();
+                    *primary = primary.as_ref().and_then(|primary| self.node(primary.id));
                     self.inputs.push(Input::Links(self.net.links()));
                 }
                 LoopMessage::Identity(file) => {

@@ -222,14 +222,12 @@ impl Replica {
         }
     }
 
-    /// Sets another election delay, which applies from the next deadline on [API-87]. Values outside 1 s to 1 h are
-    /// ignored [HARD-566].
+    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms
+    /// [HARD-566].
     pub fn change_election_delay(&self, delay: Duration) {
-        if (Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&delay) {
-            self.command(Command::ChangeElectionDelay(delay));
-        } else {
-            tracing::warn!(?delay, "election delay ignored: it has to be 1 s to 1 h");
-        }
+        // An election needs time, and a multiple of the delay limits it. The upper limit is the legacy parameter's.
+        let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
+        self.command(Command::ChangeElectionDelay(delay));
     }
 
     /// Sets the payload of this replica's answers to votes, from the next answer on [API-84].
@@ -465,17 +463,20 @@ mod tests {
         Replica::new(shared)
     }
 
-    /// Election delays that are invalid in the configuration are ignored [HARD-566].
+    /// Every election delay is taken, also those that are invalid in the configuration [HARD-566].
     #[test]
-    fn absurd_election_delays_are_ignored() {
+    fn every_election_delay_is_taken() {
         let replica = replica(ProtocolVersion::V6);
-        for seconds in [0, 3601] {
-            replica.change_election_delay(Duration::from_secs(seconds));
+        let (day, longest) = (Duration::from_secs(86_400), Duration::from_secs(u32::MAX.into()));
+        for (given, used) in
+            [(Duration::ZERO, Duration::from_millis(100)), (day, day), (Duration::MAX, longest)]
+        {
+            replica.change_election_delay(given);
+            let notes = replica.shared().mailbox.take();
+            assert!(
+                matches!(notes[..], [LoopMessage::Input(Input::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
+            );
         }
-        assert!(replica.shared().mailbox.take().is_empty());
-        replica.change_election_delay(Duration::from_secs(3600));
-        let notes = replica.shared().mailbox.take();
-        assert!(matches!(notes[..], [LoopMessage::Input(Input::Command(Command::ChangeElectionDelay(_)))]));
     }
 
     /// An unusable set is refused in every state, before any other check. Below version 3 every set is refused

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use super::driver::Driver;
-use crate::engine::Consensus;
+use crate::engine::{Consensus, Role};
 use crate::types::{Decree, Instant, MemberId};
 
 /// What a primary knows about a member [PROTO-185] [PROTO-186]. A time is `None` if the event never happened.
@@ -39,7 +39,7 @@ impl<C: Consensus> Driver<C> {
     /// [PROTO-186].
     pub(super) fn health(&self) -> Vec<PeerHealth> {
         let status = self.engine.status();
-        if !status.is_primary {
+        if !status.is_primary && status.role != Role::Primary {
             return Vec::new();
         }
         let times = Times { clock: self.shared.clock.now(), system: SystemTime::now() };

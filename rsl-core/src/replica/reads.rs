@@ -161,9 +161,10 @@ impl FastReads {
         if queue.closed {
             return Err(Refused::ShuttingDown);
         }
-        // The subtraction is unsigned, so a distance of 2^63 or more counts as far ahead, not as reached [HARD-562].
         let distance = at.0.saturating_sub(self.progress.executed().0);
-        if distance > 0 && (distance > self.threshold || timeout.is_zero() || self.progress.is_saving()) {
+        // Legacy's distance is signed: it accepts a read that is 2^63 or more ahead, and aborts it at its deadline [HARD-562].
+        let is_ahead = distance.cast_signed() > 0;
+        if is_ahead && (distance > self.threshold || timeout.is_zero() || self.progress.is_saving()) {
             return Err(Refused::FastReadStale);
         }
         self.check_space(queue, len)?;
@@ -423,7 +424,8 @@ mod tests {
         assert_eq!(submit(&reads, 11, 1, NO_WAIT), Err(Refused::FastReadStale));
         assert_eq!(submit(&reads, 15, 1, LONG), Ok(()));
         assert_eq!(submit(&reads, 16, 1, LONG), Err(Refused::FastReadStale));
-        assert_eq!(submit(&reads, u64::MAX, 1, LONG), Err(Refused::FastReadStale));
+        assert_eq!(submit(&reads, 1 << 63, 1, LONG), Err(Refused::FastReadStale));
+        assert_eq!(submit(&reads, u64::MAX, 1, LONG), Ok(()));
         progress.set_saving(true);
         assert_eq!(submit(&reads, 11, 1, LONG), Err(Refused::FastReadStale));
         assert_eq!(submit(&reads, 10, 1, LONG), Ok(()));

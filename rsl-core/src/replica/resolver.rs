@@ -34,6 +34,8 @@ struct State {
     wanted: BTreeMap<MemberId, Wanted>,
     /// The peers that were resolved earlier.
     found: BTreeMap<MemberId, Found>,
+    /// The peers that were resolved in this configuration, as the application returned them.
+    nodes: BTreeMap<MemberId, Node>,
     stopped: bool,
 }
 
@@ -98,6 +100,7 @@ impl Resolver {
     pub(super) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
         state.wanted.clear();
+        state.nodes.clear();
         state
             .found
             .retain(|id, found| peers.iter().any(|peer| peer.id == *id && peer.ip == found.configured));
@@ -105,6 +108,16 @@ impl Resolver {
         for peer in peers {
             self.put(peer.clone(), Cause::Configured);
         }
+    }
+
+    /// The peer of a configured entry as the application sees it: with the address and the learn port in use [API-104].
+    pub(super) fn node(&self, configured: &Node) -> Node {
+        let state = self.state.lock();
+        let node = state.nodes.get(&configured.id).cloned().unwrap_or_else(|| {
+            let ip = state.found.get(&configured.id).map_or(configured.ip, |found| found.ip);
+            Node { ip, ..configured.clone() }
+        });
+        Node { learn_port: node.effective_learn_port(), ..node }
     }
 
     /// Ends the thread after the current call.
@@ -130,9 +143,9 @@ impl Resolver {
             }
             state.wanted.remove(&node.id);
             state.found.insert(node.id, Found { configured: node.ip, ip: resolved.ip, named_at });
-            drop(state);
-            // The resolver determines only the address.
             resolved.id = node.id;
+            state.nodes.insert(node.id, resolved.clone());
+            drop(state);
             mailbox.post(LoopMessage::Resolved(resolved));
         }
     }

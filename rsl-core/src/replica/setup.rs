@@ -330,9 +330,11 @@ impl Setup {
         if self.node.rsl_port == 0 {
             return Err(StartError::Members(MemberSetError::ZeroPort(self.node.id)));
         }
-        // RSL port 65535 has no default learn port after it [HARD-507].
+        // The replica then listens on a port that the system chooses, as legacy does [HARD-507].
         if self.node.effective_learn_port() == 0 {
-            return Err(StartError::NoLearnPort);
+            tracing::warn!(
+                "RSL port 65535 has no default learn port: other members cannot learn from this one"
+            );
         }
         match &self.members {
             Some(members) => {
@@ -362,7 +364,7 @@ pub enum StartError {
     /// The member set or this node cannot be used in this version.
     #[error(transparent)]
     Members(#[from] MemberSetError),
-    /// RSL port 65535 has no default learn port after it.
+    /// RSL port 65535 has no default learn port after it. Not returned: such a replica starts with a warning.
     #[error("the default learn port, RSL port + 1, is above 65535")]
     NoLearnPort,
     /// Up to version 3 the caller must give a member list [API-46].
@@ -485,7 +487,7 @@ mod tests {
             setup(v4, node("a", 1)).members(set(vec![node("a", 1), node("", 2)])).check(),
             Err(StartError::Members(MemberSetError::EmptyId))
         ));
-        assert!(matches!(setup(v4, node("a", 65535)).check(), Err(StartError::NoLearnPort)));
+        assert!(setup(v4, node("a", 65535)).check().is_ok());
         assert!(matches!(setup(v4, node("a", 0)).check(), Err(StartError::Members(_))));
         // A replica that joins later is not in its own member list.
         assert!(setup(v4, node("a", 1)).members(set(vec![node("b", 1)])).check().is_ok());

@@ -410,7 +410,15 @@ impl RestoreTarget for Target<'_> {
         self.machine.load_state(Some(&mut LoadedState { reader, path }))
     }
 
+    fn configured(&mut self, configuration: &Configuration) {
+        *self.shared.configuration.lock() = configuration.clone();
+    }
+
     fn execute(&mut self, vote: &Vote) -> bool {
+        // The peers are not known yet [API-104].
+        let own =
+            Some(&self.shared.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
+        *self.shared.current_primary.lock() = own.cloned();
         let (_guard, _inside) = self.shared.callbacks.exclusive();
         execute_requests(self.shared, self.machine, vote, Vec::new())
     }
@@ -458,5 +466,13 @@ impl StateReader for LoadedState<'_> {
 
     fn path(&self) -> &Path {
         &self.path
+    }
+
+    fn block_len(&self) -> Option<u64> {
+        self.reader.block_len()
+    }
+
+    fn header_len(&self) -> u64 {
+        self.reader.header_len()
     }
 }

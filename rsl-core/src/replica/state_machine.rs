@@ -99,6 +99,14 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     fn size(&self) -> u64;
     /// The path of the checkpoint file.
     fn path(&self) -> &Path;
+    /// The bytes of state in each checksummed block; no read crosses its end. `None` if the file has no blocks.
+    fn block_len(&self) -> Option<u64> {
+        None
+    }
+    /// The bytes of the file before the state.
+    fn header_len(&self) -> u64 {
+        0
+    }
 }
 
 /// The application. One object serves all threads; the table of [API-61] says what can overlap:

@@ -213,6 +213,18 @@ impl CheckpointReader {
         self.length
     }
 
+    /// The bytes of state in each block. `None` if the file has no blocks.
+    #[must_use]
+    pub const fn block_len(&self) -> Option<u64> {
+        self.layout.block_data()
+    }
+
+    /// The bytes of the file before the state.
+    #[must_use]
+    pub const fn header_len(&self) -> u64 {
+        self.layout.start()
+    }
+
     /// Whether the application state is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

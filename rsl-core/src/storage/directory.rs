@@ -25,7 +25,7 @@ pub(super) const LOSS_FILES: [&str; 3] = [PROGRESS_FILE, VOUCH_FILE, PROMISE_FIL
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// The member id is not a single path component [HARD-62].
+    /// The member id cannot be part of a path [HARD-62].
     #[error("member id {0} cannot be the name of a directory")]
     MemberId(MemberId),
     /// Another replica uses the directory [DEC-26].
@@ -42,10 +42,10 @@ pub enum DirectoryError {
 }
 
 /// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1]. The path
-/// is used literally [HARD-59].
+/// is used literally [HARD-59]. Slashes and backslashes in the id separate names, as they do with legacy.
 ///
 /// # Errors
-/// When the member id is not a single path component [HARD-62].
+/// When the member id cannot be part of a path [HARD-62].
 pub fn data_directory(
     working: &Path,
     member: MemberId,
@@ -54,15 +54,20 @@ pub fn data_directory(
     if !add_member_id {
         return Ok(working.to_owned());
     }
-    let name = std::str::from_utf8(member.as_bytes()).ok().filter(|name| is_component(name));
-    Ok(working.join(name.ok_or(DirectoryError::MemberId(member))?))
-}
-
-/// Whether a name is a single path component on every operating system.
-fn is_component(name: &str) -> bool {
-    let forbidden =
-        |c: char| matches!(c, '/' | '\\' | ':' | '*' | '?' | '"' | '<' | '>' | '|') || c.is_control();
-    !name.is_empty() && name != "." && name != ".." && !name.contains(forbidden)
+    let id = member.as_bytes();
+    // On Windows a colon would make the rest a path of its own.
+    let is_refused = |byte: &u8| byte.is_ascii_control() || cfg!(windows) && *byte == b':';
+    if id.is_empty() || id.iter().any(is_refused) {
+        return Err(DirectoryError::MemberId(member));
+    }
+    let mut path = working.to_owned();
+    for name in id.split(|byte| matches!(byte, b'/' | b'\\')).filter(|name| !name.is_empty()) {
+        #[cfg(unix)]
+        path.push(<std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(name));
+        #[cfg(not(unix))]
+        path.push(std::str::from_utf8(name).map_err(|_| DirectoryError::MemberId(member))?);
+    }
+    Ok(path)
 }
 
 /// Creates a directory unless it exists. Its parent must exist.
@@ -114,7 +119,7 @@ impl Directory {
     /// missing; the parent of `working` must exist [STOR-2].
     ///
     /// # Errors
-    /// Like [`open`](Self::open), and when the member id is not a single path component [HARD-62].
+    /// Like [`open`](Self::open), and when the member id cannot be part of a path [HARD-62].
     pub fn open_for(
         disk: Arc<dyn Disk>,
         working: &Path,

@@ -25,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use super::checkpoint_reader::CheckpointError;
 use crate::format::CheckpointHeader;
 use crate::types::{Ballot, Decree, MemberSet, ProtocolVersion};
-use crate::wire::{CookieLimit, encode_member_set};
+use crate::wire::{CookieLimit, checksum, encode_member_set};
 
 /// The highest plausible distance between a promise and the ballot of the next vote: one election per second for half
 /// a year in which nothing is decided. Larger values would exhaust the 32 bits of a ballot.
@@ -84,11 +84,12 @@ pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
 /// start names.
 ///
 /// An operator may have changed the members in one file on purpose. Therefore only a difference of a single bit
-/// counts as damage.
+/// counts as damage, and not even that if the set `is_intended`: see [`intent_mark`].
 pub(super) fn check_beside(
     header: &CheckpointHeader,
     others: &[CheckpointHeader],
     given: Option<&MemberSet>,
+    is_intended: impl FnOnce(&str) -> bool,
 ) -> Result<(), CheckpointError> {
     let Some(own) = &header.configuration else { return Ok(()) };
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
@@ -125,10 +126,27 @@ pub(super) fn check_beside(
     if agree + 1 > count || (agree + 1 == count && is_likelier(&own.members, theirs, header, given)) {
         return Ok(());
     }
+    if intent_mark(header).is_some_and(|name| is_intended(&name)) {
+        return Ok(());
+    }
     wrong(
         "member set",
         format!("it differs in one bit from the checkpoint of decree {at}, which has the same configuration"),
     )
+}
+
+/// The name of an empty file that says: an operator has chosen the members of this header, although another checkpoint has
+/// the same ones but for one bit. It holds for later checkpoints with these members, too.
+pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
+    let mut bytes = BytesMut::new();
+    encode_member_set(
+        &header.configuration.as_ref()?.members,
+        header.version,
+        CookieLimit::OwnLog,
+        &mut bytes,
+    )
+    .ok()?;
+    Some(format!("{:016x}.members", checksum(&bytes)))
 }
 
 /// Decides which of two member sets is right when equally many files contain each. The set that contains the
@@ -147,7 +165,7 @@ fn is_likelier(
 }
 
 /// The number of bits in which the member sets of two headers differ, as far as both formats can express them.
-fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
+pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
     // Version 3 stores the application's port in the place where later versions store the learn port.
     let same_layout = one.version.has_string_ids() == other.version.has_string_ids();
     let bytes = |header: &CheckpointHeader| -> Option<Bytes> {

@@ -282,8 +282,8 @@ pub enum RestoreReason {
     /// A ReconfigurationDecision does not follow the vote that it decides [STOR-18] [HARD-375].
     #[error("the decision {0} does not follow the reconfiguration vote it decides")]
     DecisionWithoutVote(Position),
-    /// The application could neither load a checkpoint nor begin without one [HARD-573].
-    #[error("the application refused every checkpoint, and to start without one")]
+    /// The application accepted a damaged checkpoint, and then refused to begin without one [HARD-573].
+    #[error("the application loaded a damaged checkpoint, and then refused to start without one")]
     LoadRefused,
     /// The replica has a history, but neither the files nor the caller name its members [STOR-64].
     #[error("neither the files nor the caller name the members")]

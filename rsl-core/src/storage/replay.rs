@@ -190,7 +190,9 @@ impl<'a> Replay<'a> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) -> Result<(), RestoreError> {
+        target.configured(&self.state_configuration);
         self.choose_checkpoint(target)?;
+        target.configured(&self.state_configuration);
         if let Some(directory) = save_to {
             self.mark_copy(directory)?;
         }

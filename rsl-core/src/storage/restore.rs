@@ -56,6 +56,12 @@ pub trait RestoreTarget {
     /// checkpoint.
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool;
 
+    /// Reports the configuration of the state that the replay begins with: before the first `load`, and after the last one. It
+    /// has no members unless a checkpoint names them [API-93].
+    fn configured(&mut self, configuration: &Configuration) {
+        let _ = configuration;
+    }
+
     /// Executes the requests of the next decree. Returns true if one of them asks for a checkpoint.
     fn execute(&mut self, vote: &Vote) -> bool;
 

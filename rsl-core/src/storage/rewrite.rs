@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::{CheckpointError, CheckpointReader};
-use super::directory::parent;
+use super::directory::{Listing, parent};
 use super::disk::{Disk, DiskFile, OpenMode};
+use super::header_check::{different_bits, intent_mark};
 use super::history::{checksum_of, require_equal, wrong_result};
 use super::log_update::{LogUpdateError, with_members};
 use crate::format::{BodyLayout, CheckpointHeader, FileName, HeaderEncodeError};
@@ -216,7 +217,7 @@ pub fn make_checkpoint(
     if named && members.is_none() {
         return Err(RewriteError::NoMembers);
     }
-    if let Some(members) = &members {
+    if let Some(members) = members.as_ref().filter(|_| named) {
         members.verify(version)?;
     }
     let members = Arc::new(members.unwrap_or_default());
@@ -314,6 +315,7 @@ fn rewrite(
             other => RewriteError::Io(io::Error::other(other)),
         })?;
     }
+    mark_intent(&**disk, parent(path), &header)?;
     // The closure closes the source at its end, because Windows may refuse to replace an open file.
     replace(disk, path, header, move |file| {
         let mut buffer = vec![0; 1 << 20];
@@ -325,6 +327,18 @@ fn rewrite(
             }
         }
     })
+}
+
+/// Keeps a start from taking the members of `header` for a damaged copy of those in another checkpoint [HARD-68].
+fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> io::Result<()> {
+    let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
+    let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);
+    let is_alike = others.any(|other| different_bits(header, other.header()) == 1);
+    let Some(name) = intent_mark(header).filter(|_| is_alike) else { return Ok(()) };
+    match disk.open(&directory.join(name), OpenMode::Create) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => disk.sync_dir(directory),
+    }
 }
 
 /// Writes `<path>.tmp` and renames it when it is complete [API-43] [HARD-60].

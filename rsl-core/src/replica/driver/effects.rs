@@ -135,7 +135,7 @@ impl<C: Consensus> Driver<C> {
             }
             Effect::Ask { question, ask } => {
                 let from = match &ask {
-                    Question::AcceptMessage { from, .. } => self.members.members.get(*from).cloned(),
+                    Question::AcceptMessage { from, .. } => self.node(*from),
                     Question::CanBecomePrimary => None,
                 };
                 self.callback_task(CallbackTask::Ask { question, ask, from });
@@ -192,13 +192,23 @@ impl<C: Consensus> Driver<C> {
         let _ = self.callback_tasks.send(callback_task);
     }
 
+    /// A member as the application sees it: this replica as it was started, a peer as it was resolved [API-104].
+    pub(super) fn node(&self, member: MemberId) -> Option<Node> {
+        let configured = self.members.members.get(member)?;
+        Some(if member == self.shared.node.id {
+            self.shared.node.clone()
+        } else {
+            self.resolver.node(configured)
+        })
+    }
+
     fn set_primary(&self, owner: MemberId) {
         // Its own vote of the turn in which it stepped down does not make it the primary again.
         let is_primary = owner != self.shared.node.id || self.engine.role() == Role::Primary;
         let owner = if is_primary { owner } else { MemberId::EMPTY };
         let mut primary = self.shared.current_primary.lock();
         if primary.as_ref().map_or(MemberId::EMPTY, |node| node.id) != owner {
-            *primary = self.members.members.get(owner).cloned();
+            *primary = self.node(owner);
         }
     }
 
@@ -215,7 +225,7 @@ impl<C: Consensus> Driver<C> {
         self.members = configuration;
         // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
         let owner = self.engine.status().current_primary;
-        *self.shared.current_primary.lock() = owner.and_then(|id| self.members.members.get(id).cloned());
+        *self.shared.current_primary.lock() = owner.and_then(|id| self.node(id));
         self.inputs.push(Input::Links(self.net.links()));
     }
 }

@@ -80,7 +80,7 @@ fn results_and_callbacks_from_start_to_end() {
             assert!(replica.status().is_none() && replica.current_primary().is_none());
             assert!(!replica.is_in_stable_state() && !replica.is_any_request_pending_execution());
             assert!(replica.replicas_information().is_empty());
-            assert_eq!((replica.current_sequence_number(), replica.configuration().0), (Decree(0), 0));
+            assert_eq!((replica.current_sequence_number(), replica.configuration().0), (Decree(0), 1));
         }
     });
     let (replica, recorder) = start_with(&place, recorder);
@@ -272,11 +272,11 @@ fn a_directory_has_one_replica() {
     replica.unload();
 }
 
-/// A member id cannot refer to a path outside the working directory [HARD-506] [STOR-1].
+/// A member id in a path needs its parent directories [HARD-506] [STOR-1].
 #[test]
 fn a_member_id_that_is_no_directory_fails_the_start() {
     let place = TestDirectory::new();
-    let node = Node { id: "../x".parse().unwrap(), ..place.node(0) };
+    let node = Node { id: "missing/x".parse().unwrap(), ..place.node(0) };
     let setup = Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, node);
     let error = Replica::start(setup, Arc::new(Recorder::default())).unwrap_err();
     assert!(matches!(error, StartError::Directory(_)), "{error}");

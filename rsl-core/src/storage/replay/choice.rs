@@ -14,8 +14,8 @@ use crate::types::{Ballot, Decree, MemberId};
 impl Replay<'_> {
     pub(super) fn choose_checkpoint(&mut self, target: &mut dyn RestoreTarget) -> Result<(), RestoreError> {
         let (listing, limit) = (self.listing, self.limit);
-        // The application may hold a part of a checkpoint that it could not load.
-        let mut has_refused = false;
+        // The application believes that it has loaded a checkpoint, but a read failed.
+        let mut holds_damage = false;
         // A checkpoint that the device or the application rejects may be intact and usable at the next start.
         let mut may_be_sound = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
@@ -35,11 +35,11 @@ impl Replay<'_> {
             let loaded = if with_state {
                 target.load(Some(&mut reader))
             } else {
-                self.load_nothing(target, decree == Decree::ZERO && !has_refused)
+                self.load_nothing(target, decree == Decree::ZERO && !holds_damage)
             };
             // The application may have ignored a read error. Its state must not be used then [STOR-46].
             if !loaded || reader.has_failed() {
-                has_refused |= with_state;
+                holds_damage |= loaded;
                 may_be_sound |= !reader.has_failed();
                 self.skip_checkpoint(decree, promised, "the application could not load it".to_owned(), None);
                 continue;
@@ -48,14 +48,15 @@ impl Replay<'_> {
             return Ok(());
         }
         self.require_history(may_be_sound)?;
-        if !self.load_nothing(target, !has_refused) {
+        if !self.load_nothing(target, !holds_damage) {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
         Ok(())
     }
 
     /// Lets the application begin with its initial state. Existing services return false here at every start, although they
-    /// have that state. `is_tolerated` says whether that is certain [DEC-5] [HARD-573].
+    /// have that state, and legacy ignores the answer. `is_tolerated` is false if the state is known to be another one [DEC-5]
+    /// [HARD-573].
     fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
         let loaded = target.load(None);
         if !loaded && is_tolerated {
@@ -128,7 +129,8 @@ impl Replay<'_> {
         let others = self.listing.checkpoints.iter().filter(|other| **other != decree);
         let others: Vec<CheckpointHeader> =
             others.filter_map(|other| open(*other).ok()).map(|other| other.header().clone()).collect();
-        check_beside(reader.header(), &others, self.settings.initial_members.as_deref())?;
+        let exists = |name: &str| self.disk.open(&self.path.join(name), OpenMode::Read).is_ok();
+        check_beside(reader.header(), &others, self.settings.initial_members.as_deref(), exists)?;
         self.check_number(reader.header())?;
         Ok(reader)
     }

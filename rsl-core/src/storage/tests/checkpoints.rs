@@ -496,7 +496,12 @@ fn the_data_directory() {
     let of = |id: &str, add| data_directory(working, member(id), add);
     assert_eq!(of("alpha-1", true).unwrap(), working.join("alpha-1"));
     assert_eq!(of("alpha-1", false).unwrap(), working);
-    for bad in ["a/b", "a\\b", "..", ".", "c:", "", "a\nb"] {
+    for nested in ["dc/rack", "dc\\rack", "/dc/rack"] {
+        assert_eq!(of(nested, true).unwrap(), working.join("dc").join("rack"));
+    }
+    assert_eq!(of(".", true).unwrap(), working);
+    assert_eq!(of("c:", true).is_ok(), cfg!(unix));
+    for bad in ["", "a\nb"] {
         assert!(matches!(of(bad, true), Err(DirectoryError::MemberId(_))), "{bad:?}");
         assert!(of(bad, false).is_ok(), "{bad:?} is not used");
     }

@@ -33,14 +33,22 @@ fn refusing_the_initial_state() {
     assert_eq!(restored.recovered.state_configuration.members, members(3));
     assert_eq!((app.loads, app.executed), (vec![None], vec![1, 2, 3]));
 
-    // The application never sees a checkpoint whose header is damaged. Of one that it rejected it may hold a part.
+    // The application never sees a checkpoint whose header is damaged. One that it rejects is skipped as well.
     put_checkpoint(&logged, 3);
     let state = logged.get(&path("3.codex")).unwrap();
     logged.put(&path("3.codex"), b"damaged");
     let (restored, app) = start_refusing(&logged, 0);
     assert_eq!((restored.is_ok(), app.executed), (true, vec![1, 2, 3]));
     logged.put(&path("3.codex"), &state);
-    let error = start_refusing(&logged, 1).0.unwrap_err();
+    let (restored, app) = start_refusing(&logged, 1);
+    assert_eq!((restored.is_ok(), app.executed), (true, vec![1, 2, 3]));
+
+    // The log is not executed on top of a damaged state that the application has accepted.
+    let mut damaged = state.clone();
+    *damaged.last_mut().unwrap() ^= 1;
+    logged.put(&path("3.codex"), &damaged);
+    let app = App { refuse_nothing: true, ignore_errors: true, ..App::default() };
+    let error = start_with(&logged, &settings(), app).0.unwrap_err();
     assert!(matches!(*error.reason, RestoreReason::LoadRefused), "{error}");
 }
 

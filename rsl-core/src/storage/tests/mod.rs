@@ -140,6 +140,8 @@ struct App {
     loads: Vec<Option<u64>>,
     refuse_loads: usize,
     refuse_nothing: bool,
+    /// Accepts a checkpoint although a read failed.
+    ignore_errors: bool,
     /// Asks for a checkpoint at this decree.
     save_at: Option<u64>,
     save_answer: Option<SaveAnswer>,
@@ -155,7 +157,7 @@ impl RestoreTarget for App {
             return false;
         }
         match state {
-            Some(state) => state.read_to_end(&mut self.state).is_ok(),
+            Some(state) => state.read_to_end(&mut self.state).is_ok() || self.ignore_errors,
             None => !self.refuse_nothing,
         }
     }

@@ -67,7 +67,8 @@ fn what_checkpoints_may_look_like() {
     let disk = with_checkpoints();
     disk.put(&log_name(4), &log(&votes(4..=9)));
     let app = App { refuse_nothing: true, ..refusing(3) };
-    start_with(&disk, &settings(), app).0.unwrap_err();
+    let (restored, app) = start_with(&disk, &settings(), app);
+    assert_eq!((restored.unwrap().recovered.checkpoint, app.executed), (None, (1..=8).collect()));
 }
 
 fn engine_settings() -> Settings {

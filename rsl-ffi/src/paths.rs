@@ -1,0 +1,81 @@
+//! Paths as services write them: with backslashes on every system, and outside Windows in any encoding.
+
+use std::ffi::{CStr, CString, c_char};
+use std::path::{Path, PathBuf};
+
+use crate::guard::Fail;
+
+/// The bytes of a string.
+///
+/// # Safety
+/// `pointer` is NULL or points at a NUL-terminated string that is valid during `'a`.
+pub(crate) unsafe fn string<'a>(pointer: *const c_char) -> Result<&'a [u8], Fail> {
+    if pointer.is_null() {
+        return Err(Fail::argument("is NULL"));
+    }
+    // SAFETY: not NULL, and as the caller promises.
+    Ok(unsafe { CStr::from_ptr(pointer) }.to_bytes())
+}
+
+/// A path.
+///
+/// # Safety
+/// As [`string`].
+pub(crate) unsafe fn path(pointer: *const c_char) -> Result<PathBuf, Fail> {
+    // SAFETY: as the caller promises.
+    from_bytes(unsafe { string(pointer) }?)
+}
+
+/// The working directory. Legacy uses it as a format of `printf`, so services write `%%` for a percent sign. A directory
+/// that has both signs in its name is still found [HARD-516].
+///
+/// # Safety
+/// As [`string`].
+pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf, Fail> {
+    // SAFETY: as the caller promises.
+    let given = unsafe { string(pointer) }?;
+    let literal = from_bytes(given)?;
+    if literal.exists() {
+        return Ok(literal);
+    }
+    let mut bytes = given.iter().copied().peekable();
+    let mut formatted = Vec::new();
+    while let Some(byte) = bytes.next() {
+        formatted.push(byte);
+        bytes.next_if(|next| byte == b'%' && *next == b'%');
+    }
+    from_bytes(&formatted)
+}
+
+/// A backslash separates names, except in the part of the path that exists as it is written: a replica whose directory has
+/// a backslash in its name must not start empty in another one.
+#[cfg(unix)]
+#[expect(clippy::unnecessary_wraps, reason = "it can fail on Windows")]
+fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
+    use std::ffi::{OsStr, OsString};
+    use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+
+    let mut converted = bytes.to_vec();
+    if bytes.contains(&b'\\') {
+        let existing = Path::new(OsStr::from_bytes(bytes)).ancestors().find(|part| part.exists());
+        let rest = converted.iter_mut().skip(existing.map_or(0, |part| part.as_os_str().len()));
+        rest.filter(|byte| **byte == b'\\').for_each(|byte| *byte = b'/');
+    }
+    Ok(OsString::from_vec(converted).into())
+}
+
+#[cfg(not(unix))]
+fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
+    std::str::from_utf8(bytes).map(PathBuf::from).map_err(|_| Fail::argument("is not UTF-8"))
+}
+
+/// A path for the application. It begins with one that the application gave, so it has that encoding and no NUL.
+pub(crate) fn c_path(path: &Path) -> CString {
+    CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default()
+}
+
+/// Whether two paths mean one file.
+pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
+    let same = || Some(one.canonicalize().ok()? == other.canonicalize().ok()?);
+    one == other || same().unwrap_or(false)
+}

@@ -1,0 +1,61 @@
+//! The priority of a node, which means nothing to the library but comes back to the application [API-17].
+//!
+//! Legacy keeps it in every copy of a node in memory, and loses it in messages and files. `Node` has no such field, but its
+//! host name behaves in the same way: copies share the bytes, and a decoded node has others. So the priority belongs to the
+//! address of those bytes, as long as they live.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+static PRIORITIES: RwLock<BTreeMap<usize, u32>> = RwLock::new(BTreeMap::new());
+
+/// A host name and its NUL, which gives an empty name an address of its own, too.
+struct Name(Vec<u8>);
+
+impl AsRef<[u8]> for Name {
+    fn as_ref(&self) -> &[u8] {
+        &self.0[..self.0.len() - 1]
+    }
+}
+
+impl Drop for Name {
+    fn drop(&mut self) {
+        PRIORITIES.write().remove(&self.0.as_ptr().addr());
+    }
+}
+
+/// The host name for a node with this priority.
+pub(crate) fn attach(mut host_name: Vec<u8>, priority: u32) -> Bytes {
+    if priority == 0 {
+        return host_name.into();
+    }
+    host_name.push(0);
+    PRIORITIES.write().insert(host_name.as_ptr().addr(), priority);
+    Bytes::from_owner(Name(host_name))
+}
+
+/// The priority of the node with this host name.
+pub(crate) fn of(host_name: &Bytes) -> u32 {
+    PRIORITIES.read().get(&host_name.as_ptr().addr()).copied().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [API-17] Copies in memory keep the priority, encoded ones do not, and the last copy releases it.
+    #[test]
+    fn copies_share_the_priority() {
+        for text in ["host", ""] {
+            let name = attach(text.into(), 987_654);
+            let copy = name.clone();
+            drop(name);
+            assert_eq!((&copy[..], of(&copy)), (text.as_bytes(), 987_654));
+            assert_eq!(of(&Bytes::copy_from_slice(&copy)), 0);
+            drop(copy);
+            assert!(!PRIORITIES.read().values().any(|priority| *priority == 987_654));
+        }
+    }
+}
