@@ -827,7 +827,7 @@ rsl_status RSL_CALL rsl_machine_attempt_promotion(struct rsl_machine *machine);
 // exit policy says otherwise. Ignored unless primary, below version 5, and without a possible successor.
 rsl_status RSL_CALL rsl_machine_relinquish_primary(struct rsl_machine *machine);
 
-// Another election delay from the next deadline on; ignored outside 1..3600.
+// Another election delay from the next deadline on; 0 counts as 100 ms.
 rsl_status RSL_CALL rsl_machine_change_election_delay(struct rsl_machine *machine, uint32_t seconds);
 
 // Suspends (0) or allows saving checkpoints. Not kept over a restart.

@@ -224,6 +224,13 @@ fn nodes_come_back_as_with_legacy() {
     answers("nodes");
 }
 
+/// [API-101] [API-104] [HARD-566] The checkpoint of a bootstrap can be copied; a member without an election delay takes over,
+/// and the old primary names a primary meanwhile.
+#[test]
+fn a_member_without_delay_takes_over() {
+    answers("succession");
+}
+
 /// [API-93] [API-104] [HARD-68] [HARD-573] What a service sees during a restore and a replay; it may refuse every checkpoint; a
 /// member set that an operator has changed by one bit counts.
 #[test]

@@ -167,7 +167,7 @@ pub unsafe extern "C" fn rsl_machine_relinquish_primary(machine: *mut rsl_machin
     guard!(status, [machine = handle(machine)] { machine.machine.require(Replica::relinquish_primary) })
 }
 
-/// Another election delay from the next deadline on; ignored outside 1..3600.
+/// Another election delay from the next deadline on; 0 counts as 100 ms.
 ///
 /// # Safety
 /// `machine` is a handle.

@@ -356,7 +356,8 @@ private:
         std::vector<RSLib::ReplicaHealth> found(4);
         unsigned short needed = 0;
         while ((needed = m_machine.GetReplicasInformation(static_cast<unsigned short>(found.size()), found.data())) != 0) {
-            found.resize(needed);
+            // The result counts the peers only.
+            found.resize(needed + 1u);
         }
         size_t count = 0;
         while (count < found.size() && found[count].m_memberId[0] != '\0') {

@@ -15,7 +15,9 @@ class Observer : public Service {
 public:
     Observer() : candidate(true), refusesLoads(false), config(TestConfig("data")) { config.m_addMemberIdToWorkingDir = true; }
 
-    bool candidate, refusesLoads;
+    std::atomic<bool> candidate;
+    bool refusesLoads;
+    std::string copiedFile;
     RSLConfigParam config;
     std::function<void()> onLoad, onAfter;
     std::function<void(char*, size_t)> onExecute;
@@ -82,6 +84,10 @@ protected:
             onAfter();
         }
         afters++;
+    }
+    void StateCopied(unsigned long long, const char* fileName, void*) override {
+        copiedFile = fileName == NULL ? "none" : fileName;
+        copied++;
     }
     using Service::CanBecomePrimary;
     bool CanBecomePrimary() override { return candidate; }
@@ -156,6 +162,35 @@ static void Nodes() {
     for (Observer& member : set) {
         member.UnloadThisOne();
     }
+}
+
+static void Succession() {
+    Observer set[2];
+    RSLNodeCollection nodes;
+    for (size_t i = 0; i < 2; i++) {
+        nodes.Append(TestNode(std::to_string(i + 1).c_str(), ports[i]));
+        set[i].candidate = i == 0;
+        set[i].config.m_electionDelaySec = 5;
+        CHECK(set[i].Initialize(&set[i].config, nodes[i], RSLProtocolVersion_6, false, SpawnThread));
+    }
+    std::atomic<int> unknown(0);
+    set[0].atStatus = [&] { unknown += set[0].Primary().m_memberIdString[0] == 0; };
+    RSLMemberSet members(nodes, NULL, 0);
+    CHECK(set[0].Bootstrap(&members, 60) == RSLSuccess);
+    set[0].Lead();
+    set[0].Execute("a");
+    CHECK(set[0].CopyStateFromReplica(NULL) == RSLSuccess && Eventually([&] { return set[0].copied == 1; }));
+    CHECK(set[0].copiedFile == "data/1/0.codex");
+
+    // Without a delay a member takes over between two heartbeats.
+    set[0].candidate = false;
+    set[1].candidate = true;
+    set[1].ChangeElectionDelay(0);
+    set[1].Lead();
+    set[1].Execute("b");
+    CHECK(Eventually([&] { return !set[0].primary; }) && unknown == 0);
+    set[0].UnloadThisOne();
+    set[1].UnloadThisOne();
 }
 
 static void Restore() {
@@ -301,7 +336,8 @@ int main(int argc, char** argv) {
     for (int i = 0; i < 3; i++) {
         ports[i] = atoi(argv[3 + i]);
     }
-    const std::map<std::string, void (*)()> parts = {{"nodes", Nodes}, {"restore", Restore}, {"requests", Requests}, {"paths", Paths}};
+    const std::map<std::string, void (*)()> parts = {
+        {"nodes", Nodes}, {"succession", Succession}, {"restore", Restore}, {"requests", Requests}, {"paths", Paths}};
     parts.at(argv[1])();
     puts("done");
     return 0;
