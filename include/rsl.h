@@ -42,7 +42,6 @@
 
 #include <exception>
 #include <limits>
-#include <map>
 #include <new>
 #include <stdexcept>
 #include <string>
@@ -475,6 +474,34 @@ private:
     rsl_node m_given;
     RSLib::RSLNode m_node;
     std::vector<char> m_cookie, m_previous;
+};
+
+// A value for each member id, which never moves. The header of std::map does not compile after some macros of services.
+template <typename T>
+class ByMember {
+public:
+    ByMember() {}
+    ~ByMember() {
+        for (size_t i = 0; i < m_entries.size(); i++) {
+            delete m_entries[i];
+        }
+    }
+
+    T& operator[](const char* member) {
+        for (size_t i = 0; i < m_entries.size(); i++) {
+            if (m_entries[i]->first == member) {
+                return m_entries[i]->second;
+            }
+        }
+        m_entries.push_back(new std::pair<std::string, T>(member, T()));
+        return m_entries.back()->second;
+    }
+
+private:
+    ByMember(const ByMember&) = delete;
+    ByMember& operator=(const ByMember&) = delete;
+
+    std::vector<std::pair<std::string, T>*> m_entries;
 };
 
 } // namespace RslDetail_
@@ -1332,9 +1359,9 @@ private:
         SpawnRoutine spawner;
         RslDetail_::Options options;
         RslDetail_::Requests requests;
-        // By member id; one map for each callback, because the two may overlap.
-        std::map<std::string, RslDetail_::Peer> senders;
-        std::map<std::string, RSLNode> resolved;
+        // One for each callback, because the two may overlap.
+        RslDetail_::ByMember<RslDetail_::Peer> senders;
+        RslDetail_::ByMember<RSLNode> resolved;
 
         RslPrivate_() : machine(NULL), spawner(NULL) {}
 

@@ -8,6 +8,8 @@
 #undef AbiFits
 #pragma push_macro("Begin")
 #undef Begin
+#pragma push_macro("ByMember")
+#undef ByMember
 #pragma push_macro("Callbacks")
 #undef Callbacks
 #pragma push_macro("Code")
@@ -502,6 +504,8 @@
 #undef m_creator
 #pragma push_macro("m_diskHangLimitSec")
 #undef m_diskHangLimitSec
+#pragma push_macro("m_entries")
+#undef m_entries
 #pragma push_macro("m_first")
 #undef m_first
 #pragma push_macro("m_given")
@@ -560,8 +564,6 @@
 #undef machine
 #pragma push_macro("majority_timeout_sec")
 #undef majority_timeout_sec
-#pragma push_macro("map")
-#undef map
 #pragma push_macro("maxSeenSeqNo")
 #undef maxSeenSeqNo
 #pragma push_macro("maxSeqNo")
@@ -682,6 +684,8 @@
 #undef pad2
 #pragma push_macro("pad3")
 #undef pad3
+#pragma push_macro("pair")
+#undef pair
 #pragma push_macro("params")
 #undef params
 #pragma push_macro("parents_a_or_null")
@@ -968,6 +972,8 @@
 #undef save_checkpoint_at
 #pragma push_macro("save_state")
 #undef save_state
+#pragma push_macro("second")
+#undef second
 #pragma push_macro("seconds")
 #undef seconds
 #pragma push_macro("self")
@@ -1322,6 +1328,7 @@
 
 #pragma pop_macro("AbiFits")
 #pragma pop_macro("Begin")
+#pragma pop_macro("ByMember")
 #pragma pop_macro("Callbacks")
 #pragma pop_macro("Code")
 #pragma pop_macro("ConsistentReadRequest")
@@ -1569,6 +1576,7 @@
 #pragma pop_macro("m_cookie")
 #pragma pop_macro("m_creator")
 #pragma pop_macro("m_diskHangLimitSec")
+#pragma pop_macro("m_entries")
 #pragma pop_macro("m_first")
 #pragma pop_macro("m_given")
 #pragma pop_macro("m_last")
@@ -1598,7 +1606,6 @@
 #pragma pop_macro("m_zeroedLog")
 #pragma pop_macro("machine")
 #pragma pop_macro("majority_timeout_sec")
-#pragma pop_macro("map")
 #pragma pop_macro("maxSeenSeqNo")
 #pragma pop_macro("maxSeqNo")
 #pragma pop_macro("max_cache_length_mb")
@@ -1659,6 +1666,7 @@
 #pragma pop_macro("pad1")
 #pragma pop_macro("pad2")
 #pragma pop_macro("pad3")
+#pragma pop_macro("pair")
 #pragma pop_macro("params")
 #pragma pop_macro("parents_a_or_null")
 #pragma pop_macro("parents_b_or_null")
@@ -1802,6 +1810,7 @@
 #pragma pop_macro("saveState")
 #pragma pop_macro("save_checkpoint_at")
 #pragma pop_macro("save_state")
+#pragma pop_macro("second")
 #pragma pop_macro("seconds")
 #pragma pop_macro("self")
 #pragma pop_macro("self_node")
