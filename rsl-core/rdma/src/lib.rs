@@ -7,6 +7,7 @@
 //! | `lane.rs` | a stream of bytes over a queue pair, with flow control |
 //! | `queue_pair.rs` | the queue pair with its completions |
 //! | `buffers.rs` | memory that the network card reads and writes |
+//! | `removal.rs` | destroys the objects of a device that may have been removed |
 //!
 //! It works on Linux, in builds with the feature `verbs`. Elsewhere [`Rdma::open`] fails with an error that says so.
 
@@ -18,6 +19,8 @@ mod device;
 mod lane;
 #[cfg(all(target_os = "linux", feature = "verbs"))]
 mod queue_pair;
+#[cfg(all(target_os = "linux", feature = "verbs"))]
+mod removal;
 
 #[cfg(not(all(target_os = "linux", feature = "verbs")))]
 #[path = "no_device.rs"]

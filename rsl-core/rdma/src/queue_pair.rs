@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsRawFd as _, RawFd};
+use std::mem::forget;
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::ptr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ use sideway::ibverbs::queue_pair::{
 
 use crate::buffers::{Buffers, LENGTH, SIZE};
 use crate::device::Port;
+use crate::removal::OnDevice;
 
 /// The number of buffers for each direction.
 pub(crate) const DEPTH: u32 = 32;
@@ -61,9 +63,9 @@ pub(crate) struct Arrived {
 #[derive(Debug)]
 pub(crate) struct QueuePair {
     // It ends before the memory that it uses.
-    pair: BasicQueuePair,
-    completions: Arc<BasicCompletionQueue>,
-    channel: Arc<CompletionChannel>,
+    pair: OnDevice<BasicQueuePair>,
+    completions: OnDevice<Arc<BasicCompletionQueue>>,
+    channel: OnDevice<Arc<CompletionChannel>>,
     /// Whether an event will be reported: the next completion causes one, or has done so already.
     is_armed: bool,
     port: (u8, u8),
@@ -83,12 +85,18 @@ impl QueuePair {
     /// Creates a queue pair that can receive as soon as it is connected.
     pub(crate) fn new(port: &Port) -> io::Result<QueuePair> {
         let channel = port.context.create_comp_channel().map_err(io::Error::other)?;
+        let channel = OnDevice::new(channel, port, close_channel);
         channel.set_nonblocking(true)?;
-        let mut queue = port.context.create_cq_builder();
-        let completions =
-            queue.setup_cqe(2 * DEPTH).setup_comp_channel(&channel, 0).build().map_err(io::Error::other)?;
+        let completions = port
+            .context
+            .create_cq_builder()
+            .setup_cqe(2 * DEPTH)
+            .setup_comp_channel(&channel, 0)
+            .build()
+            .map_err(io::Error::other)?;
+        let completions = OnDevice::new(completions, port, forget);
         let generic = GenericCompletionQueue::from(Arc::clone(&completions));
-        let mut pair = port
+        let pair = port
             .domain
             .create_qp_builder()
             .setup_qp_type(QueuePairType::ReliableConnection)
@@ -100,6 +108,7 @@ impl QueuePair {
             .setup_recv_cq(generic)
             .build()
             .map_err(io::Error::other)?;
+        let mut pair = OnDevice::new(pair, port, forget);
         let mut state = QueuePairAttribute::new();
         state
             .setup_state(QueuePairState::Init)
@@ -258,4 +267,11 @@ impl QueuePair {
         }
         self.is_armed = false;
     }
+}
+
+/// Closes the descriptor of a channel whose device is gone.
+fn close_channel(channel: Arc<CompletionChannel>) {
+    // SAFETY: the channel is never destroyed, so nothing else closes the descriptor, and its queue pair does not use it again.
+    drop(unsafe { OwnedFd::from_raw_fd(channel.as_raw_fd()) });
+    forget(channel);
 }
