@@ -1,5 +1,6 @@
 //! Bootstrap: how a replica without a configuration gets its first member set [PROTO-159..164].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -190,6 +191,7 @@ fn is_same_set(earlier: &MemberSet, proposed: &MemberSet) -> bool {
     let same = |a: &Node, b: &Node| {
         a.ip == b.ip && a.rsl_port == b.rsl_port && a.host_name.eq_ignore_ascii_case(&b.host_name)
     };
+    let by_id: BTreeMap<_, _> = proposed.nodes.iter().map(|node| (node.id, node)).collect();
     earlier.nodes.len() == proposed.nodes.len()
-        && earlier.nodes.iter().all(|old| proposed.get(old.id).is_some_and(|new| same(old, new)))
+        && earlier.nodes.iter().all(|old| by_id.get(&old.id).is_some_and(|new| same(old, new)))
 }

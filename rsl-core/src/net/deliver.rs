@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::NetStats;
 use super::connection::Closed;
-use super::peer::Peer;
+use super::peers::Peers;
 use super::tls::Session;
 use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::{Instant, MemberId};
@@ -47,7 +47,7 @@ pub(super) struct Sink<'a> {
     pub(super) origin: Origin,
     pub(super) events: &'a mut Vec<NetEvent>,
     pub(super) stats: &'a mut NetStats,
-    pub(super) peers: &'a mut [Peer],
+    pub(super) peers: &'a mut Peers,
     pub(super) configuration: u32,
     pub(super) alert_size: Option<u64>,
     /// The number of complete packets.
@@ -76,8 +76,8 @@ impl Sink<'_> {
             Ok(message) => message,
             Err(error) => {
                 stats.malformed_messages += 1;
-                match self.peers.iter_mut().find(|peer| peer.ip() == *from.address.ip()) {
-                    Some(peer) => peer.tell_undecodable(self.now, &error),
+                match self.peers.with_ip(*from.address.ip()) {
+                    Some(place) => self.peers.at(place).tell_undecodable(self.now, &error),
                     None => tracing::debug!(from = %from.address, %error, "malformed message dropped"),
                 }
                 return Ok(());
@@ -94,7 +94,7 @@ impl Sink<'_> {
             return Ok(());
         }
         stats.messages_received += 1;
-        if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node.id == member) {
+        if let Some(peer) = self.peers.member(member) {
             if peer.ip() == *from.address.ip() {
                 self.is_member = true;
                 if message.traits().is_from_member && message.header().configuration == self.configuration {

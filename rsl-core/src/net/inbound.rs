@@ -9,7 +9,6 @@ use mio::net::TcpStream;
 use super::connection::{Closed, Connection, ipv4};
 use super::connection_limits::{self, CloseReason, Held, Verdict};
 use super::deliver::{NetEvent, Sink};
-use super::peer::is_peer;
 use super::queue::SendQueue;
 use super::service::PacketService;
 use crate::engine::Direction;
@@ -64,7 +63,7 @@ impl PacketService {
             if !connection.is_readable() {
                 continue;
             }
-            if connection.is_shaking_hands() && !is_peer(&self.peers, *connection.remote.ip()) {
+            if connection.is_shaking_hands() && self.peers.with_ip(*connection.remote.ip()).is_none() {
                 if handshakes == 0 {
                     self.unfinished = true;
                     continue;

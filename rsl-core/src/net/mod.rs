@@ -11,7 +11,7 @@
 //! | `connection_limits.rs` | the limits for connections of non-members, and the report about closed ones |
 //! | `deliver.rs` | turns payloads into events |
 //! | `queue.rs` | outgoing packets |
-//! | `peer.rs` | health and outstanding packets of a peer |
+//! | `peer.rs`, `peers.rs` | health and outstanding packets of a peer |
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
 //! | [`lane`] | a faster second path, such as RDMA |
@@ -29,6 +29,7 @@ pub mod lane;
 pub mod learn;
 mod outbound;
 mod peer;
+mod peers;
 mod queue;
 mod sending;
 mod service;

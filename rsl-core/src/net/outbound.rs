@@ -7,7 +7,6 @@ use mio::net::TcpStream;
 
 use super::connection::{Closed, Connection};
 use super::deliver::{NetEvent, Sink};
-use super::peer::Peer;
 use super::queue::{Packet, SendQueue};
 use super::service::PacketService;
 use super::socket;
@@ -159,6 +158,7 @@ impl PacketService {
         if !is_call {
             self.report_unreachable(now, address, reason, events);
         }
+        self.forget_if_unused(address);
     }
 
     fn report_unreachable(
@@ -168,21 +168,23 @@ impl PacketService {
         reason: &Closed,
         events: &mut Vec<NetEvent>,
     ) {
-        for peer in self.peers.iter_mut().filter(|peer| peer.address() == Some(address)) {
+        for place in self.peers.with_address(address).collect::<Vec<_>>() {
+            let peer = self.peers.at(place);
             if peer.report_unreachable(now) {
                 tracing::info!(peer = %peer.node.id, %address, %reason, "no connection to a peer");
                 events.push(NetEvent::Unreachable(peer.node.id));
             }
         }
-        self.forget_unused();
     }
 
-    /// Forgets addresses that no peer uses, unless a connection or a packet remains [WIRE-17].
-    pub(super) fn forget_unused(&mut self) {
-        let used: Vec<SocketAddrV4> = self.peers.iter().filter_map(Peer::address).collect();
-        self.outbound.retain(|address, outbound| {
-            outbound.connection.is_some() || !outbound.queue.is_empty() || used.contains(address)
-        });
+    /// Forgets an address that no peer uses, unless a connection or a packet remains [WIRE-17].
+    pub(super) fn forget_if_unused(&mut self, address: SocketAddrV4) {
+        let is_idle = |outbound: &Outbound| outbound.connection.is_none() && outbound.queue.is_empty();
+        if self.outbound.get(&address).is_some_and(is_idle)
+            && self.peers.with_address(address).next().is_none()
+        {
+            self.outbound.remove(&address);
+        }
     }
 
     /// Handles the send timeouts [WIRE-23] [WIRE-24].
@@ -196,7 +198,7 @@ impl PacketService {
         for address in due {
             let packets = self.outbound.get_mut(&address).map(|out| out.queue.clear()).unwrap_or_default();
             for packet in packets {
-                let peer = self.peers.iter_mut().find(|peer| packet.owner == Some(peer.key));
+                let peer = self.peers.owner(packet.owner);
                 let late = packet.deadline <= now;
                 if late {
                     self.stats.packets_timed_out += 1;
@@ -234,7 +236,7 @@ impl PacketService {
         }
         self.stats.packets_sent += done.len() as u64;
         for packet in &done {
-            if let Some(peer) = self.peers.iter_mut().find(|peer| packet.owner == Some(peer.key)) {
+            if let Some(peer) = self.peers.owner(packet.owner) {
                 peer.sent(now);
             }
         }

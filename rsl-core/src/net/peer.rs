@@ -16,7 +16,7 @@ const BACK_OFF: Duration = Duration::from_millis(500);
 const REPORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of a peer record. A new record never gets the packets of an earlier one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PeerKey(pub(super) u64);
 
 /// Why a broadcast skips a peer.
@@ -28,11 +28,6 @@ pub(super) enum Skip {
     Busy,
     /// The peer is marked failed and was tried recently [HARD-25].
     Failed,
-}
-
-/// Whether a member has this address.
-pub(super) fn is_peer(peers: &[Peer], ip: Ipv4Addr) -> bool {
-    peers.iter().any(|peer| peer.ip() == ip)
 }
 
 /// The health of a peer for operators.
@@ -113,6 +108,11 @@ impl Peer {
     /// Its IP address; 0.0.0.0 means unresolved.
     pub(super) fn ip(&self) -> Ipv4Addr {
         self.ip
+    }
+
+    /// The port for its packets, configured or resolved.
+    pub(super) fn port(&self) -> u16 {
+        self.port
     }
 
     /// The port where it serves its log, configured or resolved [API-94].

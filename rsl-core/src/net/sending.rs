@@ -32,7 +32,7 @@ impl PacketService {
                     self.send_request(now, index, frame.clone());
                 }
             }
-            Destination::Peer(member) => match self.peers.iter().position(|peer| peer.node.id == member) {
+            Destination::Peer(member) => match self.peers.place(member) {
                 Some(index) => self.send_request(now, index, frame),
                 None => self.stats.requests_skipped += 1,
             },
@@ -51,7 +51,7 @@ impl PacketService {
 
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame) {
         let settings = &self.settings;
-        let peer = &mut self.peers[index];
+        let peer = self.peers.at(index);
         match peer.may_send(now, settings.max_outstanding) {
             Ok(address) => {
                 peer.submitted(now);

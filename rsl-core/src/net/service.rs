@@ -15,7 +15,8 @@ use super::deliver::{Announced, NetEvent};
 use super::inbound::Inbound;
 use super::lane::{LaneKind, Lanes};
 use super::outbound::Outbound;
-use super::peer::{Peer, PeerKey, is_peer};
+use super::peer::{Peer, PeerKey};
+use super::peers::Peers;
 use super::queue::Frame;
 use super::socket::{self, Service};
 use super::tls::{Mode, Tls};
@@ -60,7 +61,7 @@ pub struct PacketService {
     pub(super) inbound_addresses: BTreeMap<SocketAddrV4, usize>,
     pub(super) outbound: BTreeMap<SocketAddrV4, Outbound>,
     pub(super) outbound_tokens: BTreeMap<usize, SocketAddrV4>,
-    pub(super) peers: Vec<Peer>,
+    pub(super) peers: Peers,
     pub(super) configuration: u32,
     pub(super) elsewhere: BTreeMap<MemberId, Ipv4Addr>,
     pub(super) next_peer: u64,
@@ -131,7 +132,7 @@ impl PacketService {
             inbound_addresses: BTreeMap::new(),
             outbound: BTreeMap::new(),
             outbound_tokens: BTreeMap::new(),
-            peers: Vec::new(),
+            peers: Peers::default(),
             configuration: 0,
             elsewhere: BTreeMap::new(),
             next_peer: 1,
@@ -195,26 +196,32 @@ impl PacketService {
     /// counters and resolved address; all others start with a new record [PROTO-158].
     pub fn set_peers(&mut self, configuration: u32, peers: &[Node]) {
         self.configuration = configuration;
-        let mut old = std::mem::take(&mut self.peers);
+        let mut old = std::mem::take(&mut self.peers).into_map();
         for node in peers {
-            let peer = match old.iter().position(|peer| peer.node == *node) {
-                Some(known) => old.swap_remove(known),
+            let peer = match old.remove(&node.id).filter(|peer| peer.node == *node) {
+                Some(known) => known,
                 None => Peer::new(self.new_key(), node.clone()),
             };
             self.peers.push(peer);
         }
-        self.forget_unused();
+        for address in self.outbound.keys().copied().collect::<Vec<_>>() {
+            self.forget_if_unused(address);
+        }
     }
 
     /// Sets the resolved address and learn port of a peer [WIRE-4] [API-94]. Unknown members are ignored.
     pub fn set_address(&mut self, member: MemberId, address: SocketAddrV4, learn_port: u16) {
-        let key = self.new_key();
-        if let Some(peer) = self.peers.iter_mut().find(|peer| peer.node.id == member)
-            && peer.resolved(key, address, learn_port)
-        {
+        let Some(place) = self.peers.place(member) else { return };
+        let (key, old) = (self.new_key(), self.peers[place].address());
+        if self.peers.resolve(place, key, address, learn_port) {
             tracing::info!(peer = %member, %address, "the address of a peer was resolved");
+            old.into_iter().for_each(|old| self.forget_if_unused(old));
         }
-        self.forget_unused();
+    }
+
+    /// The configured entry of a peer.
+    pub(crate) fn node(&self, member: MemberId) -> Option<&Node> {
+        self.peers.place(member).map(|place| &self.peers[place].node)
     }
 
     /// Sets the announcement that all further messages carry if they can [V7-1]. `greeting`, a StatusQuery, becomes
@@ -363,6 +370,6 @@ impl PacketService {
     }
 
     pub(super) fn is_peer(&self, ip: Ipv4Addr) -> bool {
-        is_peer(&self.peers, ip)
+        self.peers.with_ip(ip).is_some()
     }
 }

@@ -234,6 +234,7 @@ impl<C: Consensus> Driver<C> {
 
     /// Handles the messages of other threads.
     fn read_mailbox(&mut self) -> Option<StopReason> {
+        let mut has_resolved = false;
         for note in self.shared.mailbox.take() {
             match note {
                 LoopMessage::Input(input) => {
@@ -254,9 +255,7 @@ impl<C: Consensus> Driver<C> {
                     if let Some(identity) = &mut self.identity {
                         identity.moved(node.id, node.rsl_port);
                     }
-                    let mut primary = self.shared.current_primary.lock();
-                    *primary = primary.as_ref().and_then(|primary| self.node(primary.id));
-                    self.inputs.push(Input::Links(self.net.links()));
+                    has_resolved = true;
                 }
                 LoopMessage::Identity(file) => {
                     self.identity_stored(self.shared.clock.now(), file.map(|file| *file))
@@ -293,6 +292,12 @@ impl<C: Consensus> Driver<C> {
                 LoopMessage::Stop(reason) => return Some(reason),
             }
         }
+        if has_resolved {
+            let mut primary = self.shared.current_primary.lock();
+            *primary = primary.as_ref().and_then(|primary| self.node(primary.id));
+            // Once for all, because the list has an entry for each member.
+            self.inputs.push(Input::Links(self.net.links()));
+        }
         None
     }
 
@@ -325,7 +330,7 @@ impl<C: Consensus> Driver<C> {
                     }
                 }
                 NetEvent::Unreachable(member) => {
-                    if let Some(node) = self.members.members.get(member) {
+                    if let Some(node) = self.net.node(member) {
                         self.resolver.want(node.clone());
                     }
                 }

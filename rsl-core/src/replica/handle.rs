@@ -1,5 +1,6 @@
 //! The handle of a replica. The application calls it from any thread.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -175,8 +176,9 @@ impl Replica {
             return Err(Refused::InvalidParameter);
         }
         let (number, present) = self.configuration();
+        let present: BTreeSet<MemberId> = present.nodes.iter().map(|node| node.id).collect();
         let added: Vec<Node> =
-            members.nodes.iter().filter(|node| !present.contains(node.id)).cloned().collect();
+            members.nodes.iter().filter(|node| !present.contains(&node.id)).cloned().collect();
         if self.is_primary() && !added.is_empty() {
             let tls = self.shared().tls.clone();
             let answers = newcomers::ask(added, version, &tls);

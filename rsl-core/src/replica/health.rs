@@ -1,5 +1,6 @@
 //! Health of the members as a primary sees it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
@@ -43,8 +44,9 @@ impl<C: Consensus> Driver<C> {
             return Vec::new();
         }
         let times = Times { clock: self.shared.clock.now(), system: SystemTime::now() };
+        let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
         let peer = |link: crate::net::PeerHealth| {
-            let vote = status.votes.iter().find(|(id, _)| *id == link.member).map(|(_, vote)| *vote);
+            let vote = votes.get(&link.member);
             PeerHealth {
                 member: link.member,
                 is_primary: false,

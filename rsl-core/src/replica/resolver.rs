@@ -4,7 +4,7 @@
 //! connects from another address, the address that the name resolves to is used instead. This needs no configuration
 //! change [HARD-104].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,8 @@ pub(super) struct Resolver {
 #[derive(Debug, Default)]
 struct State {
     wanted: BTreeMap<MemberId, Wanted>,
+    /// The times of the attempts. An entry that differs from `wanted` is out of date.
+    attempts: BTreeSet<(Instant, MemberId)>,
     /// The peers that were resolved earlier.
     found: BTreeMap<MemberId, Found>,
     /// The peers that were resolved in this configuration, as the application returned them.
@@ -92,7 +94,13 @@ impl Resolver {
     }
 
     fn put(&self, node: Node, cause: Cause) {
-        self.state.lock().wanted.insert(node.id, Wanted { node, at: Instant::now(), cause });
+        let (mut state, at) = (self.state.lock(), Instant::now());
+        state.attempts.insert((at, node.id));
+        if let Some(old) = state.wanted.insert(node.id, Wanted { node, at, cause }).filter(|old| old.at != at)
+        {
+            state.attempts.remove(&(old.at, old.node.id));
+        }
+        drop(state);
         self.changed.notify_one();
     }
 
@@ -101,9 +109,8 @@ impl Resolver {
         let mut state = self.state.lock();
         state.wanted.clear();
         state.nodes.clear();
-        state
-            .found
-            .retain(|id, found| peers.iter().any(|peer| peer.id == *id && peer.ip == found.configured));
+        let configured: BTreeMap<MemberId, Ipv4Addr> = peers.iter().map(|peer| (peer.id, peer.ip)).collect();
+        state.found.retain(|id, found| configured.get(id) == Some(&found.configured));
         drop(state);
         for peer in peers {
             self.put(peer.clone(), Cause::Configured);
@@ -186,18 +193,24 @@ impl Resolver {
                 return Next::End;
             }
             let now = Instant::now();
-            let Some(wanted) = state.wanted.values_mut().min_by_key(|wanted| wanted.at) else {
+            let Some(&(at, member)) = state.attempts.first() else {
                 if self.changed.wait(&mut state) {
                     continue;
                 }
                 return Next::Nothing;
             };
-            if wanted.at <= now {
+            let State { wanted, attempts, .. } = &mut *state;
+            let Some(wanted) = wanted.get_mut(&member).filter(|wanted| wanted.at == at) else {
+                attempts.pop_first();
+                continue;
+            };
+            if at <= now {
+                attempts.pop_first();
+                attempts.insert((now + RETRY, member));
                 wanted.at = now + RETRY;
                 let cause = std::mem::replace(&mut wanted.cause, Cause::Unreachable);
                 return Next::Work((wanted.node.clone(), cause));
             }
-            let at = wanted.at;
             if !self.changed.wait_until(&mut state, at) {
                 return Next::Nothing;
             }
