@@ -78,7 +78,7 @@ impl Args {
     #[must_use]
     pub fn run(self) -> ExitCode {
         let result = self.check().and_then(|report| {
-            let mut out = output::Stdout;
+            let mut out = output::Lines(output::Stdout);
             if self.json {
                 writeln!(out, "{}", report.json())?
             } else {

@@ -125,7 +125,7 @@ impl Args {
         if ok && !self.dry_run {
             conversion.perform(&plan)?;
         }
-        self.report(&plan, ok && !self.dry_run, &mut output::Stdout)?;
+        self.report(&plan, ok && !self.dry_run, &mut output::Lines(output::Stdout))?;
         Ok(ok)
     }
 

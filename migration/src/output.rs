@@ -2,13 +2,16 @@
 //!
 //! `rsl inspect DIR | head -1` closes the pipe early: the rest of the output is discarded and the command keeps its exit
 //! code. Where output cannot be written for another reason, `end` names the reason and no exit code is 0.
+//!
+//! Each call prints one line, with its control characters [escaped](Escaped): ids, names and paths cannot forge lines.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rsl_core::types::Escaped;
 
 use crate::text_input;
 
@@ -26,15 +29,44 @@ enum State {
 
 static STATE: Mutex<State> = Mutex::new(State::Open);
 
-/// Standard output. Writing to it never fails; `end` reports what was lost.
+/// A writer on which each `write!` or `writeln!` is at most one line, whatever its arguments contain.
+#[derive(Debug)]
+pub(crate) struct Lines<W>(pub(crate) W);
+
+impl<W: Write> Write for Lines<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn write_fmt(&mut self, line: fmt::Arguments<'_>) -> io::Result<()> {
+        self.0.write_all(escape_line(&line.to_string()).as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Escapes a line, but not the line break at its end.
+pub(crate) fn escape_line(line: &str) -> String {
+    match line.strip_suffix('\n') {
+        Some(line) => format!("{}\n", Escaped(line)),
+        None => Escaped(line).to_string(),
+    }
+}
+
+/// Standard output. Writing to it never fails; `end` reports what was lost. It escapes all control characters but line breaks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text =
+            str::from_utf8(bytes).map(|text| text.split_inclusive('\n').map(escape_line).collect::<String>());
         let mut state = STATE.lock();
         if matches!(*state, State::Open)
-            && let Err(error) = write_all(&mut io::stdout().lock(), bytes)
+            && let Err(error) =
+                write_all(&mut io::stdout().lock(), text.as_ref().map_or(bytes, String::as_bytes))
         {
             *state = State::of(error);
         }
@@ -79,38 +111,46 @@ fn patiently<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Prints text to standard output.
+/// Prints several lines, such as a table, to standard output. The caller escapes the line breaks in what it puts there.
 pub fn print(text: impl Display) {
-    // It never fails; a text whose formatting does cannot be printed.
-    let _ = write!(Stdout, "{text}");
+    text.to_string().lines().for_each(print_line);
 }
 
 /// Prints a line to standard output.
 pub fn print_line(text: impl Display) {
-    print(format_args!("{text}\n"));
+    // It never fails.
+    let _ = writeln!(Lines(Stdout), "{text}");
 }
 
 /// Prints a line to standard error, if it can be written.
 pub fn print_error(text: impl Display) {
     // One call, so that lines of several processes do not mix. There is nobody else to tell.
-    let _ = io::stderr().write_all(format!("{text}\n").as_bytes());
+    let _ = io::stderr().write_all(format!("{}\n", Escaped(text)).as_bytes());
 }
 
 /// Prints a line of a running replica, which others may wait for. The replica lives on where it cannot be written, and tries
 /// again with the next one.
 pub fn announce(text: impl Display) {
     let mut out = io::stdout().lock();
-    let _ = out.write_all(format!("{text}\n").as_bytes()).and_then(|()| out.flush());
+    let _ = out.write_all(format!("{}\n", Escaped(text)).as_bytes()).and_then(|()| out.flush());
 }
 
 /// Prints the help, or what is wrong with the command line. Gives the exit code.
 #[must_use]
 pub fn print_usage(usage: &clap::Error) -> ExitCode {
-    let printed = usage.print();
+    let typed: Vec<String> =
+        std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    // The error quotes what was typed.
+    let printed = if usage.use_stderr() && typed.iter().any(|word| Escaped(word).to_string() != *word) {
+        print_error(usage.to_string().split("\n\n").next().unwrap_or_default());
+        Ok(())
+    } else {
+        usage.print()
+    };
     if usage.use_stderr() {
-        let typed = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-        if let Some(word) = typed.into_iter().find(|word| word.starts_with(['–', '—', '−'])) {
-            print_error(format_args!("\n{word}: {}", text_input::explain(&word).unwrap_or_default()));
+        if let Some(word) = typed.iter().find(|word| word.starts_with(['–', '—', '−'])) {
+            print_error("");
+            print_error(format_args!("{word}: {}", text_input::explain(word).unwrap_or_default()));
         }
         return ExitCode::from(u8::try_from(usage.exit_code()).unwrap_or(1));
     }

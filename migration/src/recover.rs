@@ -93,7 +93,8 @@ impl Args {
         };
         let last = best.start().accepted.decree();
         survivors.iter().for_each(|survivor| warn_about_losses(survivor, last));
-        output::print_line(format_args!("\nThe new set continues from {}.", best.path().display()));
+        output::print_line("");
+        output::print_line(format_args!("The new set continues from {}.", best.path().display()));
         output::print_line(format_args!(
             "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
              Decree {last} itself counts as accepted by the set, although it may not have been."
@@ -201,8 +202,9 @@ fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
         output::print_line(format_args!("done     {}", directory.display()));
     }
     disk.sync_dir(into)?;
+    output::print_line("");
     output::print_line(format_args!(
-        "\nCopy each directory to its machine, and start the members with their new ids and addresses. The set has the identity {set}."
+        "Copy each directory to its machine, and start the members with their new ids and addresses. The set has the identity {set}."
     ));
     Ok(true)
 }

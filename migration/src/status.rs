@@ -8,7 +8,7 @@ use comfy_table::{Table, presets};
 use migration::inspect::identity::{claim_fields, claim_text};
 use migration::output;
 use migration::tls::TlsArgs;
-use rsl_core::types::Ballot;
+use rsl_core::types::{Ballot, Escaped};
 use rsl_core::wire::StatusResponse;
 use serde_json::{Value, json};
 
@@ -65,12 +65,13 @@ impl Args {
             ]);
             let sets = sets(named.clone());
             for (name, answer) in named {
-                match answer {
-                    Ok((response, _)) => table.add_row(to_row(name, response)),
-                    Err(why) => table.add_row([name, why.as_str()]),
+                let cells = match answer {
+                    Ok((response, _)) => to_row(name, response),
+                    Err(why) => vec![name.clone(), why.clone()],
                 };
+                table.add_row(cells.into_iter().map(Escaped));
             }
-            output::print_line(&table);
+            output::print(&table);
             for (set, replicas) in sets {
                 output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
             }

@@ -30,7 +30,7 @@ impl Args {
     /// Checks. The exit code says whether something is wrong.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        match self.check(&mut output::Stdout) {
+        match self.check(&mut output::Lines(output::Stdout)) {
             Ok(true) => ExitCode::SUCCESS,
             Ok(false) => ExitCode::from(1),
             Err(error) => {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use rsl_core::replica::{LogThread, LogWork};
+use rsl_core::types::Escaped;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -56,8 +57,8 @@ pub(crate) struct Entry {
 
 /// Where entries go.
 enum Sink {
-    /// `rsl_init` was not called [API-11].
-    Stderr,
+    /// `rsl_init` was not called [API-11]. The first entry starts the thread.
+    Stderr(OnceLock<Option<LogThread<String>>>),
     /// Nowhere [API-12].
     Nowhere,
     /// To the application, which replaces files [CABI-29].
@@ -74,7 +75,7 @@ unsafe impl Send for Context {}
 // SAFETY: as above.
 unsafe impl Sync for Context {}
 
-static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr);
+static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// Nothing is logged at all.
 static SILENT: AtomicBool = AtomicBool::new(false);
@@ -123,17 +124,9 @@ fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
 /// Writes what waits. Before the process ends.
 pub(crate) fn flush() {
     // Whoever replaces the sink flushes the old one.
-    if let Some(sink) = SINK.try_read() {
-        sink.flush();
-    }
-}
-
-impl Sink {
-    fn flush(&self) {
-        if let Sink::Files(thread, _) = self {
-            thread.write(Line::flush(), Duration::ZERO);
-            thread.finish(END);
-        }
+    if let Some(Sink::Files(thread, _)) = SINK.try_read().as_deref() {
+        thread.write(Line::flush(), Duration::ZERO);
+        thread.finish(END);
     }
 }
 
@@ -145,8 +138,12 @@ pub(crate) fn uninstall() {
 fn replace(sink: Sink) {
     SILENT.store(matches!(sink, Sink::Nowhere), Ordering::Relaxed);
     let old = std::mem::replace(&mut *SINK.write(), sink);
-    old.flush();
-    drop(old);
+    match old {
+        // Closing the files writes their buffers.
+        Sink::Files(thread, _) => thread.join(END),
+        Sink::Stderr(thread) => thread.into_inner().flatten().into_iter().for_each(|thread| thread.join(END)),
+        Sink::Nowhere | Sink::Callback(..) => {}
+    }
     tracing::callsite::rebuild_interest_cache();
 }
 
@@ -154,7 +151,7 @@ fn replace(sink: Sink) {
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
     let (notify, context) = *NOTIFY.read();
     if let Some(notify) = notify {
-        let title = lasting(title);
+        let title = lasting(&Escaped(title).to_string());
         let _inside = Inside::enter();
         // SAFETY: as `rsl_init` demands; the text lives until it returns.
         unsafe { notify(context.0, level, log_id, title.as_ptr(), std::ptr::null()) };
@@ -167,15 +164,14 @@ fn deliver(entry: &Entry) {
         return;
     }
     match &*SINK.read() {
-        Sink::Stderr => {
+        Sink::Stderr(thread) => {
             let line = format!("{} {} {}", level_name(entry.level), entry.title, entry.text);
-            static THREAD: OnceLock<Option<LogThread<String>>> = OnceLock::new();
             let write = |work: LogWork<String>| {
                 if let LogWork::Line(line, lost) = work {
                     error_line(&line, lost);
                 }
             };
-            match THREAD.get_or_init(|| LogThread::start(write).ok()) {
+            match thread.get_or_init(|| LogThread::start(write).ok()) {
                 Some(thread) => thread.write(line, PATIENCE),
                 None => error_line(&line, 0),
             }
@@ -301,10 +297,10 @@ impl Visit for Fields {
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let written = if field.name() == "message" {
-            write!(self.title, "{value:?}")
+            write!(self.title, "{}", Escaped(format_args!("{value:?}")))
         } else {
             let space = if self.text.is_empty() { "" } else { " " };
-            let value = format!("{value:?}");
+            let value = Escaped(format_args!("{value:?}")).to_string();
             write!(self.text, "{space}{}=\"{}\"", field.name(), value.trim_matches('"').replace('"', "'"))
         };
         debug_assert!(written.is_ok(), "a string takes everything");
@@ -371,6 +367,7 @@ mod tests {
         install(&params(Some(on_log)), None).unwrap();
         tracing::error!(target: "rsl_core::net::peer", peer = 3, name = "a\"b", "Connection lost, again");
         tracing::warn!("no fields");
+        tracing::warn!(id = %"a\nb", "{}", "c\x1b[2J\0");
         tracing::info!("i");
         tracing::debug!("d");
         tracing::trace!("never");
@@ -386,6 +383,7 @@ mod tests {
             [
                 "4 2 Connection lost, again [peer=\"3\" name=\"a'b\"]",
                 "3 3 no fields []",
+                r#"3 3 c\u001b[2J\u0000 [id="a\nb"]"#,
                 "1 3 i []",
                 "0 3 d []",
                 "6 3 big []",

@@ -12,6 +12,11 @@ use crate::process::copy_text;
 
 static SERVER: Mutex<Option<Server>> = Mutex::new(None);
 
+/// Ends the server, if there is one, and joins its thread [API-55].
+pub(crate) fn stop() {
+    drop(SERVER.lock().take());
+}
+
 /// The metrics of all machines in the text format of Prometheus: copied, cut to fit, NUL-terminated. Returns the full length
 /// without the NUL, which can grow from call to call. Waits at most a second for machines that are busy.
 ///

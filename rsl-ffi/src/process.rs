@@ -124,6 +124,7 @@ pub extern "C" fn rsl_shutdown() {
         if inside_callback() {
             tracing::error!("shutdown must not be called from a callback");
         } else {
+            crate::metrics::stop();
             log::uninstall();
         }
         Ok(())

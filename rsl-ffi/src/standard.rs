@@ -6,6 +6,8 @@
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rsl_core::types::Escaped;
+
 /// Lines for standard error that could not be written.
 static LOST: AtomicU64 = AtomicU64::new(0);
 
@@ -18,7 +20,8 @@ pub(crate) fn error_line(text: &str, lost: u64) {
     } else {
         format!("warning {lost} log entries could not be written and are missing here \n")
     };
-    let written = without_signal(|| io::stderr().write_all(format!("{missing}{text}\n").as_bytes()));
+    let written =
+        without_signal(|| io::stderr().write_all(format!("{missing}{}\n", Escaped(text)).as_bytes()));
     if written.is_err() {
         LOST.fetch_add(lost + 1, Ordering::Relaxed);
     }
@@ -29,7 +32,7 @@ pub(crate) fn output_line(text: &str) {
     // The line is for people who look; the log has it, too.
     let _ = without_signal(|| {
         let mut out = io::stdout().lock();
-        out.write_all(format!("{text}\n").as_bytes())?;
+        out.write_all(format!("{}\n", Escaped(text)).as_bytes())?;
         out.flush()
     });
 }

@@ -16,16 +16,16 @@ pub(crate) fn print(results: &[Measured], as_json: bool) {
         }
         return;
     }
-    output::print_line(latencies(results));
+    output::print(latencies(results));
     let checkpoints = checkpoints(results);
     if checkpoints.row_count() > 0 {
         output::print_line("While a checkpoint is saved and copied:");
-        output::print_line(&checkpoints);
+        output::print(&checkpoints);
     }
     let stages = stages(results);
     if stages.row_count() > 0 {
         output::print_line("Where the time goes on the primary, means in microseconds:");
-        output::print_line(&stages);
+        output::print(&stages);
     }
 }
 

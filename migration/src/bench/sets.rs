@@ -117,7 +117,7 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
         }));
         return Ok(());
     }
-    output::print_line(format_args!(
+    output::print(format_args!(
         "{sets} sets of {MEMBERS} in {MEMBERS} processes, one client per set\n\
          requests per second, in all   {requests:.0}\n\
          latency, mean                 {:.0} us\n\

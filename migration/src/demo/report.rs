@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
+use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
 /// The state of a replica outside the set.
@@ -117,7 +118,7 @@ impl Outcome {
         table.set_header(["replica", "role", "decree", "requests", "state hash", "checkpoint", "syncs"]);
         for replica in &self.replicas {
             table.add_row([
-                replica.id.clone(),
+                Escaped(&replica.id).to_string(),
                 replica.state.clone(),
                 replica.seq.to_string(),
                 replica.count.to_string(),
@@ -138,10 +139,10 @@ impl Outcome {
             text += &format!("kill {number}: served again after {} ms\n", failover.as_millis());
         }
         for problem in &self.problems {
-            text += &format!("PROBLEM: {problem}\n");
+            text += &format!("PROBLEM: {}\n", Escaped(problem));
         }
         if let Some(dir) = kept {
-            text += &format!("files kept in {}\n", dir.display());
+            text += &format!("files kept in {}\n", Escaped(dir.display()));
         }
         text += if self.ok() {
             "ok: all replicas agree, every acknowledged request was executed exactly once\n"

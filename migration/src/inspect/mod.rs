@@ -146,7 +146,7 @@ pub fn inspect_json<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
 /// # Errors
 /// When a file cannot be read or the output fails.
 pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Result<bool> {
-    let mut show = ShowText::new(out);
+    let mut show = ShowText::new(output::Lines(out));
     let (surveyed, mut problems) = survey(path, &mut show)?;
     if let Surveyed::Directory(dir) = &surveyed {
         problems.lines.extend(dir.without_history());
@@ -155,13 +155,15 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     let mut sound = problems.is_empty();
     if let Surveyed::Directory(dir) = &surveyed {
         if !dir.others.is_empty() {
-            writeln!(out, "other names: {}\n", dir.others.join(", "))?;
+            writeln!(out, "other names: {}", dir.others.join(", "))?;
+            writeln!(out)?;
         }
         let restart = Restart::of(dir, members)?;
         sound &= restart.succeeds();
         writeln!(out, "{IDENTITY_FILE}")?;
         identity::write_text(&restart.identity, &mut out)?;
-        writeln!(out, "restart\n{restart}")?;
+        // It has several lines, and escapes each.
+        writeln!(out.0, "restart\n{restart}")?;
     }
     write_problems(&problems, &mut out)?;
     out.flush()?;

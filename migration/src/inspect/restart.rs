@@ -9,7 +9,7 @@ use rsl_core::storage::{
     CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, RestoreSettings, Retention,
     plan,
 };
-use rsl_core::types::{Ballot, Configuration, MemberId, MemberSet, Position, ProtocolVersion};
+use rsl_core::types::{Ballot, Configuration, Escaped, MemberId, MemberSet, Position, ProtocolVersion};
 use serde_json::{Value, json};
 
 use super::app::Payload;
@@ -237,7 +237,7 @@ fn shown(ballot: Ballot) -> String {
 
 impl fmt::Display for Restart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut pair = |name: &str, value: String| writeln!(f, "  {name:<16} {value}");
+        let mut pair = |name: &str, value: String| writeln!(f, "  {name:<16} {}", Escaped(value));
         let none = || "none".to_owned();
         match self.start() {
             Ok(start) => {

@@ -171,7 +171,8 @@ impl<W: Write> Show for ShowText<W> {
 
     fn log_end(&mut self) -> io::Result<()> {
         let records = self.records;
-        writeln!(self.out, "  {records} records\n")
+        writeln!(self.out, "  {records} records")?;
+        writeln!(self.out)
     }
 
     fn checkpoint(&mut self, name: &str, view: &CheckpointView) -> io::Result<()> {
@@ -194,7 +195,8 @@ impl<W: Write> Show for ShowText<W> {
 
     fn temp(&mut self, name: &str, names: &[String]) -> io::Result<()> {
         let list = if names.is_empty() { "empty".into() } else { names.join(", ") };
-        writeln!(self.out, "{name}  {list}\n")
+        writeln!(self.out, "{name}  {list}")?;
+        writeln!(self.out)
     }
 }
 

@@ -10,6 +10,7 @@ use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table, Wrap};
+use rsl_core::types::Escaped;
 
 use super::advice::{Advice, Urgency, advice, against_swap};
 use super::history::{History, PRIMARY, SECONDARY};
@@ -63,13 +64,14 @@ fn rows(history: &History) -> Vec<(Vec<String>, Option<u32>)> {
             (cells, Some(said.role))
         }
     };
-    history.addresses.iter().zip(&now.replicas).map(row).collect()
+    let escaped = |cells: Vec<String>| cells.iter().map(|cell| Escaped(cell).to_string()).collect();
+    history.addresses.iter().zip(&now.replicas).map(row).map(|(cells, role)| (escaped(cells), role)).collect()
 }
 
 fn verdict(history: &History) -> (bool, String) {
     match against_swap(history).first() {
         None => (true, "one replica may be stopped and swapped".to_owned()),
-        Some(reason) => (false, format!("do not stop a replica now: {reason}")),
+        Some(reason) => (false, format!("do not stop a replica now: {}", Escaped(reason))),
     }
 }
 
@@ -118,7 +120,7 @@ fn line(advice: &Advice) -> Line<'_> {
         Urgency::Warning => Color::Yellow,
         Urgency::Note => Color::Reset,
     };
-    Line::styled(format!("{}: {}", advice.urgency, advice.text), Style::new().fg(colour))
+    Line::styled(format!("{}: {}", advice.urgency, Escaped(&advice.text)), Style::new().fg(colour))
 }
 
 /// The same as text, for output that is not a terminal.
@@ -131,7 +133,7 @@ pub(super) fn plain(history: &History) -> String {
     }
     let mut text = format!("{table}\n{}\n", verdict(history).1);
     for advice in advice(history) {
-        text += &format!("{}: {}\n", advice.urgency, advice.text);
+        text += &format!("{}: {}\n", advice.urgency, Escaped(&advice.text));
     }
     text
 }

@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use rsl_core::replica::{LogThread, LogWork};
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::output::escape_line;
+
 /// No line is longer.
 const LONGEST_LINE: u64 = 64 * 1024;
 
@@ -48,7 +50,7 @@ impl LogFile {
     /// Writes a line `HH:MM:SS.mmm text`, in UTC.
     pub(super) fn event(&self, text: &str) {
         if self.is_kept() {
-            self.write(&format!("{} {text}\n", time_of_day(SystemTime::now())));
+            self.write(&escape_line(&format!("{} {text}\n", time_of_day(SystemTime::now()))));
         }
     }
 }
@@ -169,7 +171,7 @@ impl<'a> MakeWriter<'a> for TraceWriter {
 
 impl Write for TraceWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.thread.write(line.to_vec(), self.patience);
+        self.thread.write(escape_line(&String::from_utf8_lossy(line)).into_bytes(), self.patience);
         Ok(line.len())
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use comfy_table::{Table, presets};
 use migration::host::Traffic;
+use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
 use super::checks::{Check, Findings, Verdict};
@@ -190,7 +191,13 @@ impl Rehearsal {
 
     /// The result for people.
     pub(super) fn text(&self, kept: Option<&Path>) -> String {
-        let mut text = format!("{}: {}\nold: {}\nnew: {}\n", self.name, self.title, self.old, self.new);
+        let mut text = format!(
+            "{}: {}\nold: {}\nnew: {}\n",
+            Escaped(&self.name),
+            Escaped(&self.title),
+            Escaped(&self.old),
+            Escaped(&self.new)
+        );
         let mut steps = Table::new();
         steps.load_preset(presets::UTF8_FULL_CONDENSED);
         steps.set_header(["step", "took", "without primary", "longest gap", "requests", ""]);
@@ -219,7 +226,7 @@ impl Rehearsal {
         ]);
         for AtEnd { side, replica } in &self.members {
             replicas.add_row([
-                replica.id.clone(),
+                Escaped(&replica.id).to_string(),
                 side.to_string(),
                 replica.version.to_string(),
                 replica.state.clone(),
@@ -255,10 +262,10 @@ impl Rehearsal {
         }
         text += &format!("{checks}\n");
         for problem in Check::ALL.into_iter().flat_map(|check| self.problems.shown(check)) {
-            text += &format!("PROBLEM: {problem}\n");
+            text += &format!("PROBLEM: {}\n", Escaped(problem));
         }
         if let Some(dir) = kept {
-            text += &format!("files kept in {}\n", dir.display());
+            text += &format!("files kept in {}\n", Escaped(dir.display()));
         }
         text += if self.ok() { "ok\n" } else { "FAILED\n" };
         text

@@ -2,6 +2,7 @@
 
 use crate::replica::reading::{HANGS, Life, Reading, read_all};
 use crate::replica::{Role, StopReason};
+use crate::types::Escaped;
 
 /// The state of all replicas of this process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,10 +23,11 @@ pub fn health() -> Health {
     }
     for reading in &readings {
         let who = format!("replica {} at {}:{}", reading.node.id, reading.node.ip, reading.node.rsl_port);
+        let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
         match state(reading) {
             State::Ready => {}
-            State::Waits(why) => health.not_ready.push(format!("{who}: {why}")),
-            State::Fails(why) => health.faults.push(format!("{who}: {why}")),
+            State::Waits(why) => health.not_ready.push(line(why)),
+            State::Fails(why) => health.faults.push(line(why)),
         }
     }
     health.not_ready.extend(health.faults.iter().cloned());

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread::Builder;
-use std::time::{Duration, Instant};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -29,6 +29,7 @@ pub enum LogWork<T> {
 pub struct LogThread<T> {
     queue: Mutex<Queue<T>>,
     progress: Arc<Progress>,
+    thread: JoinHandle<()>,
 }
 
 #[derive(Debug)]
@@ -55,8 +56,13 @@ impl<T: Send + 'static> LogThread<T> {
         let (sender, lines) = sync_channel(QUEUE);
         let progress = Arc::new(Progress::default());
         let theirs = Arc::clone(&progress);
-        Builder::new().name("rsl log lines".into()).spawn(move || run(&lines, &theirs, write))?;
-        Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress })
+        let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
+            run(&lines, &theirs, write);
+            // `write` is dropped by now, which may block too. That counts as one more line.
+            *theirs.written.lock() += 1;
+            theirs.changed.notify_all();
+        })?;
+        Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress, thread })
     }
 
     /// Queues a line and waits until it is written, for at most `patience`. It does not wait if writing already
@@ -82,18 +88,28 @@ impl<T: Send + 'static> LogThread<T> {
         let sent = self.queue.lock().sent;
         self.progress.wait(sent, patience);
     }
+
+    /// Writes the queued lines and joins the thread. If that takes longer than `patience`, the thread ends by itself later.
+    pub fn join(self, patience: Duration) {
+        let Queue { sender, sent, .. } = self.queue.into_inner();
+        drop(sender);
+        if self.progress.wait(sent + 1, patience) {
+            // The thread has printed its panic.
+            let _ = self.thread.join();
+        }
+    }
 }
 
 impl Progress {
-    fn wait(&self, number: u64, patience: Duration) {
-        let deadline = Instant::now() + patience;
+    /// Returns whether `number` lines were written in time.
+    fn wait(&self, number: u64, patience: Duration) -> bool {
         let mut written = self.written.lock();
-        while *written < number {
-            if self.changed.wait_until(&mut written, deadline).timed_out() {
-                self.hangs.store(true, Ordering::Relaxed);
-                return;
-            }
+        let is_late =
+            self.changed.wait_while_for(&mut written, |written| *written < number, patience).timed_out();
+        if is_late {
+            self.hangs.store(true, Ordering::Relaxed);
         }
+        !is_late
     }
 }
 
@@ -116,7 +132,25 @@ fn run<T>(lines: &Receiver<(T, u64)>, progress: &Progress, mut write: impl FnMut
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::mpsc::channel;
+    use std::sync::mpsc::{TryRecvError, channel};
+    use std::time::Instant;
+
+    /// After `join` the writer is gone, unless it hangs [API-55].
+    #[test]
+    fn join_waits_for_the_end_but_not_for_ever() {
+        let (seen, all) = channel();
+        let log =
+            LogThread::start(move |work| seen.send(matches!(work, LogWork::Line((), 0))).unwrap()).unwrap();
+        log.write((), Duration::ZERO);
+        log.join(Duration::MAX);
+        assert_eq!(all.try_iter().filter(|is_line| *is_line).count(), 1);
+        assert_eq!(all.try_recv(), Err(TryRecvError::Disconnected));
+
+        let (_release, held) = channel::<()>();
+        let log = LogThread::start(move |_| held.recv().unwrap_or_default()).unwrap();
+        log.write((), Duration::ZERO);
+        log.join(Duration::from_millis(10));
+    }
 
     /// A writer that hangs delays its callers only briefly. Lines that do not fit in the queue are counted
     /// [HARD-581].

@@ -7,6 +7,7 @@ mod log_limit;
 mod member_id;
 mod members;
 mod rare;
+mod text;
 mod time;
 mod version;
 
@@ -17,5 +18,6 @@ pub use log_limit::LogLimit;
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
 pub use members::{Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, Node};
 pub use rare::RareBranch;
+pub use text::Escaped;
 pub use time::Instant;
 pub use version::ProtocolVersion;

@@ -156,6 +156,8 @@ pub(super) struct Shared {
     /// The number of connections that wait for a thread.
     pub(super) waiting: AtomicUsize,
     idle: Condvar,
+    /// The threads that answer and may not have ended.
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// A connection that a thread is answering.
@@ -234,6 +236,14 @@ impl Drop for LearnServer {
         }
         let end = Instant::now() + STOP_PATIENCE;
         while !served.is_empty() && !self.shared.idle.wait_until(&mut served, end).timed_out() {}
+        let have_ended = served.is_empty();
+        drop(served);
+        if have_ended {
+            // Each has reported its panic to the source.
+            std::mem::take(&mut *self.shared.threads.lock())
+                .into_iter()
+                .for_each(|thread| drop(thread.join()));
+        }
     }
 }
 
@@ -245,6 +255,7 @@ impl Shared {
             served: Mutex::default(),
             waiting: AtomicUsize::new(0),
             idle: Condvar::new(),
+            threads: Mutex::default(),
         }
     }
 
@@ -276,12 +287,17 @@ pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     is_hosted: bool,
     body: impl FnOnce() + Send + 'static,
-    last: impl Send + 'static,
+    last: Slot,
 ) -> io::Result<()> {
     if is_hosted {
         ANSWERS.run(Box::new(reporting("rsl-learn", source, body, last)))
     } else {
-        spawn("rsl-learn", source, body, last).map(drop)
+        let shared = Arc::clone(&last.shared);
+        let thread = spawn("rsl-learn", source, body, last)?;
+        let mut threads = shared.threads.lock();
+        threads.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
+        threads.push(thread);
+        Ok(())
     }
 }
 
