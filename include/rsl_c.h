@@ -183,7 +183,7 @@ typedef struct rsl_config {
   uint32_t max_message_alert_size_mb;
   // The working directory; its parent has to exist.
   const char *working_dir;
-  // Bytes of requests that may wait; 0 = 512. MiB. Not a legacy parameter.
+  // MiB of requests that may wait, and of reads; 0 = 1024, or a quarter of ulimit -v if less. Not a legacy parameter.
   uint32_t request_queue_limit_mb;
   // 0.
   uint32_t pad0;

@@ -1,5 +1,5 @@
-//! What the system lets this process have: open files and threads. Raised where it may be, kept free for the replica's own
-//! files, and named in every error that comes of it.
+//! What the system lets this process have: open files, threads and memory. Raised where it may be, kept free for the replica's
+//! own files, and named in every error that comes of it.
 
 use std::fs::File;
 use std::io;
@@ -17,6 +17,19 @@ const FEW_FILES: u64 = 256;
 #[cfg(unix)]
 fn open_files() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
+}
+
+/// How many bytes of memory this process may map (`ulimit -v` and `-d`), if there is a limit.
+#[cfg(unix)]
+pub(crate) fn memory() -> Option<u64> {
+    use rustix::process::{Resource, getrlimit};
+    [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
+}
+
+/// How many bytes of memory this process may map: here the system does not tell.
+#[cfg(not(unix))]
+pub(crate) const fn memory() -> Option<u64> {
+    None
 }
 
 /// Descriptors that are held back, so that a log, a checkpoint or a peer's connection can be opened when all others are in

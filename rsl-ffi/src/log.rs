@@ -76,6 +76,8 @@ unsafe impl Send for Context {}
 unsafe impl Sync for Context {}
 
 static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
+/// Shared by the calls of the log callback, which may itself replace the sink.
+static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// Nothing is logged at all.
 static SILENT: AtomicBool = AtomicBool::new(false);
@@ -142,6 +144,8 @@ fn replace(sink: Sink) {
         // Closing the files writes their buffers.
         Sink::Files(thread, _) => thread.join(END),
         Sink::Stderr(thread) => thread.into_inner().flatten().into_iter().for_each(|thread| thread.join(END)),
+        // The application may free the context next, so calls in progress end first, unless this is one.
+        Sink::Callback(..) if !LOGGING.get() => drop(IN_CALLBACK.write()),
         Sink::Nowhere | Sink::Callback(..) => {}
     }
     tracing::callsite::rebuild_interest_cache();
@@ -163,7 +167,9 @@ fn deliver(entry: &Entry) {
     if LOGGING.replace(true) {
         return;
     }
-    match &*SINK.read() {
+    let _call = IN_CALLBACK.read();
+    let sink = SINK.read();
+    match &*sink {
         Sink::Stderr(thread) => {
             let line = format!("{} {} {}", level_name(entry.level), entry.title, entry.text);
             let write = |work: LogWork<String>| {
@@ -177,7 +183,10 @@ fn deliver(entry: &Entry) {
             }
         }
         Sink::Nowhere => {}
-        Sink::Callback(log, context) => to_callback(*log, *context, entry),
+        &Sink::Callback(log, context) => {
+            drop(sink);
+            to_callback(log, context, entry);
+        }
         Sink::Files(files, least) => {
             let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
             if entry.level >= from {

@@ -147,7 +147,7 @@ pub struct rsl_config {
     pub max_message_alert_size_mb: u32,
     /// The working directory; its parent has to exist.
     pub working_dir: *const c_char,
-    /// Bytes of requests that may wait; 0 = 512. MiB. Not a legacy parameter.
+    /// MiB of requests that may wait, and of reads; 0 = 1024, or a quarter of ulimit -v if less. Not a legacy parameter.
     pub request_queue_limit_mb: u32,
     /// 0.
     pub pad0: u32,

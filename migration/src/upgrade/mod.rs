@@ -140,10 +140,8 @@ impl Args {
         if self.json {
             output::print_line(serde_json::json!({ "ok": false, "error": error }));
         }
-        // An error in a plan has several lines. They are indented, so that none passes for another message.
-        for (number, line) in error.lines().enumerate() {
-            output::print_error(format_args!("{}{line}", if number == 0 { "rsl upgrade: " } else { "  " }));
-        }
+        // An error in a plan has several lines.
+        error.lines().for_each(|line| output::print_error(format_args!("rsl upgrade: {line}")));
         ExitCode::from(code)
     }
 

@@ -63,6 +63,11 @@ impl fmt::Debug for FileSystem {
     }
 }
 
+/// The limit of each queue, so that full ones leave half of a limited address space free [DEC-16].
+fn default_queue_limit(most: ByteSize) -> ByteSize {
+    crate::limits::memory().map_or(most, |memory| most.min(ByteSize::bytes(memory / 4)))
+}
+
 impl Setup {
     /// Starts the member without a member set, for a later *bootstrap*. Available from version 4 on [API-121].
     #[must_use]
@@ -81,7 +86,7 @@ impl Setup {
             zeroed_log: false,
             pipelining: false,
             repair_interval: None,
-            queue_limit: ByteSize::mib(512),
+            queue_limit: default_queue_limit(ByteSize::gib(1)),
             checkpoint_rate: ByteSize::bytes(0),
             majority_timeout: None,
             disk_hang_limit: None,
@@ -102,6 +107,7 @@ impl Setup {
     #[must_use]
     pub fn for_new_service(config: Config, node: Node) -> Setup {
         Setup::new(config, ProtocolVersion::V6, node)
+            .queue_limit(default_queue_limit(ByteSize::mib(512)))
             .reload_in_place(true)
             .accept_all_messages(true)
             .zeroed_log(true)
@@ -195,7 +201,8 @@ impl Setup {
     }
 
     /// Limits the total size of waiting requests, and separately of waiting reads [DEC-16]. One read may be as large as
-    /// this limit or the message limit, whichever is larger. Default 512 MiB.
+    /// this limit or the message limit, whichever is larger. Default 1 GiB, for a new service 512 MiB; a quarter of
+    /// `ulimit -v` if that is less.
     #[must_use]
     pub fn queue_limit(mut self, limit: ByteSize) -> Setup {
         self.queue_limit = limit;
