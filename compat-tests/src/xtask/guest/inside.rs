@@ -40,6 +40,11 @@ pub(crate) enum Role {
         /// The place in the network.
         number: u8,
     },
+    /// Two replicas with RDMA, whose card is removed.
+    Removal {
+        /// The program of the replicas.
+        rsl: PathBuf,
+    },
 }
 
 impl Role {
@@ -48,6 +53,7 @@ impl Role {
         match self {
             Role::Memory { rsl, least } => vec!["memory".into(), rsl.into(), least.to_string().into()],
             Role::Rdma { rsl, number } => vec!["rdma".into(), rsl.into(), number.to_string().into()],
+            Role::Removal { rsl } => vec!["removal".into(), rsl.into()],
         }
     }
 }
@@ -58,6 +64,7 @@ pub(crate) fn run(role: &Role) -> Result<bool> {
         Role::Memory { rsl, least } => memory(rsl, *least)?,
         Role::Rdma { rsl, number: 1 } => lead(rsl)?,
         Role::Rdma { rsl, .. } => follow(rsl)?,
+        Role::Removal { rsl } => remove_card(rsl)?,
     }
     Ok(true)
 }
@@ -207,6 +214,32 @@ fn follow(rsl: &Path) -> Result<()> {
         }
         std::thread::sleep(Duration::from_millis(200));
     }
+}
+
+/// Removes the card under load, with `c/removed_card.c`. Both replicas must continue over TCP.
+fn remove_card(rsl: &Path) -> Result<()> {
+    let members = Member::parse_list("101@10.78.0.1:20000,102@10.78.0.1:20010").expect("a valid list");
+    let mut cluster = start(rsl, &members, 0..2, Path::new(BASE), "--rdma")?;
+    let primary = cluster.wait_primary(PATIENCE, || false)?.context("no primary")?;
+    let logs: Vec<PathBuf> = cluster.hosts().iter().map(|host| host.settings().output()).collect();
+    let mut load_until = |words: &str| {
+        let end = Instant::now() + PATIENCE;
+        loop {
+            let said = logs.iter().map(fs::read_to_string).collect::<Result<Vec<String>, _>>()?;
+            ensure!(Instant::now() < end && !said.concat().contains("panicked"), "{}", said.concat());
+            if said.iter().all(|said| said.contains(words)) && load(&mut cluster, primary) > 0 {
+                return Ok(());
+            }
+            load(&mut cluster, primary);
+        }
+    };
+    load_until("packets take a lane")?;
+    fs::write("/tmp/card-removed", "")?;
+    load_until("a lane has failed")?;
+    // By now each replica has destroyed a lane.
+    load_until("a lane has failed")?;
+    println!("SERVED WITHOUT THE CARD");
+    Ok(())
 }
 
 /// The size of the files of a replica.

@@ -22,6 +22,15 @@ pub(super) fn without_symbols(program: &Path) -> Result<PathBuf> {
     Ok(copy)
 }
 
+/// Builds the library that stands for the removal of an RDMA card. Returns the variable that loads it.
+fn preload_removed_card() -> Result<String> {
+    let library = built_binary("guest", "removed_card.so");
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(root().join("compat-tests/c/removed_card.c"));
+    ensure!(compiler.status().context("cc")?.success(), "{} cannot be built", library.display());
+    Ok(format!("LD_PRELOAD={}", library.display()))
+}
+
 /// A running machine. Dropped, it loses its power.
 pub(super) struct Guest {
     name: &'static str,
@@ -37,6 +46,7 @@ impl Guest {
         let mut command = Command::new(root().join("compat-tests/toolchain/guest.sh"));
         command
             .args([name, "env", "RSL_LOG=info,rsl_core::net=debug"])
+            .args(matches!(role, Role::Removal { .. }).then(preload_removed_card).transpose()?)
             // Not `current_exe`: it names a deleted file when an earlier step has built this program again.
             .arg(without_symbols(&built_binary("debug", "xtask"))?)
             .arg("in-guest")

@@ -34,6 +34,11 @@ pub(crate) fn add_steps(steps: &mut Steps, rsl: Option<PathBuf>) {
     let rsl = || machine::without_symbols(&rsl.clone().map_or_else(super::optimised::rsl, Ok)?);
     steps.run("virtual machine: power failures with persistent memory", || lose_power(&rsl()?));
     steps.run("virtual machines: RDMA taken away", || take_rdma_away(&rsl()?));
+    steps.run("virtual machine: RDMA card removed", || {
+        let mut guest = Guest::start("first", Some(1), &Role::Removal { rsl: rsl()? })?;
+        println!("{}", guest.line("SERVED WITHOUT THE CARD", 2 * PATIENCE)?);
+        Ok(Outcome::check(true))
+    });
 }
 
 /// Takes the power at random moments under load, and looks each time whether everything acknowledged is there.
