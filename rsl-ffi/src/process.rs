@@ -266,7 +266,8 @@ pub unsafe extern "C" fn rsl_tls_set_thumbprints(
 ) -> rsl_status {
     // A text that is no UTF-8 is a malformed thumbprint, which must not leave connections in plaintext.
     guard!(status, [a = any_text_or_null(a_or_null), b = any_text_or_null(b_or_null)] {
-        let (a, b) = (a.as_deref(), b.as_deref());
+        // An empty entry of a configuration file sets no thumbprint [HARD-704].
+        let [a, b] = [a.as_deref(), b.as_deref()].map(|text| text.filter(|text| !text.is_empty()));
         Tls::process().set_thumbprints(a, b, validate_chain != 0, check_revocation != 0).map_err(refused)
     })
 }

@@ -1,38 +1,41 @@
 //! Certificates, private keys and revocation lists from files.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::pem::{self, SectionKind};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SigningKey};
-use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{TlsError, pkcs12};
+use super::formats::{self, Item, Kind};
+use super::revocation::Lists;
+use super::x509::{expiry, is_self_issued, is_signed_by, is_valid_at, parse};
+use super::{Thumbprint, TlsError};
 
 /// Where certificates are looked for if nobody says otherwise. On Windows as the legacy library does [TLS-9].
 const DEFAULT: &str = if cfg!(windows) { "winstore:LocalMachine/MY" } else { "dir:/etc/rsl/certs" };
 const WINDOWS_STORE: &str = "winstore:";
 /// Names another source.
 const VARIABLE: &str = "RSL_TLS_CERTS";
-/// Larger files hold something else.
-const MAX_FILE: u64 = 1 << 20;
+/// The revocation list of a large authority has tens of megabytes.
+const MAX_FILE: u64 = 64 << 20;
+/// A file with an unknown name is searched for revocation lists up to this size.
+const MAX_OTHER_FILE: u64 = 1 << 20;
 const MAX_FILES: usize = 1024;
-const EXTENSIONS: [&str; 8] = ["pem", "crt", "cer", "der", "key", "crl", "pfx", "p12"];
-/// The longest chain that is sent.
-const MAX_CHAIN: usize = 8;
+const EXTENSIONS: [&str; 14] =
+    ["pem", "crt", "cer", "cert", "ca-bundle", "der", "key", "p8", "pk8", "crl", "p7b", "p7c", "pfx", "p12"];
+/// The longest chain that is sent or followed, without its root.
+pub(super) const MAX_CHAIN: usize = 8;
 
 /// Where a process finds its certificates and keys.
 ///
-/// A directory can contain PEM files (`.pem`, `.crt`, `.cer`, `.key`, `.crl`), PKCS#12 files (`.pfx`, `.p12`), and certificates
-/// in DER form. A key belongs to the certificate with the same public key, whatever the files are called. Self-signed
-/// certificates without a key are trusted roots, in addition to those of the system. PKCS#12 files that cannot be opened are
-/// ignored with a warning.
+/// A directory can contain PEM, DER, PKCS#7 and PKCS#12 files with the usual extensions. A key belongs to the certificate with the
+/// same public key, whatever the files are called. Self-signed certificates are trusted as issuers, in addition to the roots of
+/// the system. Keys and certificates that cannot be used are ignored with a warning. While a revocation list cannot be used, the
+/// peers that it could name are refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CertificateSource {
@@ -40,7 +43,7 @@ pub enum CertificateSource {
     Directory(PathBuf),
     /// One PEM or PKCS#12 file: `file:/path`.
     File(PathBuf),
-    /// A certificate store of Windows: `winstore:LocalMachine/MY`. Private keys stay in it.
+    /// A certificate store of Windows: `winstore:LocalMachine/MY`. Private keys stay in it, and Windows validates chains.
     WindowsStore(String),
 }
 
@@ -64,64 +67,88 @@ impl CertificateSource {
         }
     }
 
-    fn files(&self) -> io::Result<Vec<PathBuf>> {
-        let directory = match self {
-            CertificateSource::File(path) => return Ok(vec![path.clone()]),
-            CertificateSource::WindowsStore(_) => return Ok(Vec::new()),
-            CertificateSource::Directory(path) => path,
-        };
-        let mut files = Vec::new();
-        for entry in fs::read_dir(directory)? {
-            let path = entry?.path();
-            if EXTENSIONS.contains(&extension(&path).as_str()) {
-                files.push(path);
+    /// Reads everything there is.
+    pub(super) fn read(&self) -> Result<Content, TlsError> {
+        let content = match self {
+            CertificateSource::Directory(path) => read_directory(path).map(Content::Files),
+            CertificateSource::File(path) => read_file(path, MAX_FILE).map(|bytes| {
+                Content::Files(vec![File { path: path.clone(), bytes: Ok(bytes), lists_only: false }])
+            }),
+            #[cfg(windows)]
+            CertificateSource::WindowsStore(name) => {
+                super::windows_store::Store::read(name).map(Content::Store)
             }
+            #[cfg(not(windows))]
+            CertificateSource::WindowsStore(_) => {
+                Err(io::Error::other("certificate stores exist on Windows only"))
+            }
+        };
+        content.map_err(|error| TlsError::Source { path: self.path().to_owned(), error })
+    }
+}
+
+pub(super) struct File {
+    path: PathBuf,
+    bytes: io::Result<Vec<u8>>,
+    /// Set for an unknown name in a directory: `root.pem.old` is not trusted any more.
+    lists_only: bool,
+}
+
+fn read_directory(directory: &Path) -> io::Result<Vec<File>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        // Editors, copying programs and macOS keep data of their own under such names.
+        let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        let is_resource_fork =
+            path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"));
+        if path.is_dir() || is_resource_fork {
+            continue;
+        }
+        if has_known_name(&path) {
+            files.push(File { bytes: read_file(&path, MAX_FILE), path, lists_only: false });
+        } else if !is_hidden
+            && let Ok(bytes) = read_file(&path, MAX_OTHER_FILE)
+            && formats::has_list(&bytes)
+        {
+            files.push(File { path, bytes: Ok(bytes), lists_only: true });
         }
         if files.len() > MAX_FILES {
             return Err(io::Error::other(format!("more than {MAX_FILES} certificate files")));
         }
-        files.sort();
-        Ok(files)
     }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(files)
+}
 
-    /// Changes when a file is added, removed or written. A store of Windows is read again at the next call of a setter.
-    pub(super) fn stamp(&self) -> Vec<(PathBuf, u64, Option<SystemTime>)> {
-        let files = self.files().unwrap_or_default().into_iter();
-        let stamp = |path: PathBuf| {
-            let metadata = fs::metadata(&path).ok();
-            let length = metadata.as_ref().map_or(0, fs::Metadata::len);
-            let modified = metadata.and_then(|metadata| metadata.modified().ok());
-            (path, length, modified)
-        };
-        files.map(stamp).collect()
+fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(path)?;
+    // Reading a pipe could take for ever.
+    if !metadata.is_file() {
+        return Err(io::Error::other("not a regular file"));
     }
-
-    /// Reads everything there is.
-    pub(super) fn load(&self) -> Result<Certificates, TlsError> {
-        let failed = |path: &Path, error| TlsError::Source { path: path.to_owned(), error };
-        if let CertificateSource::WindowsStore(name) = self {
-            return load_store(name).map_err(|error| failed(self.path(), error));
-        }
-        let mut found = Found::default();
-        for path in self.files().map_err(|error| failed(self.path(), error))? {
-            match found.read(&path) {
-                // It may be another program's, with a password of its own.
-                Err(error) if matches!(self, CertificateSource::Directory(_)) && is_pkcs12(&path) => {
-                    tracing::warn!(path = %path.display(), %error, "a PKCS#12 file is ignored");
-                }
-                read => read.map_err(|error| failed(&path, error))?,
-            }
-        }
-        Ok(found.sort())
+    if metadata.len() > limit {
+        return Err(io::Error::other(format!("the file has more than {limit} bytes")));
     }
+    fs::read(path)
 }
 
 fn extension(path: &Path) -> String {
     path.extension().unwrap_or_default().to_string_lossy().to_lowercase()
 }
 
-fn is_pkcs12(path: &Path) -> bool {
-    matches!(extension(path).as_str(), "pfx" | "p12")
+fn has_known_name(path: &Path) -> bool {
+    EXTENSIONS.contains(&extension(path).as_str()) || has_name_of_list(path)
+}
+
+/// `ca.crl`, `crl.pem`, `ca-crl.der`, or `1a2b3c4d.r0` of `openssl rehash`.
+fn has_name_of_list(path: &Path) -> bool {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
+    match extension(path).as_str() {
+        "crl" => true,
+        "pem" | "der" => stem.contains("crl") && !stem.contains("key"),
+        other => other.strip_prefix('r').is_some_and(|number| number.parse::<u8>().is_ok()),
+    }
 }
 
 impl FromStr for CertificateSource {
@@ -148,14 +175,39 @@ impl FromStr for CertificateSource {
     }
 }
 
-#[cfg(windows)]
-fn load_store(name: &str) -> io::Result<Certificates> {
-    super::windows_store::load(name)
+/// The bytes of a source at one moment.
+pub(super) enum Content {
+    Files(Vec<File>),
+    #[cfg(windows)]
+    Store(super::windows_store::Store),
 }
 
-#[cfg(not(windows))]
-fn load_store(_: &str) -> io::Result<Certificates> {
-    Err(io::Error::other("certificate stores exist on Windows only"))
+impl Content {
+    /// Changes with the content. Dates and lengths of files do not: a copy can keep both, and a repair of permissions does.
+    pub(super) fn digest(&self) -> Thumbprint {
+        match self {
+            Content::Files(files) => {
+                let line = |File { path, bytes, .. }: &File| {
+                    format!("{path:?} {:?}", bytes.as_deref().map(Thumbprint::sha256))
+                };
+                Thumbprint::sha256(files.iter().map(line).collect::<String>().as_bytes())
+            }
+            #[cfg(windows)]
+            Content::Store(store) => store.digest(),
+        }
+    }
+
+    pub(super) fn decode(&self) -> Certificates {
+        match self {
+            Content::Files(files) => {
+                let mut found = Found::default();
+                files.iter().for_each(|file| found.add(file));
+                found.sort()
+            }
+            #[cfg(windows)]
+            Content::Store(store) => store.decode(),
+        }
+    }
 }
 
 /// What the source contains.
@@ -165,95 +217,80 @@ pub(super) struct Certificates {
     pub(super) own: Vec<Arc<CertifiedKey>>,
     /// Self-signed certificates of others.
     pub(super) roots: Vec<CertificateDer<'static>>,
+    /// Self-signed certificates whose keys are here. That makes none of them a trusted certificate of a peer.
+    pub(super) own_roots: Vec<CertificateDer<'static>>,
     /// All other certificates, which may sign those of peers.
     pub(super) intermediates: Vec<CertificateDer<'static>>,
-    pub(super) revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) lists: Lists,
+    /// The files with keys or certificates that cannot be used, and why.
+    pub(super) ignored: Vec<String>,
+    /// Judges chains, in place of the roots and lists above.
+    #[cfg(windows)]
+    pub(super) engine: Option<rsl_windows_chain::Engine>,
 }
 
 #[derive(Default)]
 struct Found {
     certificates: Vec<CertificateDer<'static>>,
     keys: Vec<Arc<dyn SigningKey>>,
-    revoked: Vec<CertificateRevocationListDer<'static>>,
+    lists: Lists,
+    ignored: Vec<String>,
 }
 
 impl Found {
-    fn read(&mut self, path: &Path) -> io::Result<()> {
-        if fs::metadata(path)?.len() > MAX_FILE {
-            return Err(io::Error::other("the file is too large for certificates"));
+    fn add(&mut self, File { path, bytes, lists_only }: &File) {
+        let mut items = match bytes {
+            Ok(bytes) => formats::decode(path, bytes),
+            Err(error) => vec![Item::Unusable(Kind::Unknown, error.to_string())],
+        };
+        let has_list = items.iter().any(|item| matches!(item, Item::List(_)));
+        if !has_list && (extension(path) == "crl" || (items.is_empty() && has_name_of_list(path))) {
+            items.push(Item::Unusable(Kind::List, "the file has no revocation list".to_owned()));
         }
-        let bytes = plain(fs::read(path)?);
-        let mut rest = &bytes[..];
-        let mut sections = 0;
-        while let Some((kind, der)) =
-            pem::from_buf(&mut rest).map_err(|error| io::Error::other(format!("malformed PEM: {error:?}")))?
-        {
-            sections += 1;
-            let key = match kind {
-                SectionKind::Certificate => {
-                    self.add_certificate(der)?;
-                    continue;
+        // A `.der` file that is cut short may have been anything.
+        let is_cut = extension(path) == "der" && bytes.as_deref().is_ok_and(formats::is_cut_short);
+        let is_list = has_list || is_cut || has_name_of_list(path);
+        for item in items {
+            match item {
+                Item::List(list) => self.lists.usable.push(list.into()),
+                Item::Unusable(kind, reason) if kind == Kind::List || (kind == Kind::Unknown && is_list) => {
+                    self.lists.unusable.push(format!("{}: {reason}", path.display()));
                 }
-                SectionKind::Crl => {
-                    self.revoked.push(der.into());
-                    continue;
+                Item::Unusable(..) | Item::Certificate(_) | Item::Key(_) if *lists_only => {}
+                Item::Unusable(_, reason) => self.ignored.push(format!("{}: {reason}", path.display())),
+                Item::Certificate(der) if self.certificates.contains(&der) => {}
+                Item::Certificate(der) => self.certificates.push(der),
+                Item::Key(key) => {
+                    warn_if_readable_by_all(path);
+                    self.keys.push(key);
                 }
-                SectionKind::PrivateKey => PrivateKeyDer::Pkcs8(der.into()),
-                SectionKind::RsaPrivateKey => PrivateKeyDer::Pkcs1(der.into()),
-                SectionKind::EcPrivateKey => PrivateKeyDer::Sec1(der.into()),
-                _ => continue,
-            };
-            self.add_key(path, &key)?;
-        }
-        if sections == 0 && String::from_utf8_lossy(&bytes).contains("-----BEGIN ENCRYPTED PRIVATE KEY") {
-            return Err(io::Error::other("the private key is encrypted; store it without a password"));
-        }
-        // A certificate in DER form is one ASN.1 sequence, and so is a PKCS#12 file.
-        if sections == 0 && bytes.first() == Some(&0x30) {
-            if let Some(content) = pkcs12::read(&bytes, &pkcs12::password())? {
-                for key in &content.keys {
-                    self.add_key(path, key)?;
-                }
-                return content.certificates.into_iter().try_for_each(|der| self.add_certificate(der));
             }
-            self.add_certificate(bytes)?;
         }
-        Ok(())
     }
 
-    fn add_key(&mut self, path: &Path, key: &PrivateKeyDer<'_>) -> io::Result<()> {
-        warn_if_readable_by_all(path);
-        let key = any_supported_type(key)
-            .map_err(|error| io::Error::other(format!("the private key cannot be used: {error}")))?;
-        self.keys.push(key);
-        Ok(())
-    }
-
-    fn add_certificate(&mut self, der: Vec<u8>) -> io::Result<()> {
-        X509Certificate::from_der(&der)
-            .map_err(|error| io::Error::other(format!("malformed certificate: {error}")))?;
-        let certificate = CertificateDer::from(der);
-        if !self.certificates.contains(&certificate) {
-            self.certificates.push(certificate);
-        }
-        Ok(())
-    }
-
-    fn sort(self) -> Certificates {
-        let mut sorted = Certificates { revoked: self.revoked, ..Certificates::default() };
+    fn sort(mut self) -> Certificates {
+        // An issuer that was renewed with the same key is here twice, and the first one is sent.
+        let now = UnixTime::now();
+        self.certificates.sort_by_cached_key(|der| {
+            Reverse((parse(der).is_some_and(|parsed| is_valid_at(&parsed, now)), expiry(der)))
+        });
+        let mut sorted = Certificates { lists: self.lists, ignored: self.ignored, ..Certificates::default() };
         for certificate in &self.certificates {
             let Some(parsed) = parse(certificate) else { continue };
             let public = parsed.public_key().raw;
             let belongs =
                 |key: &&Arc<dyn SigningKey>| key.public_key().is_some_and(|known| known.as_ref() == public);
-            if let Some(key) = self.keys.iter().find(belongs) {
+            let key = self.keys.iter().find(belongs);
+            if let Some(key) = key {
                 let chain = chain(certificate, &self.certificates);
                 sorted.own.push(Arc::new(CertifiedKey::new(chain, Arc::clone(key))));
-            } else if parsed.subject() == parsed.issuer() {
-                sorted.roots.push(certificate.clone());
-            } else {
-                sorted.intermediates.push(certificate.clone());
             }
+            let kind = match (is_self_issued(&parsed), key) {
+                (true, None) => &mut sorted.roots,
+                (true, Some(_)) => &mut sorted.own_roots,
+                (false, _) => &mut sorted.intermediates,
+            };
+            kind.push(certificate.clone());
         }
         sorted
     }
@@ -273,30 +310,6 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
         chain.push(issuer.clone());
     }
     chain
-}
-
-pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
-}
-
-/// Whether the key of `issuer` has signed this certificate.
-pub(super) fn is_signed_by(certificate: &CertificateDer<'_>, issuer: &CertificateDer<'_>) -> bool {
-    let (Some(certificate), Some(issuer)) = (parse(certificate), parse(issuer)) else { return false };
-    certificate.issuer() == issuer.subject()
-        && certificate.verify_signature(Some(issuer.public_key())).is_ok()
-}
-
-/// PEM files that a Windows editor has saved start with a byte-order mark, or are UTF-16.
-fn plain(bytes: Vec<u8>) -> Vec<u8> {
-    let unit: Option<fn([u8; 2]) -> u16> = match bytes[..] {
-        [0xEF, 0xBB, 0xBF, ref rest @ ..] => return rest.to_vec(),
-        [0xFF, 0xFE, ..] => Some(u16::from_le_bytes),
-        [0xFE, 0xFF, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let Some(unit) = unit else { return bytes };
-    let units: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-    String::from_utf16_lossy(&units).into_bytes()
 }
 
 /// A private key that every user can read protects nothing. It is a warning and no error, because volumes of container

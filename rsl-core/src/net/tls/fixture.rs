@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
-    date_time_ymd,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason,
+    RevokedCertParams, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 
-use super::files::parse;
+use super::x509::parse;
 use super::{CertificateSource, Thumbprint, Tls};
 
 static DIRECTORIES: AtomicU64 = AtomicU64::new(0);
@@ -65,6 +65,7 @@ pub(crate) type Adjust = fn(&mut CertificateParams);
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pub(crate) der: Vec<u8>,
+    pub(crate) pem: String,
 }
 
 fn parameters(name: &str) -> CertificateParams {
@@ -76,13 +77,29 @@ fn parameters(name: &str) -> CertificateParams {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Authority {
+        Authority::build(name, None, |_| {})
+    }
+
+    /// An intermediate authority.
+    pub(crate) fn delegate(&self, name: &str, adjust: Adjust) -> Authority {
+        Authority::build(name, Some(self), adjust)
+    }
+
+    fn build(name: &str, parent: Option<&Authority>, adjust: Adjust) -> Authority {
         let mut parameters = parameters(name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        adjust(&mut parameters);
         let key = KeyPair::generate().unwrap();
-        let certificate = parameters.self_signed(&key).unwrap();
-        let der = certificate.der().to_vec();
-        Authority { issuer: Issuer::new(parameters, key), der }
+        let certificate = match parent {
+            Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
+            None => parameters.self_signed(&key).unwrap(),
+        };
+        Authority {
+            issuer: Issuer::new(parameters, key),
+            der: certificate.der().to_vec(),
+            pem: certificate.pem(),
+        }
     }
 
     pub(crate) fn thumbprint(&self) -> String {
@@ -91,20 +108,23 @@ impl Authority {
 
     /// A revocation list with this certificate, in DER form.
     pub(crate) fn revoke(&self, identity: &Identity) -> Vec<u8> {
-        let certificate = CertificateDer::from(identity.der.clone());
-        let serial_number = parse(&certificate).unwrap().raw_serial().to_vec().into();
-        let revoked = RevokedCertParams {
-            serial_number,
+        self.list(1, &[(&identity.der, RevocationReason::KeyCompromise)])
+    }
+
+    /// The revocation list of a day in January 2026, in DER form.
+    pub(crate) fn list(&self, day: u8, entries: &[(&[u8], RevocationReason)]) -> Vec<u8> {
+        let entry = |(der, reason): &(&[u8], RevocationReason)| RevokedCertParams {
+            serial_number: parse(&CertificateDer::from(*der)).unwrap().raw_serial().to_vec().into(),
             revocation_time: date_time_ymd(2026, 1, 1),
-            reason_code: None,
+            reason_code: Some(*reason),
             invalidity_date: None,
         };
         let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2026, 1, 1),
+            this_update: date_time_ymd(2026, 1, day),
             next_update: date_time_ymd(2100, 1, 1),
-            crl_number: 1.into(),
+            crl_number: u64::from(day).into(),
             issuing_distribution_point: None,
-            revoked_certs: vec![revoked],
+            revoked_certs: entries.iter().map(entry).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
         list.signed_by(&self.issuer).unwrap().der().to_vec()

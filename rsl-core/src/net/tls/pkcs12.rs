@@ -4,7 +4,7 @@ use std::io;
 
 use p12_keystore::Pkcs12Archive;
 use rustls::pki_types::PrivateKeyDer;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::asn1_rs::{Any, FromBer as _};
 
 /// The environment variable with the password of all PKCS#12 files. Without it they have none.
 const PASSWORD: &str = "RSL_TLS_PASSWORD";
@@ -19,18 +19,17 @@ pub(super) struct Content {
     pub(super) certificates: Vec<Vec<u8>>,
 }
 
-/// Reads a file in DER form. `None`: it is a certificate.
-pub(super) fn read(bytes: &[u8], password: &str) -> io::Result<Option<Content>> {
-    if X509Certificate::from_der(bytes).is_ok() {
-        return Ok(None);
-    }
+/// An archive starts with its version, 3. A key starts with 0 or 1.
+pub(super) fn is_archive(der: &[u8]) -> bool {
+    Any::from_ber(der).is_ok_and(|(_, sequence)| sequence.data.starts_with(&[2, 1, 3]))
+}
+
+pub(super) fn read(bytes: &[u8], password: &str) -> io::Result<Content> {
     let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| {
-        io::Error::other(format!(
-            "neither a certificate nor a PKCS#12 file with the password of {PASSWORD}: {error}"
-        ))
+        io::Error::other(format!("a PKCS#12 file cannot be opened with the password of {PASSWORD}: {error}"))
     })?;
-    Ok(Some(Content {
+    Ok(Content {
         keys: archive.keys.iter().map(|bag| PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())).collect(),
         certificates: archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect(),
-    }))
+    })
 }

@@ -1,16 +1,13 @@
 //! Which peers are accepted: by the thumbprint of their certificate, or by its subject and issuer [TLS-17].
 
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{
-    CertRevocationList, EndEntityCert, KeyUsage, OwnedCertRevocationList, RevocationOptionsBuilder,
-    UnknownStatusPolicy,
-};
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::X509Certificate;
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Thumbprint;
-use super::files::{Certificates, is_signed_by, parse};
-use crate::types::MemberId;
+use super::chain::Trust;
+use super::files::Certificates;
+#[cfg(windows)]
+use super::windows_store::SystemTrust;
+use super::x509::{display_names, is_signed_by, parse};
 
 /// The role of the peer in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +48,11 @@ impl Default for Rules {
 
 impl Rules {
     pub(super) fn is_empty(&self) -> bool {
-        self.thumbprints.iter().all(Option::is_none) && self.subjects.iter().all(Option::is_none)
+        !self.has_thumbprints() && self.subjects.iter().all(Option::is_none)
+    }
+
+    pub(super) fn has_thumbprints(&self) -> bool {
+        self.thumbprints.iter().any(Option::is_some)
     }
 }
 
@@ -59,53 +60,72 @@ impl Rules {
 #[derive(Debug)]
 pub(in crate::net) struct Policy {
     pub(super) rules: Rules,
-    anchors: Vec<TrustAnchor<'static>>,
-    issuers: Vec<CertificateDer<'static>>,
-    revoked: Vec<CertRevocationList<'static>>,
+    validator: Validator,
+}
+
+/// Who knows issuers and validates chains.
+#[derive(Debug)]
+enum Validator {
+    Files(Trust),
+    #[cfg(windows)]
+    Windows(SystemTrust),
 }
 
 impl Policy {
     pub(super) fn new(rules: Rules, certificates: &Certificates) -> Policy {
-        let mut roots = certificates.roots.clone();
-        if rules.validate_chain {
-            let system = rustls_native_certs::load_native_certs();
-            for error in &system.errors {
-                tracing::debug!(%error, "a trusted root of the system cannot be read");
-            }
-            roots.extend(system.certs);
-        }
-        let anchor = |root: &CertificateDer<'static>| {
-            webpki::anchor_from_trusted_cert(root).ok().map(|anchor| anchor.to_owned())
-        };
-        let list = |list: &rustls::pki_types::CertificateRevocationListDer<'static>| {
-            OwnedCertRevocationList::from_der(list)
-                .inspect_err(|error| tracing::warn!(%error, "a revocation list cannot be used"))
-                .ok()
-                .map(CertRevocationList::from)
-        };
-        Policy {
-            anchors: roots.iter().filter_map(anchor).collect(),
-            issuers: certificates.intermediates.iter().chain(&certificates.roots).cloned().collect(),
-            revoked: certificates.revoked.iter().filter_map(list).collect(),
-            rules,
-        }
+        Policy::with_system_roots(rules, certificates, system_roots)
     }
 
-    /// Returns the rule that accepts the certificate, or why none does [TLS-17].
+    pub(super) fn with_system_roots(
+        rules: Rules,
+        certificates: &Certificates,
+        system: impl FnOnce() -> Vec<CertificateDer<'static>>,
+    ) -> Policy {
+        #[cfg(windows)]
+        if let Some(engine) = &certificates.engine {
+            return Policy { rules, validator: Validator::Windows(SystemTrust::new(engine.clone())) };
+        }
+        // Peers do not send their root, and it may be the issuer that a subject asks for.
+        let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
+        let roots = if needs_roots { system() } else { Vec::new() };
+        Policy { rules, validator: Validator::Files(Trust::new(certificates, roots)) }
+    }
+
+    /// Returns the rule that accepts the certificate, or why none does. `sent`: the other certificates of the peer [TLS-17].
     pub(super) fn judge(
         &self,
         certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
+        sent: &[CertificateDer<'_>],
         role: PeerRole,
         now: UnixTime,
     ) -> Result<&'static str, String> {
-        let thumbprint = Thumbprint::sha1(certificate);
-        if let Err(error) = self.check_chain(certificate, chain, role, now) {
-            if self.rules.validate_chain {
-                return Err(format!("certificate {thumbprint}: its chain is not trusted: {error}"));
-            }
-            tracing::debug!(%thumbprint, %error, "chain of a TLS peer ignored, as the settings say");
+        // The rules come first, so that no chain is validated for a stranger.
+        let rule = self.rule_for(certificate, sent, role, now)?;
+        if self.rules.validate_chain {
+            let check_revocation = self.rules.check_revocation;
+            let validated = match &self.validator {
+                Validator::Files(trust) => trust.validate(certificate, sent, role, now, check_revocation),
+                #[cfg(windows)]
+                Validator::Windows(trust) => trust.validate(certificate, sent, role, now, check_revocation),
+            };
+            validated.map_err(|error| {
+                format!("certificate {}: its chain is not trusted: {error}", Thumbprint::sha1(certificate))
+            })?;
         }
+        Ok(rule)
+    }
+
+    #[cfg_attr(
+        not(windows),
+        expect(unused_variables, reason = "Windows finds an issuer for a role and a time")
+    )]
+    fn rule_for(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<&'static str, String> {
         if self.rules.consider_thumbprints {
             for (own, rule) in self.rules.thumbprints.iter().zip(["thumbprint A", "thumbprint B"]) {
                 if own.is_some_and(|own| own.names(certificate)) {
@@ -114,98 +134,35 @@ impl Policy {
             }
         }
         let Some(parsed) = parse(certificate) else { return Err("malformed certificate".to_owned()) };
-        let subject = display_name(&parsed).unwrap_or_default();
+        let (thumbprint, subjects) = (Thumbprint::sha1(certificate), display_names(&parsed));
+        let mut reason = "matches no configured thumbprint or subject";
         for (rule, name) in self.rules.subjects.iter().zip(["subject A", "subject B"]) {
-            if let Some(rule) = rule
-                && rule.subject == subject
-                && self.is_issued_by(certificate, chain, &rule.issuers)
-            {
+            let Some(rule) = rule.as_ref().filter(|rule| subjects.contains(&rule.subject)) else { continue };
+            let is_listed = |issuer: &[u8]| {
+                issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
+            };
+            // A certificate names its issuer, but only the signature proves it [TLS-18] [HARD-714].
+            let is_issued = match &self.validator {
+                Validator::Files(trust) => (sent.iter().chain(trust.issuers_of(&parsed)))
+                    .any(|issuer| is_listed(issuer) && is_signed_by(certificate, issuer)),
+                #[cfg(windows)]
+                Validator::Windows(trust) => {
+                    trust.issuer(certificate, sent, role, now).is_some_and(|issuer| is_listed(&issuer))
+                }
+            };
+            if is_issued {
                 return Ok(name);
             }
+            reason = "has a configured subject, but no listed issuer that is known here has signed it";
         }
-        Err(format!("certificate {thumbprint} of {subject:?} matches no configured thumbprint or subject"))
-    }
-
-    /// Whether one of these certificates has signed `certificate`. Its text names an issuer, but only the signature proves
-    /// it [TLS-18] [HARD-714].
-    fn is_issued_by(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        issuers: &[Thumbprint],
-    ) -> bool {
-        let known = chain.iter().chain(&self.issuers);
-        known
-            .filter(|issuer| *issuer != certificate && issuers.iter().any(|named| named.names(issuer)))
-            .any(|issuer| is_signed_by(certificate, issuer))
-    }
-
-    /// Checks trust, time, purpose and revocation. Missing revocation information is no error [TLS-19].
-    fn check_chain(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        role: PeerRole,
-        now: UnixTime,
-    ) -> Result<(), webpki::Error> {
-        let intermediates: Vec<CertificateDer<'_>> =
-            chain.iter().chain(&self.issuers).map(|der| CertificateDer::from(&der[..])).collect();
-        let usage = match role {
-            PeerRole::Client => KeyUsage::client_auth(),
-            PeerRole::Server => KeyUsage::server_auth(),
-        };
-        let lists: Vec<&CertRevocationList<'_>> =
-            self.revoked.iter().filter(|_| self.rules.check_revocation).collect();
-        let revocation = RevocationOptionsBuilder::new(&lists)
-            .ok()
-            .map(|options| options.with_status_policy(UnknownStatusPolicy::Allow).build());
-        let certificate = EndEntityCert::try_from(certificate)?;
-        let verified = certificate.verify_for_usage(
-            webpki::ALL_VERIFICATION_ALGS,
-            &self.anchors,
-            &intermediates,
-            now,
-            usage,
-            revocation,
-            None,
-        );
-        verified.map(drop)
+        Err(format!("certificate {thumbprint} of {:?} {reason}", subjects.join(", ")))
     }
 }
 
-/// The simple display name, as Windows chooses it: common name, else unit, organization, e-mail address, the first
-/// alternative e-mail address, else the first attribute.
-pub(super) fn display_name(certificate: &X509Certificate<'_>) -> Option<String> {
-    let subject = certificate.subject();
-    let first = subject
-        .iter_common_name()
-        .chain(subject.iter_organizational_unit())
-        .chain(subject.iter_organization())
-        .chain(subject.iter_email())
-        .next();
-    if let Some(text) = first.and_then(|attribute| attribute.as_str().ok()) {
-        return Some(text.to_owned());
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    let system = rustls_native_certs::load_native_certs();
+    for error in &system.errors {
+        tracing::debug!(%error, "a trusted root of the system cannot be read");
     }
-    let names = certificate.subject_alternative_name().ok().flatten();
-    let mail = names.and_then(|names| {
-        names.value.general_names.iter().find_map(|name| match name {
-            GeneralName::RFC822Name(mail) => Some((*mail).to_owned()),
-            _ => None,
-        })
-    });
-    mail.or_else(|| subject.iter_attributes().next()?.as_str().ok().map(str::to_owned))
-}
-
-/// How an alternative name of a certificate names a member.
-const MEMBER: &str = "rsl:member:";
-
-/// The members that a certificate names, as `URI:rsl:member:ID`.
-pub(super) fn named_members(certificate: &X509Certificate<'_>) -> Vec<MemberId> {
-    let names = certificate.subject_alternative_name().ok().flatten();
-    let names = names.map(|names| &names.value.general_names[..]).unwrap_or_default();
-    let member = |name: &GeneralName<'_>| match name {
-        GeneralName::URI(name) => name.strip_prefix(MEMBER)?.parse().ok(),
-        _ => None,
-    };
-    names.iter().filter_map(member).collect()
+    system.certs
 }

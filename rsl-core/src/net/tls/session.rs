@@ -9,9 +9,9 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 use super::Tls;
-use super::files::parse;
-use super::policy::{PeerRole, Policy, named_members};
+use super::policy::{PeerRole, Policy};
 use super::switch::Mode;
+use super::x509::{named_members, parse};
 use crate::types::MemberId;
 
 /// Encrypted bytes that wait for the socket, at most.
@@ -28,6 +28,7 @@ pub(in crate::net) struct Session {
 impl Session {
     /// For a connection to `server`. `None`: without TLS.
     pub(in crate::net) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
+        tls.resume_watching();
         let Mode::Tls { client, .. } = &*tls.mode() else { return plain_or_refused(tls) };
         // An address as the name: no name is sent, and none is checked [TLS-14].
         let name = ServerName::from(IpAddr::V4(*server.ip()));
@@ -37,6 +38,7 @@ impl Session {
 
     /// For an accepted connection. `None`: without TLS.
     pub(in crate::net) fn server(tls: &Tls) -> io::Result<Option<Session>> {
+        tls.resume_watching();
         let Mode::Tls { server, .. } = &*tls.mode() else { return plain_or_refused(tls) };
         let session = ServerConnection::new(Arc::clone(server)).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))

@@ -3,21 +3,24 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, LazyLock};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rustls::sign::CertifiedKey;
+use rustls::pki_types::UnixTime;
 use rustls::{ClientConfig, ServerConfig};
 
-use super::files::{CertificateSource, Certificates, parse};
-use super::policy::{Policy, Rules, SubjectRule, display_name};
-use super::verifier::configurations;
+use super::active::Active;
+use super::files::CertificateSource;
+use super::policy::{Policy, Rules, SubjectRule};
 use super::{Thumbprint, ThumbprintError};
 
-/// How often the certificate files are looked at.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often the source is read and the own certificate is chosen.
+const REFRESH: Duration = Duration::from_secs(5);
+const WATCHER: &str = "rsl-certificates";
 
 /// Why TLS settings are refused. Those before them stay in force [TLS-7].
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +49,7 @@ pub enum TlsError {
         path: PathBuf,
         /// The thumbprints or subjects that were looked for.
         wanted: String,
-        /// The thumbprints that are there.
+        /// The thumbprints that are there, and the files that cannot be used.
         found: String,
     },
     /// The certificate or its key cannot be used.
@@ -84,6 +87,8 @@ struct Switch {
     settings: Mutex<Settings>,
     checks_members: AtomicBool,
     ends_refused: AtomicBool,
+    /// Whether the watcher was stopped, so that the next connection starts it again.
+    is_paused: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +96,10 @@ struct Settings {
     rules: Rules,
     /// `None`: the one of the environment.
     source: Option<CertificateSource>,
-    watched: bool,
+    /// `None` without TLS.
+    active: Option<Active>,
+    /// The thread that refreshes `active`. It ends when the sender is dropped.
+    watcher: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Default for Tls {
@@ -127,6 +135,7 @@ impl Tls {
             settings: Mutex::default(),
             checks_members: AtomicBool::new(false),
             ends_refused: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
         }))
     }
 
@@ -192,8 +201,9 @@ impl Tls {
     /// When TLS is on and no certificate there fits. Nothing changes then.
     pub fn set_source(&self, source: CertificateSource) -> Result<(), TlsError> {
         let mut settings = self.0.settings.lock();
-        if !settings.rules.is_empty() {
-            self.0.mode.store(Arc::new(build(&settings.rules, &source)?));
+        if settings.active.is_some() {
+            let active = Active::new(&settings.rules, source.clone(), UnixTime::now())?;
+            self.activate(&mut settings, active)?;
         }
         settings.source = Some(source);
         Ok(())
@@ -215,35 +225,39 @@ impl Tls {
         validate_chain: bool,
         check_revocation: bool,
     ) -> Result<(), TlsError> {
-        let read = |text: Option<&str>| text.map(str::parse::<Thumbprint>).transpose();
-        let thumbprints = (|| Ok::<_, ThumbprintError>([read(a)?, read(b)?]))();
+        let read = |text: Option<&str>| text.map(Thumbprint::from_setting).transpose();
         let turns_off = a.is_none() && b.is_none();
-        self.change(turns_off, |rules| {
-            Ok(Rules { thumbprints: thumbprints?, validate_chain, check_revocation, ..rules.clone() })
-        })
+        let changed = self.change(turns_off, |rules| {
+            Ok(Rules { thumbprints: [read(a)?, read(b)?], validate_chain, check_revocation, ..rules.clone() })
+        });
+        // A wrong character explains a missing certificate.
+        let malformed = [a, b].into_iter().flatten().find_map(|text| text.parse::<Thumbprint>().err());
+        changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
     /// Accepts peers whose certificate has one of two subjects and was issued by one of the listed certificates. A subject
     /// counts only together with its list of thumbprints, which semicolons separate. `consider_thumbprints`: a
     /// thumbprint of [`set_thumbprints`](Self::set_thumbprints) alone is enough, too.
     ///
+    /// Beside thumbprints that count, a malformed entry of a list is logged and left out, as the legacy library goes by the
+    /// thumbprints then [HARD-708].
+    ///
     /// # Errors
-    /// As with [`set_thumbprints`](Self::set_thumbprints).
+    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only the own certificate is missing, the subjects
+    /// are kept: thumbprints that are set next can name it [HARD-701].
     pub fn set_subjects(
         &self,
         a: Option<(&str, &str)>,
         b: Option<(&str, &str)>,
         consider_thumbprints: bool,
     ) -> Result<(), TlsError> {
-        let read = |given: Option<(&str, &str)>| {
-            let rule = |(subject, issuers): (&str, &str)| {
-                let issuers = Thumbprint::list(issuers)?;
-                Ok::<_, ThumbprintError>(SubjectRule { subject: subject.to_owned(), issuers })
+        self.change(false, |rules| {
+            let has_thumbprints = consider_thumbprints && rules.has_thumbprints();
+            let read = |given: Option<(&str, &str)>| {
+                given.map(|(subject, issuers)| subject_rule(subject, issuers, has_thumbprints)).transpose()
             };
-            given.map(rule).transpose()
-        };
-        let subjects = (|| Ok::<_, ThumbprintError>([read(a)?, read(b)?]))();
-        self.change(false, |rules| Ok(Rules { subjects: subjects?, consider_thumbprints, ..rules.clone() }))
+            Ok(Rules { subjects: [read(a)?, read(b)?], consider_thumbprints, ..rules.clone() })
+        })
     }
 
     /// Applies a change, or leaves everything as it is. `turns_off`: it also ends a refusal.
@@ -253,124 +267,111 @@ impl Tls {
         new: impl FnOnce(&Rules) -> Result<Rules, TlsError>,
     ) -> Result<(), TlsError> {
         let mut settings = self.0.settings.lock();
-        let changed = new(&settings.rules).and_then(|rules| {
-            let mode = match &settings.source {
-                _ if rules.is_empty() => Mode::Plain,
-                Some(source) => build(&rules, source)?,
-                None => build(&rules, &CertificateSource::from_environment()?)?,
-            };
-            Ok((rules, mode))
-        });
-        match changed {
-            Ok((rules, mode)) => {
-                // Clearing subjects that were never in force does not take back a wish for TLS.
-                if !(self.is_refusing() && matches!(mode, Mode::Plain) && !turns_off) {
-                    self.0.mode.store(Arc::new(mode));
-                }
-                settings.rules = rules;
-                if !settings.rules.is_empty() {
-                    self.watch(&mut settings);
-                }
-                Ok(())
+        let changed = new(&settings.rules).and_then(|mut rules| {
+            if turns_off && self.is_refusing() {
+                rules.subjects = [None, None];
             }
-            Err(error) => {
-                let in_force = self.is_enabled();
-                tracing::error!(%error, in_force, "TLS settings refused");
-                if !in_force {
-                    self.0.mode.store(Arc::new(Mode::Refused));
-                }
-                Err(error)
+            self.apply(&mut settings, rules, turns_off)
+        });
+        changed.inspect_err(|error| {
+            let in_force = self.is_enabled();
+            tracing::error!(%error, in_force, "TLS settings refused");
+            if !in_force {
+                self.0.mode.store(Arc::new(Mode::Refused));
+            }
+        })
+    }
+
+    fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
+        if rules.is_empty() {
+            // Clearing subjects that were never in force does not take back a wish for TLS.
+            if turns_off || !self.is_refusing() {
+                self.0.mode.store(Arc::new(Mode::Plain));
+            }
+            (settings.rules, settings.active) = (rules, None);
+            return Ok(());
+        }
+        if !self.is_enabled() && !rules.has_thumbprints() {
+            settings.rules = rules.clone();
+        }
+        let source = settings.source.clone().map_or_else(CertificateSource::from_environment, Ok)?;
+        self.activate(settings, Active::new(&rules, source, UnixTime::now())?)?;
+        settings.rules = rules;
+        Ok(())
+    }
+
+    fn activate(&self, settings: &mut Settings, active: Active) -> Result<(), TlsError> {
+        self.0.mode.store(Arc::new(active.mode()?));
+        settings.active = Some(active);
+        self.watch(settings);
+        Ok(())
+    }
+
+    /// Follows changes of the source, and the clock [TLS-37].
+    pub(super) fn refresh(&self, now: UnixTime) {
+        let mut settings = self.0.settings.lock();
+        let Some(active) = &mut settings.active else { return };
+        if active.refresh(now) {
+            match active.mode() {
+                Ok(mode) => self.0.mode.store(Arc::new(mode)),
+                Err(error) => tracing::error!(%error, "changed TLS certificates are not used"),
             }
         }
     }
 
-    /// Starts the thread that reads the certificates again when their files change.
     fn watch(&self, settings: &mut Settings) {
-        if settings.watched {
+        if settings.watcher.is_some() || settings.active.is_none() {
             return;
         }
-        let switch = Arc::downgrade(&self.0);
-        match std::thread::Builder::new().name("rsl-certificates".to_owned()).spawn(move || watch(&switch)) {
-            Ok(_) => settings.watched = true,
-            Err(error) => tracing::warn!(%error, "changed certificate files are not noticed"),
-        }
-    }
-}
-
-/// Ends when nobody uses the settings any more.
-fn watch(switch: &Weak<Switch>) {
-    let mut known = None;
-    while let Some(switch) = switch.upgrade() {
-        let source = switch.settings.lock().source.clone();
-        if let Some(source) = source.or_else(|| CertificateSource::from_environment().ok()) {
-            let stamp = Some(source.stamp());
-            let settings = switch.settings.lock();
-            if known.is_some() && known != stamp && !settings.rules.is_empty() {
-                match build(&settings.rules, &source) {
-                    Ok(mode) => {
-                        switch.mode.store(Arc::new(mode));
-                        tracing::info!(path = %source.path().display(), "TLS certificates were read again");
-                    }
-                    Err(error) => tracing::error!(%error, "changed certificate files are not used"),
-                }
+        let (switch, (sender, stop)) = (Arc::downgrade(&self.0), mpsc::channel());
+        let body = move || {
+            while stop.recv_timeout(REFRESH) == Err(RecvTimeoutError::Timeout) {
+                let Some(switch) = switch.upgrade() else { return };
+                Tls(switch).refresh(UnixTime::now());
             }
-            drop(settings);
-            known = stamp;
-        }
-        drop(switch);
-        std::thread::sleep(LOOK);
-    }
-}
-
-fn build(rules: &Rules, source: &CertificateSource) -> Result<Mode, TlsError> {
-    let certificates = source.load()?;
-    let own = choose(rules, &certificates).ok_or_else(|| no_certificate(rules, source, &certificates))?;
-    let expires = parse(&own.cert[0]).and_then(|parsed| {
-        let seconds = u64::try_from(parsed.validity().not_after.timestamp()).ok()?;
-        UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
-    });
-    let policy = Arc::new(Policy::new(rules.clone(), &certificates));
-    let (client, server) = configurations(own, Arc::clone(&policy))?;
-    Ok(Mode::Tls { client, server, policy: Some(policy), expires })
-}
-
-/// The certificate to show: that of thumbprint A, else B; without thumbprints that of subject A, else B [TLS-11] [DEC-8].
-pub(super) fn choose(rules: &Rules, certificates: &Certificates) -> Option<Arc<CertifiedKey>> {
-    let by_thumbprint =
-        rules.thumbprints.iter().flatten().filter_map(|thumbprint| {
-            certificates.own.iter().find(|own| thumbprint.names(&own.cert[0])).cloned()
-        });
-    let by_subject = rules.subjects.iter().flatten().filter_map(|rule| {
-        let has_subject = |own: &&Arc<CertifiedKey>| {
-            let name = parse(&own.cert[0]).and_then(|parsed| display_name(&parsed));
-            name.as_deref() == Some(&rule.subject)
         };
-        certificates.own.iter().find(has_subject).cloned()
-    });
-    let wanted: Vec<Arc<CertifiedKey>> = if rules.thumbprints.iter().any(Option::is_some) {
-        by_thumbprint.collect()
-    } else {
-        by_subject.collect()
-    };
-    let is_valid =
-        |own: &&Arc<CertifiedKey>| parse(&own.cert[0]).is_some_and(|parsed| parsed.validity().is_valid());
-    let best = wanted.iter().find(is_valid).or(wanted.first())?;
-    if !is_valid(&best) {
-        tracing::warn!(thumbprint = %Thumbprint::sha1(&best.cert[0]), "the own TLS certificate is not valid now");
+        match thread::Builder::new().name(WATCHER.to_owned()).spawn(body) {
+            Ok(thread) => settings.watcher = Some((sender, thread)),
+            Err(error) => tracing::warn!(%error, "changed and expired certificates are not noticed"),
+        }
     }
-    Some(Arc::clone(best))
+
+    /// Ends the thread that watches the certificates, and waits for it: for a process that unloads this library. The settings stay.
+    /// The next connection or change of the settings starts the thread again.
+    pub fn stop_watching(&self) {
+        // On the thread itself, the call comes from a log callback, and the settings are locked.
+        if thread::current().name() == Some(WATCHER) {
+            return;
+        }
+        let Some((sender, watcher)) = self.0.settings.lock().watcher.take() else { return };
+        self.0.is_paused.store(true, Ordering::Relaxed);
+        drop(sender);
+        if watcher.join().is_err() {
+            tracing::error!("the thread that watches the TLS certificates has panicked");
+        }
+    }
+
+    /// Catches up with what has changed since [`stop_watching`](Self::stop_watching).
+    pub(super) fn resume_watching(&self) {
+        if self.0.is_paused.load(Ordering::Relaxed) {
+            self.refresh(UnixTime::now());
+            self.0.is_paused.store(false, Ordering::Relaxed);
+            self.watch(&mut self.0.settings.lock());
+        }
+    }
 }
 
-fn no_certificate(rules: &Rules, source: &CertificateSource, certificates: &Certificates) -> TlsError {
-    let thumbprints: Vec<String> =
-        rules.thumbprints.iter().flatten().map(|thumbprint| format!("thumbprint {thumbprint}")).collect();
-    let subjects = rules.subjects.iter().flatten().map(|rule| format!("subject {:?}", rule.subject));
-    let wanted = if thumbprints.is_empty() { subjects.collect() } else { thumbprints };
-    let found: Vec<String> =
-        certificates.own.iter().map(|own| Thumbprint::sha1(&own.cert[0]).to_string()).collect();
-    TlsError::NoCertificate {
-        path: source.path().to_owned(),
-        wanted: wanted.join(" or "),
-        found: if found.is_empty() { "none".to_owned() } else { found.join(", ") },
+/// `has_thumbprints`: peers can be accepted without this rule.
+fn subject_rule(subject: &str, list: &str, has_thumbprints: bool) -> Result<SubjectRule, ThumbprintError> {
+    let mut issuers = Vec::new();
+    for entry in list.split(';') {
+        match Thumbprint::from_setting(entry) {
+            Ok(issuer) => issuers.push(issuer),
+            Err(error) if has_thumbprints => {
+                tracing::error!(%error, subject, "an issuer of a subject is left out")
+            }
+            Err(error) => return Err(error),
+        }
     }
+    Ok(SubjectRule { subject: subject.to_owned(), issuers })
 }

@@ -71,6 +71,20 @@ impl Thumbprint {
     pub fn list(text: &str) -> Result<Vec<Thumbprint>, ThumbprintError> {
         text.split(';').map(str::parse).collect()
     }
+
+    /// Reads what a service gives a setter. The legacy library takes every text of 40 or 41 bytes: it drops the 41st, such as a
+    /// line end, and reads other characters than digits as 0. So a placeholder names no certificate and does no harm [HARD-705].
+    pub(super) fn from_setting(text: &str) -> Result<Thumbprint, ThumbprintError> {
+        text.parse().or_else(|error| {
+            if !matches!(text.len(), 40 | 41) {
+                return Err(error);
+            }
+            let digit = |byte: u8| if byte.is_ascii_hexdigit() { char::from(byte) } else { '0' };
+            let thumbprint: Thumbprint = text.bytes().take(40).map(digit).collect::<String>().parse()?;
+            tracing::warn!(%error, %thumbprint, "a malformed thumbprint is read as the legacy library reads it");
+            Ok(thumbprint)
+        })
+    }
 }
 
 fn hash<const N: usize>(algorithm: &'static digest::Algorithm, bytes: &[u8]) -> [u8; N] {

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConfig, Resumption};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ServerConfig};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::Thumbprint;
 use super::policy::{PeerRole, Policy};
+use super::x509::parse;
 use crate::types::{Instant, LogLimit};
 
 /// Asks the policy about every peer, client or server.
@@ -44,6 +45,13 @@ impl Verifier {
     }
 }
 
+/// The key alone. With the whole certificate, rustls would refuse version 1 and unknown critical extensions, also where a
+/// thumbprint is all that counts [TLS-20].
+fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+    let parsed = parse(certificate).ok_or(CertificateError::BadEncoding)?;
+    Ok(parsed.public_key().raw.to_vec().into())
+}
+
 /// The part that rustls asks of both roles alike: the owner of a certificate proves that it has the key [TLS-16].
 macro_rules! signatures {
     () => {
@@ -53,8 +61,17 @@ macro_rules! signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let algorithms = &self.provider.signature_verification_algorithms;
-            verify_tls12_signature(message, certificate, signature, algorithms)
+            let key = public_key(certificate)?;
+            let key =
+                webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+            // A scheme of TLS 1.2 does not name the curve, so it has several algorithms.
+            let schemes = self.provider.signature_verification_algorithms.mapping.iter();
+            schemes
+                .filter(|(scheme, _)| *scheme == signature.scheme)
+                .flat_map(|(_, algorithms)| algorithms.iter())
+                .any(|algorithm| key.verify_signature(*algorithm, message, signature.signature()).is_ok())
+                .then(HandshakeSignatureValid::assertion)
+                .ok_or(CertificateError::BadSignature.into())
         }
 
         fn verify_tls13_signature(
@@ -64,7 +81,7 @@ macro_rules! signatures {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let algorithms = &self.provider.signature_verification_algorithms;
-            verify_tls13_signature(message, certificate, signature, algorithms)
+            verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signature, algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

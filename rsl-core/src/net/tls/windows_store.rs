@@ -1,54 +1,119 @@
-//! Certificates and keys in the stores of Windows. Keys stay there: also those that cannot be exported sign handshakes.
+//! Certificates and keys in the stores of Windows, and its chain engine. Keys stay there: also those that cannot be exported sign
+//! handshakes.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
+use parking_lot::Mutex;
+use rsl_windows_chain::{Chain, Engine, Purpose, Revocation};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::CertifiedKey;
+use rustls_cng::cert::CertContext;
 use rustls_cng::signer::CngSigningKey;
 use rustls_cng::store::{CertStore, CertStoreType};
 
-use super::files::{Certificates, is_signed_by};
+use super::Thumbprint;
+use super::files::Certificates;
+use super::policy::PeerRole;
+use crate::types::{Instant, LogLimit};
 
-/// Where Windows keeps the certificates of issuers that are no roots.
-const INTERMEDIATES: &str = "CA";
+/// The longest wait for a download, during which the thread of the handshake does nothing else. Windows completes the download
+/// afterwards and keeps the result. The lists of the own issuer are there already, from the choice of the own certificate.
+const DOWNLOAD: Duration = Duration::from_secs(2);
 
-fn open(location: CertStoreType, name: &str) -> io::Result<CertStore> {
-    CertStore::open(location, name).map_err(io::Error::other)
+/// The certificates of a store.
+pub(super) struct Store(Vec<CertContext>);
+
+impl Store {
+    /// Reads `LocalMachine/NAME` or `CurrentUser/NAME`.
+    pub(super) fn read(store: &str) -> io::Result<Store> {
+        let (location, name) = match store.split_once('/') {
+            Some(("LocalMachine", name)) => (CertStoreType::LocalMachine, name),
+            Some(("CurrentUser", name)) => (CertStoreType::CurrentUser, name),
+            _ => return Err(io::Error::other("LocalMachine/NAME or CurrentUser/NAME is expected")),
+        };
+        CertStore::open(location, name)
+            .and_then(|store| store.find_all())
+            .map(Store)
+            .map_err(io::Error::other)
+    }
+
+    pub(super) fn digest(&self) -> Thumbprint {
+        Thumbprint::sha256(&self.0.iter().map(CertContext::as_der).collect::<Vec<_>>().concat())
+    }
+
+    /// The certificates whose keys can be used. The engine finds all others.
+    pub(super) fn decode(&self) -> Certificates {
+        let own = |context: &CertContext| {
+            // Without a question to a user, whom a service does not have.
+            let key = context.acquire_key(true).and_then(CngSigningKey::new).ok()?;
+            let issuers = context.as_chain_der().unwrap_or_default().into_iter().skip(1);
+            let chain = std::iter::once(context.as_der().to_vec()).chain(issuers).map(CertificateDer::from);
+            Some(Arc::new(CertifiedKey::new(chain.collect(), Arc::new(key))))
+        };
+        let own = self.0.iter().filter_map(own).collect();
+        Certificates { own, engine: Some(Engine::default()), ..Certificates::default() }
+    }
 }
 
-/// Reads `LocalMachine/NAME` or `CurrentUser/NAME`.
-pub(super) fn load(store: &str) -> io::Result<Certificates> {
-    let unknown = || io::Error::other("LocalMachine/NAME or CurrentUser/NAME is expected");
-    let (location, name) = store.split_once('/').ok_or_else(unknown)?;
-    let location = || match location {
-        "LocalMachine" => Ok(CertStoreType::LocalMachine),
-        "CurrentUser" => Ok(CertStoreType::CurrentUser),
-        _ => Err(unknown()),
-    };
-    let mut found = Certificates::default();
-    for context in open(location()?, name)?.find_all().map_err(io::Error::other)? {
-        let certificate = CertificateDer::from(context.as_der().to_vec());
-        // Without a question to a user, whom a service does not have.
-        match context.acquire_key(true).and_then(CngSigningKey::new) {
-            Ok(key) => {
-                let chain = context.as_chain_der().unwrap_or_default().into_iter().map(CertificateDer::from);
-                let mut chain: Vec<CertificateDer<'static>> =
-                    chain.filter(|link| !is_signed_by(link, link)).collect();
-                if chain.first() != Some(&certificate) {
-                    chain.insert(0, certificate);
-                }
-                found.own.push(Arc::new(CertifiedKey::new(chain, Arc::new(key))));
+/// Judges chains as the legacy library does, with the roots, issuers and revocation lists that Windows has or fetches.
+#[derive(Debug)]
+pub(super) struct SystemTrust {
+    engine: Engine,
+    unchecked: Mutex<LogLimit<Thumbprint>>,
+}
+
+impl SystemTrust {
+    pub(super) fn new(engine: Engine) -> SystemTrust {
+        SystemTrust { engine, unchecked: Mutex::default() }
+    }
+
+    fn chain(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+        check_revocation: bool,
+    ) -> io::Result<Chain> {
+        let purpose = match role {
+            PeerRole::Client => Purpose::Client,
+            PeerRole::Server => Purpose::Server,
+        };
+        let (sent, now) = (sent.iter().map(|der| &der[..]), Duration::from_secs(now.as_secs()));
+        self.engine.chain(certificate, sent, purpose, now, check_revocation, DOWNLOAD)
+    }
+
+    /// The certificate that has signed this one.
+    pub(super) fn issuer(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Option<Vec<u8>> {
+        self.chain(certificate, sent, role, now, false).ok()?.issuer()
+    }
+
+    /// Checks trust, time, purpose and revocation. A list that cannot be fetched is a warning [TLS-19].
+    pub(super) fn validate(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+        check_revocation: bool,
+    ) -> Result<(), String> {
+        let chain = self.chain(certificate, sent, role, now, check_revocation);
+        if chain.and_then(|chain| chain.validate()).map_err(|error| error.to_string())? == Revocation::Unknown
+        {
+            let (thumbprint, now) =
+                (Thumbprint::sha1(certificate), Instant(0) + Duration::from_secs(now.as_secs()));
+            if self.unchecked.lock().allows(now, thumbprint).is_some() {
+                tracing::warn!(%thumbprint, "Windows has no revocation information about a TLS certificate");
             }
-            Err(_) => found.intermediates.push(certificate),
         }
+        Ok(())
     }
-    // Roots come from the system's own store with every check of a chain.
-    if let Ok(issuers) =
-        open(location()?, INTERMEDIATES).and_then(|store| store.find_all().map_err(io::Error::other))
-    {
-        let issuers = issuers.iter().map(|context| CertificateDer::from(context.as_der().to_vec()));
-        found.intermediates.extend(issuers);
-    }
-    Ok(found)
 }

@@ -2,6 +2,7 @@
 
 mod late;
 mod once;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

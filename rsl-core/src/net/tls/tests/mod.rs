@@ -1,13 +1,87 @@
 //! Tests of settings, files and policy. Connections are tested with the packet service and the learn port.
 
+#[cfg(unix)]
+mod openssl;
 mod policy;
+mod renewal;
+mod revocation;
+#[cfg(windows)]
+mod windows;
+
+use std::collections::VecDeque;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::fixture::{Authority, Identity, Place};
 #[cfg(unix)]
 use super::pkcs12;
-use super::policy::Rules;
-use super::switch::choose;
-use super::{CertificateSource, Thumbprint, Tls};
+use super::{CertificateSource, Session, Tls};
+
+/// Bytes from one end to the other.
+#[derive(Default)]
+struct Pipe {
+    arrived: VecDeque<u8>,
+    left: Vec<u8>,
+}
+
+impl Read for Pipe {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.arrived.is_empty() {
+            Err(io::ErrorKind::WouldBlock.into())
+        } else {
+            self.arrived.read(buffer)
+        }
+    }
+}
+
+impl Write for Pipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.left.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A whole handshake in memory.
+fn connect(client: &Tls, server: &Tls) -> io::Result<()> {
+    let mut client = Session::client(client, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1))?.unwrap();
+    let mut server = Session::server(server)?.unwrap();
+    let (mut near, mut far) = (Pipe::default(), Pipe::default());
+    for _ in 0..10 {
+        client.handshake(&mut near)?;
+        far.arrived.extend(near.left.drain(..));
+        server.handshake(&mut far)?;
+        near.arrived.extend(far.left.drain(..));
+    }
+    assert!(client.is_ready() && server.is_ready());
+    Ok(())
+}
+
+/// Settings with these thumbprints. `validate`: with chain and revocation.
+fn settings(place: &Place, [a, b]: [&str; 2], validate: bool) -> Tls {
+    let tls = Tls::plain();
+    tls.set_source(place.source()).unwrap();
+    tls.set_thumbprints(Some(a), Some(b), validate, validate).unwrap();
+    tls
+}
+
+/// The ways in which editors, shells and copying change a text file.
+fn as_people_save_it(text: &str) -> Vec<Vec<u8>> {
+    let utf16 = |mark: &str, unit: fn(u16) -> [u8; 2]| {
+        format!("{mark}{text}").encode_utf16().flat_map(unit).collect()
+    };
+    let mut forms: Vec<Vec<u8>> = vec![
+        utf16("\u{feff}", u16::to_le_bytes),
+        utf16("\u{feff}", u16::to_be_bytes),
+        utf16("", u16::to_le_bytes),
+    ];
+    forms.extend(["\n", "\r\n", "\r", "\n\n", " \n\t", " ", ""].map(|end| text.replace('\n', end).into()));
+    forms.push(text.replace("-----BEGIN", "\u{feff}-----BEGIN").into());
+    forms.push([b"0 Gr\xfc\xdfe\n", text.as_bytes(), b"\x1a"].concat());
+    forms
+}
 
 /// Settings are refused as a whole: earlier ones stay in force, and without earlier ones there is no connection at all
 /// [TLS-4] [TLS-7] [TLS-8] [HARD-704] [HARD-707] [DEC-7].
@@ -35,7 +109,7 @@ fn a_refused_call_changes_nothing() {
         tls.set_thumbprints(first, second, false, false).unwrap_err();
         assert!(tls.is_enabled(), "the earlier settings are in force");
     }
-    tls.set_subjects(Some(("own", "")), None, true).unwrap_err();
+    tls.set_subjects(Some(("own", "")), None, false).unwrap_err();
     assert!(tls.is_enabled());
     assert!(tls.certificate_expires() > Some(std::time::SystemTime::now()));
     tls.set_subjects(Some(("own", &authority.thumbprint())), None, true).unwrap();
@@ -45,29 +119,34 @@ fn a_refused_call_changes_nothing() {
     assert!(!tls.is_enabled() && !tls.is_refusing(), "nothing is configured any more");
 }
 
-/// The certificate of thumbprint A is shown, unless only that of B is here or valid [TLS-9] [TLS-11].
+/// What the legacy library overlooks does no harm here either [HARD-701] [HARD-705] [HARD-708].
 #[test]
-fn a_valid_certificate_is_preferred() {
-    let (authority, place) = (Authority::new("root"), Place::new());
-    let expired = authority.issue_with("old", |parameters| {
-        parameters.not_before = rcgen::date_time_ymd(2001, 1, 1);
-        parameters.not_after = rcgen::date_time_ymd(2002, 1, 1);
-    });
-    let (a, b) = (authority.issue("a"), authority.issue("b"));
-    for identity in [&expired, &a, &b] {
-        place.write(&identity.thumbprint(), "");
-        place.write(&format!("{}.pem", identity.thumbprint()), identity.both());
+fn settings_that_work_with_legacy_work() {
+    let (authority, place, elsewhere) = (Authority::new("root"), Place::new(), Place::new());
+    let (own, peer) = (authority.issue("own"), authority.issue("peer"));
+    place.write("own.pem", own.both() + &authority.pem);
+    elsewhere.write("peer.pem", peer.both());
+    let (a, root) = (own.thumbprint(), authority.thumbprint());
+    let peer = settings(&elsewhere, [&peer.thumbprint(), &a], false);
+
+    let tls = settings(&place, [&format!("{a}\n"), &"x".repeat(40)], false);
+    connect(&tls, &tls).unwrap();
+    let error = tls.set_thumbprints(Some(&format!(" {a}")), None, false, false).unwrap_err();
+    assert!(error.to_string().contains("a space at position 1"), "{error}");
+    for (list, is_accepted) in
+        [(String::new(), false), (format!("{root}; {a}"), true), (format!("{root};"), true)]
+    {
+        tls.set_subjects(Some(("peer", &list)), None, true).unwrap();
+        connect(&tls, &tls).unwrap();
+        assert_eq!(connect(&peer, &tls).is_ok(), is_accepted, "{list}");
     }
-    let certificates = place.source().load().unwrap();
-    let shown = |first: &Identity, second: &Identity| {
-        let thumbprints = [first, second].map(|identity| Some(Thumbprint::sha1(&identity.der)));
-        let own = choose(&Rules { thumbprints, ..Rules::default() }, &certificates).unwrap();
-        Thumbprint::sha1(&own.cert[0]).to_string()
-    };
-    assert_eq!(shown(&a, &b), a.thumbprint());
-    assert_eq!(shown(&authority.issue("elsewhere"), &b), b.thumbprint());
-    assert_eq!(shown(&expired, &b), b.thumbprint());
-    assert_eq!(shown(&expired, &expired), expired.thumbprint());
+
+    let subjects_first = Tls::plain();
+    subjects_first.set_source(place.source()).unwrap();
+    subjects_first.set_subjects(Some(("peer", &root)), None, true).unwrap_err();
+    assert!(subjects_first.is_refusing());
+    subjects_first.set_thumbprints(Some(&a), None, true, true).unwrap();
+    connect(&peer, &subjects_first).unwrap();
 }
 
 /// Subjects alone protect connections: the certificate with that subject is shown [DEC-8] [HARD-701].
@@ -80,6 +159,8 @@ fn subjects_alone_choose_a_certificate() {
     let issuer = authority.thumbprint();
     tls.set_subjects(Some(("another", &issuer)), None, true).unwrap_err();
     assert!(tls.is_refusing());
+    tls.set_thumbprints(None, None, true, true).unwrap();
+    assert!(!tls.is_refusing() && !tls.is_enabled(), "TLS is given up [TLS-4]");
     tls.set_subjects(Some(("another", &issuer)), Some(("member", &issuer)), true).unwrap();
     assert!(tls.is_enabled());
 }
@@ -88,46 +169,44 @@ fn subjects_alone_choose_a_certificate() {
 #[test]
 fn certificates_are_found_in_any_file() {
     let authority = Authority::new("root");
-    let identity = authority.issue("own");
-    let utf16 = |text: &str| -> Vec<u8> {
-        [0xFEFF].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect()
-    };
-    let crlf = |text: &str| text.replace('\n', "\r\n").into_bytes();
-    let der = (identity.der.clone(), identity.key.clone().into_bytes());
-    for (certificate, key) in [
-        (identity.pem.clone().into_bytes(), identity.key.clone().into_bytes()),
-        (crlf(&identity.pem), crlf(&identity.key)),
-        ([b"\xEF\xBB\xBF", identity.pem.as_bytes()].concat(), utf16(&identity.key)),
-        der,
-    ] {
+    let middle = authority.delegate("middle", |_| {});
+    let own = middle.issue("own");
+    let works = |files: &[(&str, &[u8])]| {
         let place = Place::new();
-        place.write("member.CRT", certificate);
-        place.write("any.key", key);
-        place.write("notes.txt", "no certificate");
-        let tls = Tls::plain();
-        tls.set_source(place.source()).unwrap();
-        tls.set_thumbprints(Some(&identity.thumbprint()), None, false, false).unwrap();
+        files.iter().for_each(|(name, bytes)| place.write(name, bytes));
+        let tls = settings(&place, [&own.thumbprint(); 2], true);
+        connect(&tls, &tls)
+    };
+    for bundle in as_people_save_it(&format!("{}{}{}{}", authority.pem, own.key, own.pem, middle.pem)) {
+        works(&[("all in one.PEM", &bundle), ("notes.txt", b"no certificate")]).unwrap();
     }
-    let place = Place::new();
-    place.write("broken.pem", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
-    let tls = Tls::plain();
-    tls.set_source(place.source()).unwrap();
-    let error = tls.set_thumbprints(Some(&identity.thumbprint()), None, false, false).unwrap_err();
-    assert!(error.to_string().contains("broken.pem"), "{error}");
+    let key = rcgen::KeyPair::from_pem(&own.key).unwrap().serialize_der();
+    let bare = data_encoding::BASE64_MIME.encode(&own.der);
+    let issuers = [&middle.der[..], &authority.der].concat();
+    works(&[("a.der", &key), ("b.cer", bare.as_bytes()), ("c.CRT", &issuers)]).unwrap();
+    let chain = own.both() + &middle.pem;
+    works(&[("own.pem", chain.as_bytes()), ("root.pem.old", authority.pem.as_bytes())]).unwrap_err();
 }
 
-/// A PKCS#12 file that cannot be opened matters only if it is the source: a directory can hold those of other programs.
+/// A directory can hold damaged files and those of other programs. They are named when the own certificate is missing.
 #[test]
-fn foreign_pkcs12_files_are_ignored() {
+fn unusable_files_do_not_hide_others() {
     let place = Place::new();
-    let identity = Authority::new("root").issue("own");
-    place.write("own.pem", identity.both());
+    let own: Identity = Authority::new("root").issue("own");
+    let broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    place.write("broken.pem", broken);
     place.write("other.PFX", "0 is no archive");
+    place.write("empty.key", "");
+    std::fs::create_dir(place.0.join("old.pem")).unwrap();
     let tls = Tls::plain();
     tls.set_source(place.source()).unwrap();
-    tls.set_thumbprints(Some(&identity.thumbprint()), None, false, false).unwrap();
-    let error = CertificateSource::File(place.0.join("other.PFX")).load().unwrap_err().to_string();
-    assert!(error.contains("other.PFX"), "{error}");
+    let error = tls.set_thumbprints(Some(&own.thumbprint()), None, false, false).unwrap_err().to_string();
+    assert!(error.contains("broken.pem") && error.contains("other.PFX"), "{error}");
+    place.write("own.pem", format!("{}{broken}{}", &own.key[..100], own.both()));
+    tls.set_thumbprints(Some(&own.thumbprint()), None, false, false).unwrap();
+    connect(&tls, &tls).unwrap();
+    place.write("any name", own.both());
+    tls.set_source(CertificateSource::File(place.0.join("any name"))).unwrap();
 }
 
 /// PKCS#12 files in the forms that Windows and OpenSSL write, with a password and without [TLS-34].
@@ -152,7 +231,7 @@ fn pkcs12_files_are_read() {
             .expect("this test needs the program openssl");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let bytes = std::fs::read(place.0.join("own.pfx")).unwrap();
-        let content = pkcs12::read(&bytes, password).unwrap().unwrap();
+        let content = pkcs12::read(&bytes, password).unwrap();
         assert_eq!((content.keys.len(), content.certificates), (1, vec![identity.der.clone()]));
         let error = pkcs12::read(&bytes, "another").err().unwrap().to_string();
         assert!(error.contains("RSL_TLS_PASSWORD"), "{error}");
@@ -175,7 +254,7 @@ fn a_source_is_a_directory_or_a_file() {
     let store = "winstore:LocalMachine/MY".parse::<CertificateSource>().unwrap();
     assert_eq!(store, CertificateSource::WindowsStore("LocalMachine/MY".to_owned()));
     // Roots are in a store of every Windows system.
-    let roots = "winstore:LocalMachine/Root".parse::<CertificateSource>().unwrap().load();
+    let roots = "winstore:LocalMachine/Root".parse::<CertificateSource>().unwrap().read();
     assert_eq!(roots.is_ok(), cfg!(windows), "only Windows has one: {:?}", roots.err());
-    assert!("winstore:Root".parse::<CertificateSource>().unwrap().load().is_err());
+    assert!("winstore:Root".parse::<CertificateSource>().unwrap().read().is_err());
 }

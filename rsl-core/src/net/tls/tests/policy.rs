@@ -1,19 +1,21 @@
 //! Tests of the acceptance algorithm.
 
-use std::collections::VecDeque;
-use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CustomExtension, DnType, DnValue, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
+};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use super::connect;
 use crate::net::tls::files::Certificates;
-use crate::net::tls::fixture::{Authority, Identity};
+use crate::net::tls::fixture::{Adjust, Authority, Identity};
 use crate::net::tls::policy::{PeerRole, Policy, Rules, SubjectRule};
 use crate::net::tls::verifier::configurations;
 use crate::net::tls::{Session, Thumbprint, Tls};
@@ -24,7 +26,7 @@ fn der(bytes: &[u8]) -> CertificateDer<'static> {
 
 fn policy(rules: Rules, trusted: &[&Authority]) -> Policy {
     let roots = trusted.iter().map(|authority| der(&authority.der)).collect();
-    Policy::new(rules, &Certificates { roots, ..Certificates::default() })
+    Policy::with_system_roots(rules, &Certificates { roots, ..Certificates::default() }, Vec::new)
 }
 
 fn judge(policy: &Policy, peer: &Identity, role: PeerRole) -> Result<&'static str, String> {
@@ -106,25 +108,6 @@ fn time_and_purpose_are_checked() {
     judge(&policy(lenient, &[&authority]), &expired, PeerRole::Server).unwrap();
 }
 
-/// A certificate on a revocation list is refused. Without a list there is nothing to refuse it for [TLS-19].
-#[test]
-fn revoked_certificates_are_refused() {
-    let authority = Authority::new("root");
-    let (revoked, other) = (authority.issue("revoked"), authority.issue("other"));
-    let rules = pinned([Some(&revoked), Some(&other)]);
-    let roots = vec![der(&authority.der)];
-    let with = |rules: &Rules, lists: Vec<Vec<u8>>| {
-        let revoked = lists.into_iter().map(Into::into).collect();
-        Policy::new(rules.clone(), &Certificates { roots: roots.clone(), revoked, ..Certificates::default() })
-    };
-    let list = authority.revoke(&revoked);
-    judge(&with(&rules, vec![list.clone()]), &revoked, PeerRole::Client).unwrap_err();
-    judge(&with(&rules, vec![list.clone()]), &other, PeerRole::Client).unwrap();
-    judge(&with(&rules, vec![]), &revoked, PeerRole::Client).unwrap();
-    let unchecked = Rules { check_revocation: false, ..rules };
-    judge(&with(&unchecked, vec![list]), &revoked, PeerRole::Client).unwrap();
-}
-
 /// The thumbprint of a certificate is no secret: its owner proves that it has the private key [TLS-16].
 #[test]
 fn a_copied_certificate_is_useless() {
@@ -136,13 +119,24 @@ fn a_copied_certificate_is_useless() {
     let lenient = Rules { validate_chain: false, ..pinned([Some(&own), None]) };
     let (client, server) = configurations(Arc::new(stolen), Arc::new(policy(lenient, &[]))).unwrap();
     let theirs = Tls::custom(client, server);
+    let member_key = PrivateKeyDer::from_pem_slice(member.key.as_bytes()).unwrap();
+    let certificate = member.der.clone();
     let (member, _also) = crate::net::tls::fixture::pinned(&member, &own);
-    let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1);
     for (client, server, works) in [(&member, &ours, true), (&theirs, &ours, false), (&ours, &theirs, false)]
     {
-        let mut client = Session::client(client, address).unwrap().unwrap();
-        let mut server = Session::server(server).unwrap().unwrap();
-        assert_eq!(shake_hands(&mut client, &mut server).is_ok(), works);
+        assert_eq!(connect(client, server).is_ok(), works);
+    }
+    // TLS 1.2 signs in another way.
+    for (key, works) in [(&member_key, true), (&key, false)] {
+        let shown = CertifiedKey::new(vec![der(&certificate)], any_supported_type(key).unwrap());
+        let provider = Arc::clone(ours.configurations().unwrap().1.crypto_provider());
+        let server = rustls::ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(shown)));
+        let old = Tls::custom(ours.configurations().unwrap().0, Arc::new(server));
+        assert_eq!(connect(&ours, &old).is_ok(), works);
     }
 }
 
@@ -161,41 +155,89 @@ fn no_server_name_is_sent() {
     assert_eq!(accepted.client_hello().server_name(), None);
 }
 
-/// Bytes from one end to the other.
-#[derive(Default)]
-struct Pipe {
-    arrived: VecDeque<u8>,
-    left: Vec<u8>,
-}
-
-impl Read for Pipe {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        if self.arrived.is_empty() {
-            Err(std::io::ErrorKind::WouldBlock.into())
-        } else {
-            self.arrived.read(buffer)
-        }
+/// A subject is found in every string type, and its issuer among the roots of the system [TLS-17] [TLS-18].
+#[test]
+fn subjects_have_any_string_type() {
+    let authority = Authority::new("root");
+    let forms: [(Adjust, &str); 5] = [
+        (|with| name(with, DnValue::BmpString("m\u{fc}_set".try_into().unwrap())), "m\u{fc}_set"),
+        (|with| name(with, DnValue::UniversalString("m\u{fc}_set".try_into().unwrap())), "m\u{fc}_set"),
+        (|with| name(with, DnValue::TeletexString("my_set".try_into().unwrap())), "my_set"),
+        (|with| name(with, DnValue::Ia5String("my_set".try_into().unwrap())), "my_set"),
+        (|with| name(with, DnValue::PrintableString("my set".try_into().unwrap())), "my set"),
+    ];
+    fn name(parameters: &mut CertificateParams, value: DnValue) {
+        parameters.distinguished_name.push(DnType::CommonName, value);
+    }
+    for ((adjust, subject), validate_chain) in forms.into_iter().zip([true, false].into_iter().cycle()) {
+        let member = authority.issue_with("", adjust);
+        let rule =
+            SubjectRule { subject: subject.to_owned(), issuers: vec![Thumbprint::sha1(&authority.der)] };
+        let rules = Rules { subjects: [Some(rule), None], validate_chain, ..Rules::default() };
+        let error = judge(&policy(rules.clone(), &[]), &member, PeerRole::Client).unwrap_err();
+        assert!(error.contains("no listed issuer"), "{error}");
+        let policy = Policy::with_system_roots(rules, &Certificates::default(), || vec![der(&authority.der)]);
+        assert_eq!(judge(&policy, &member, PeerRole::Client), Ok("subject A"));
     }
 }
 
-impl Write for Pipe {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.left.write(bytes)
+/// Only an authority issues certificates, and only within its limits [TLS-36].
+#[test]
+fn issuers_keep_their_limits() {
+    let root = Authority::new("root");
+    let validate = |adjust: Adjust, leaf: Adjust| {
+        let upper = root.delegate("upper", adjust);
+        let lower = upper.delegate("lower", |_| {});
+        let peer = lower.issue_with("peer", leaf);
+        let sent = [der(&upper.der), der(b"no certificate"), der(&lower.der)];
+        policy(pinned([Some(&peer), None]), &[&root]).judge(
+            &der(&peer.der),
+            &sent,
+            PeerRole::Client,
+            UnixTime::now(),
+        )
+    };
+    let inside: Adjust =
+        |with| with.subject_alt_names = vec![SanType::DnsName("a.example".try_into().unwrap())];
+    fn permit(parameters: &mut CertificateParams, name: &str) {
+        let permitted_subtrees = vec![GeneralSubtree::DnsName(name.to_owned())];
+        parameters.name_constraints =
+            Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
     }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
+    fn unknown(parameters: &mut CertificateParams) {
+        let mut extension = CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
+        extension.set_criticality(true);
+        parameters.custom_extensions.push(extension);
+    }
+    validate(|with| with.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)), inside).unwrap();
+    validate(|with| permit(with, "example"), inside).unwrap();
+    validate(|_| {}, |with| with.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)).unwrap();
+    validate(|_| {}, |with| with.extended_key_usages = vec![ExtendedKeyUsagePurpose::Any]).unwrap();
+    assert!(validate(|_| {}, unknown).unwrap_err().contains("critical extension 1.2.3.4"));
+    let refused: [(Adjust, &str); 9] = [
+        (|with| with.is_ca = IsCa::NoCa, "may not issue"),
+        (|with| with.is_ca = IsCa::ExplicitNoCa, "may not issue"),
+        (|with| with.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)), "may not issue"),
+        (|with| with.key_usages = vec![KeyUsagePurpose::CrlSign], "may not issue"),
+        (|with| with.not_after = date_time_ymd(2002, 1, 1), "is valid from"),
+        (|with| with.not_before = date_time_ymd(3000, 1, 1), "is valid from"),
+        (|with| with.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning], "role"),
+        (|with| permit(with, "other"), "name constraints"),
+        (unknown, "critical extension"),
+    ];
+    for (adjust, reason) in refused {
+        let error = validate(adjust, inside).unwrap_err();
+        assert!(error.contains(reason), "{reason}: {error}");
     }
 }
 
-fn shake_hands(client: &mut Session, server: &mut Session) -> std::io::Result<()> {
-    let (mut near, mut far) = (Pipe::default(), Pipe::default());
-    for _ in 0..10 {
-        client.handshake(&mut near)?;
-        far.arrived.extend(near.left.drain(..));
-        server.handshake(&mut far)?;
-        near.arrived.extend(far.left.drain(..));
-    }
-    assert!(client.is_ready() && server.is_ready());
-    Ok(())
+/// A peer gains nothing by sending a root of its own, even one with the name of the trusted root [TLS-36].
+#[test]
+fn a_sent_root_is_not_trusted() {
+    let (root, impostor) = (Authority::new("root"), Authority::new("root"));
+    let peer = impostor.issue("peer");
+    let policy = policy(pinned([Some(&peer), None]), &[&root]);
+    let sent = vec![der(&impostor.der); 100];
+    let error = policy.judge(&der(&peer.der), &sent, PeerRole::Client, UnixTime::now()).unwrap_err();
+    assert!(error.contains("is not trusted here"), "{error}");
 }

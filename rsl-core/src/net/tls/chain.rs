@@ -1,0 +1,232 @@
+//! Validates the chain of a peer against certificates from files and the roots of the system [TLS-36].
+//!
+//! The rules are those of RFC 5280, as Windows applies them for the legacy library. The crate `webpki` has the narrower ones of
+//! browsers, which refuse version 1, SHA-1, critical policies and a member's certificate that is an authority, too.
+
+use std::collections::HashMap;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
+use x509_parser::prelude::{X509Certificate, X509Extension};
+
+use super::files::{Certificates, MAX_CHAIN};
+use super::policy::PeerRole;
+use super::revocation::Lists;
+use super::x509::{Name, is_self_issued, is_signed_by, is_valid_at, parse};
+
+/// The most issuers that are tried for one peer, who chooses the certificates that it sends.
+const MAX_ATTEMPTS: usize = 64;
+
+/// Microsoft's counterpart of the extended key usage.
+const APPLICATION_POLICIES: &str = "1.3.6.1.4.1.311.21.10";
+/// The extensions that may be critical: key identifiers, key usage, alternative names, basic and name constraints, places of
+/// revocation lists, policies (none is demanded), and purposes.
+const UNDERSTOOD: [&str; 13] = [
+    "2.5.29.14",
+    "2.5.29.35",
+    "2.5.29.15",
+    "2.5.29.17",
+    "2.5.29.18",
+    "2.5.29.19",
+    "2.5.29.30",
+    "2.5.29.31",
+    "2.5.29.32",
+    "2.5.29.33",
+    "2.5.29.54",
+    EXTENDED_KEY_USAGE,
+    APPLICATION_POLICIES,
+];
+const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
+const ANY_PURPOSE: &str = "2.5.29.37.0";
+const CLIENT_PURPOSES: &[&str] = &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.2"];
+/// With the two kinds of server-gated cryptography.
+const SERVER_PURPOSES: &[&str] =
+    &[ANY_PURPOSE, "1.3.6.1.5.5.7.3.1", "1.3.6.1.4.1.311.10.3.3", "2.16.840.1.113730.4.1"];
+
+/// The certificates that are known here, and which of them are trusted.
+#[derive(Debug)]
+pub(super) struct Trust {
+    by_subject: HashMap<Name, Vec<CertificateDer<'static>>>,
+    roots: Vec<CertificateDer<'static>>,
+    /// Trusted as issuers only.
+    own_roots: Vec<CertificateDer<'static>>,
+    lists: Lists,
+}
+
+/// One search for a chain.
+struct Search<'a> {
+    trust: &'a Trust,
+    sent: &'a [CertificateDer<'a>],
+    role: PeerRole,
+    now: UnixTime,
+    check_revocation: bool,
+    attempts: usize,
+}
+
+impl Trust {
+    pub(super) fn new(certificates: &Certificates, system: Vec<CertificateDer<'static>>) -> Trust {
+        let roots = [certificates.roots.clone(), system].concat();
+        let mut by_subject: HashMap<Name, Vec<CertificateDer<'static>>> = HashMap::new();
+        for der in roots.iter().chain(&certificates.own_roots).chain(&certificates.intermediates) {
+            if let Some(parsed) = parse(der) {
+                by_subject.entry(Name::new(parsed.subject())).or_default().push(der.clone());
+            }
+        }
+        Trust {
+            by_subject,
+            roots,
+            own_roots: certificates.own_roots.clone(),
+            lists: certificates.lists.clone(),
+        }
+    }
+
+    /// The local certificates with the name of this one's issuer.
+    pub(super) fn issuers_of(&self, certificate: &X509Certificate<'_>) -> &[CertificateDer<'static>] {
+        self.by_subject.get(&Name::new(certificate.issuer())).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Checks trust, time, purpose and revocation. An issuer without any list is no error [TLS-19].
+    pub(super) fn validate(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+        check_revocation: bool,
+    ) -> Result<(), String> {
+        let mut search = Search { trust: self, sent, role, now, check_revocation, attempts: 0 };
+        let parsed = parsed(certificate)?;
+        search.check_alone(&parsed)?;
+        if is_self_issued(&parsed) && self.roots.contains(certificate) {
+            return Ok(());
+        }
+        search.extend(&[certificate])
+    }
+}
+
+impl<'a> Search<'a> {
+    /// Tries every issuer of the last certificate of `path`, until one leads to a root.
+    fn extend(&mut self, path: &[&'a CertificateDer<'a>]) -> Result<(), String> {
+        let last = path[path.len() - 1];
+        let child = parsed(last)?;
+        let name = Name::new(child.issuer());
+        let has_name =
+            |der: &&CertificateDer<'_>| parse(der).is_some_and(|der| Name::new(der.subject()) == name);
+        let mut failure = None;
+        for issuer in self.trust.issuers_of(&child).iter().chain(self.sent.iter().filter(has_name)) {
+            self.attempts += 1;
+            if self.attempts > MAX_ATTEMPTS || path.len() > MAX_CHAIN {
+                break;
+            }
+            if path.contains(&issuer) || !is_signed_by(last, issuer) {
+                continue;
+            }
+            let longer = [path, &[issuer]].concat();
+            let result = if self.trust.roots.contains(issuer) || self.trust.own_roots.contains(issuer) {
+                self.check_whole(&longer)
+            } else {
+                self.check_issuer(&parsed(issuer)?, path.len() - 1).and_then(|()| self.extend(&longer))
+            };
+            match result {
+                Ok(()) => return Ok(()),
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        Err(failure.unwrap_or_else(|| {
+            format!(
+                "its issuer {:?} is not trusted here, or signs with an unsupported algorithm",
+                child.issuer().to_string()
+            )
+        }))
+    }
+
+    /// What holds for every certificate below the root.
+    fn check_alone(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+        let subject = certificate.subject().to_string();
+        if !is_valid_at(certificate, self.now) {
+            let validity = certificate.validity();
+            return Err(format!(
+                "{subject:?} is valid from {} to {}",
+                validity.not_before, validity.not_after
+            ));
+        }
+        let wanted = match self.role {
+            PeerRole::Client => CLIENT_PURPOSES,
+            PeerRole::Server => SERVER_PURPOSES,
+        };
+        for extension in certificate.extensions() {
+            let id = extension.oid.to_id_string();
+            if extension.critical && !UNDERSTOOD.contains(&id.as_str()) {
+                return Err(format!("{subject:?} has the unknown critical extension {id}"));
+            }
+            let limits_purpose =
+                id == EXTENDED_KEY_USAGE || (id == APPLICATION_POLICIES && extension.critical);
+            if limits_purpose && !purposes(extension).iter().any(|purpose| wanted.contains(&purpose.as_str()))
+            {
+                return Err(format!("{subject:?} is not made for the role {:?}", self.role));
+            }
+        }
+        Ok(())
+    }
+
+    /// `below`: the number of authorities between it and the peer.
+    fn check_issuer(&self, issuer: &X509Certificate<'_>, below: usize) -> Result<(), String> {
+        self.check_alone(issuer)?;
+        let constraints = issuer.basic_constraints().ok().flatten().map(|extension| extension.value);
+        let is_authority = constraints.is_some_and(|constraints| {
+            constraints.ca && constraints.path_len_constraint.is_none_or(|most| below <= most as usize)
+        });
+        let may_sign =
+            issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        if is_authority && may_sign {
+            return Ok(());
+        }
+        Err(format!("{:?} may not issue this certificate", issuer.subject().to_string()))
+    }
+
+    /// `path` ends with a root.
+    fn check_whole(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
+        let links = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
+        if self.check_revocation {
+            for pair in links.windows(2) {
+                self.trust.lists.check(&pair[0], &pair[1], self.trust.issuers_of(&pair[0]))?;
+            }
+        }
+        if links[1..].iter().any(|issuer| !matches!(issuer.name_constraints(), Ok(None))) {
+            self.check_names(path).map_err(|error| format!("a chain with name constraints: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// `webpki` knows name constraints, and applies them only together with its other rules.
+    fn check_names(&self, path: &[&CertificateDer<'_>]) -> Result<(), webpki::Error> {
+        let roots = [webpki::anchor_from_trusted_cert(path[path.len() - 1])?];
+        let between: Vec<CertificateDer<'_>> =
+            path[1..path.len() - 1].iter().map(|der| der[..].into()).collect();
+        let usage = match self.role {
+            PeerRole::Client => webpki::KeyUsage::client_auth(),
+            PeerRole::Server => webpki::KeyUsage::server_auth(),
+        };
+        webpki::EndEntityCert::try_from(path[0])?
+            .verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &roots, &between, self.now, usage, None, None)
+            .map(drop)
+    }
+}
+
+fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+    parse(certificate).ok_or_else(|| "malformed certificate".to_owned())
+}
+
+/// The identifiers in a sequence. Those of application policies each start a sequence of their own.
+fn purposes(extension: &X509Extension<'_>) -> Vec<String> {
+    let items = Vec::<Any<'_>>::from_der(extension.value).map(|(_, items)| items).unwrap_or_default();
+    let identifier = |item: &Any<'_>| {
+        let id = if item.tag() == Tag::Oid {
+            item.as_oid().ok()
+        } else {
+            Oid::from_der(item.data).ok().map(|(_, id)| id)
+        };
+        id.map(|id| id.to_id_string())
+    };
+    items.iter().filter_map(identifier).collect()
+}

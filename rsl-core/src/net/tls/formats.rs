@@ -1,0 +1,170 @@
+//! Decodes one file: PEM, DER, PKCS#7 or PKCS#12. The content decides, and not the name.
+
+use std::borrow::Cow;
+use std::path::Path;
+use std::sync::Arc;
+
+use data_encoding::BASE64;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::SigningKey;
+use x509_parser::asn1_rs::{Any, Class, FromBer as _, Tag};
+use x509_parser::oid_registry::OID_PKCS7_ID_SIGNED_DATA;
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
+
+use super::pkcs12;
+use super::revocation::List;
+
+/// The first byte of everything in DER form that is of use here.
+const SEQUENCE: u8 = 0x30;
+const BEGIN: &str = "-----BEGIN ";
+const DASHES: &str = "-----";
+
+/// A part of a file.
+pub(super) enum Item {
+    Certificate(CertificateDer<'static>),
+    Key(Arc<dyn SigningKey>),
+    List(Box<List>),
+    /// Why a part cannot be used.
+    Unusable(Kind, String),
+}
+
+/// What an unusable part is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    List,
+    /// A key or a certificate.
+    Other,
+    /// Only the name of the file can tell.
+    Unknown,
+}
+
+/// Everything in a file. A part that cannot be used does not hide the others.
+pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
+    let text = ascii(bytes);
+    if text.contains(BEGIN) {
+        let mut items: Vec<Item> = text.split(BEGIN).skip(1).flat_map(|part| section(path, part)).collect();
+        if text.matches("-----END X509 CRL").count() > text.matches("-----BEGIN X509 CRL").count() {
+            items.push(Item::Unusable(Kind::List, "a BEGIN line is missing".to_owned()));
+        }
+        return items;
+    }
+    // Key vaults hand out Base64 without the lines around it.
+    let der =
+        base64(&text).filter(|der| der.first() == Some(&SEQUENCE)).map_or(Cow::Borrowed(bytes), Cow::Owned);
+    objects(path, &der, Kind::Unknown)
+}
+
+/// Whether [`decode`] may find a revocation list. It is cheap for other files.
+pub(super) fn has_list(bytes: &[u8]) -> bool {
+    ascii(bytes).contains("-----BEGIN X509 CRL") || CertificateRevocationList::from_der(bytes).is_ok()
+}
+
+/// Whether the bytes start an object in DER form and do not complete it.
+pub(super) fn is_cut_short(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&SEQUENCE) && Any::from_ber(bytes).is_err()
+}
+
+/// PEM is ASCII. Without all other bytes, UTF-16 and byte-order marks are gone, also in the middle of joined files.
+fn ascii(bytes: &[u8]) -> String {
+    bytes.iter().filter(|byte| (1..0x80).contains(*byte)).copied().map(char::from).collect()
+}
+
+fn base64(text: &str) -> Option<Vec<u8>> {
+    BASE64.decode(text.split_whitespace().collect::<String>().as_bytes()).ok()
+}
+
+/// Reads what follows `-----BEGIN `. Line ends and indentation play no role. The PEM readers of the crates pass over a section
+/// that does not start its line or is cut short, and a revocation list must not get lost like that.
+fn section(path: &Path, text: &str) -> Vec<Item> {
+    let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
+    let kind = match label {
+        _ if label.contains("CRL") => Kind::List,
+        _ if label.ends_with("PRIVATE KEY") || label.ends_with("CERTIFICATE") => Kind::Other,
+        "PKCS7" | "PKCS12" | "CMS" => Kind::Unknown,
+        _ if rest.is_empty() => Kind::Unknown,
+        _ => return Vec::new(),
+    };
+    let unusable = |reason: &str| vec![Item::Unusable(kind, reason.to_owned())];
+    if label.starts_with("ENCRYPTED") || rest.contains("Proc-Type: 4,ENCRYPTED") {
+        return unusable("the private key is encrypted; store it without a password");
+    }
+    match rest.split_once("-----END ").and_then(|(body, _)| base64(body)) {
+        Some(der) => objects(path, &der, kind),
+        None => unusable("malformed PEM"),
+    }
+}
+
+/// Reads objects in DER form that follow each other.
+fn objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
+    let mut items = Vec::new();
+    loop {
+        let Some((rest, any)) = Any::from_ber(bytes).ok().filter(|(_, any)| any.tag() == Tag::Sequence)
+        else {
+            items.push(Item::Unusable(kind, "neither PEM nor complete DER".to_owned()));
+            return items;
+        };
+        let der = &bytes[..bytes.len() - rest.len()];
+        match pkcs7(&any) {
+            Some(parts) => items.extend(parts.into_iter().flat_map(|part| object(path, part, kind))),
+            None => items.extend(object(path, der, kind)),
+        }
+        bytes = rest;
+        if bytes.iter().all(|byte| byte.is_ascii_whitespace() || *byte == 0) {
+            return items;
+        }
+    }
+}
+
+fn object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
+    if let Ok((_, list)) = CertificateRevocationList::from_der(der) {
+        let list = List::new(path, &list).map(|list| Item::List(Box::new(list)));
+        return vec![list.unwrap_or_else(|reason| Item::Unusable(Kind::List, reason))];
+    }
+    if kind == Kind::List {
+        return vec![Item::Unusable(kind, "malformed revocation list".to_owned())];
+    }
+    if X509Certificate::from_der(der).is_ok() {
+        return vec![Item::Certificate(der.to_vec().into())];
+    }
+    if !pkcs12::is_archive(der) {
+        let unknown =
+            |_| Item::Unusable(kind, "no certificate, revocation list, or key without a password".to_owned());
+        return vec![PrivateKeyDer::try_from(der).map_or_else(unknown, |private| key(&private))];
+    }
+    // Files without a password can lie beside those with one.
+    match pkcs12::read(der, &pkcs12::password()).or_else(|error| pkcs12::read(der, "").map_err(|_| error)) {
+        Ok(content) => {
+            let certificates = content.certificates.into_iter().map(|der| Item::Certificate(der.into()));
+            content.keys.iter().map(key).chain(certificates).collect()
+        }
+        Err(error) => vec![Item::Unusable(Kind::Other, error.to_string())],
+    }
+}
+
+fn key(key: &PrivateKeyDer<'_>) -> Item {
+    let reason =
+        "the private key is none of RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and Ed25519";
+    any_supported_type(key).map_or_else(|_| Item::Unusable(Kind::Other, reason.to_owned()), Item::Key)
+}
+
+/// The certificates and lists of a PKCS#7 file, as Windows exports chains. They are the two tagged fields of its signed data.
+fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
+    let (rest, kind) = Any::from_ber(file.data).ok()?;
+    kind.as_oid().ok().filter(|kind| *kind == OID_PKCS7_ID_SIGNED_DATA)?;
+    let signed = Any::from_ber(Any::from_ber(rest).ok()?.1.data).ok()?.1;
+    let fields = parts(signed.data)?.into_iter().filter(|(_, field)| field.class() == Class::ContextSpecific);
+    let sets = fields.map(|(_, set)| parts(set.data)).collect::<Option<Vec<_>>>()?;
+    Some(sets.into_iter().flatten().map(|(der, _)| der).collect())
+}
+
+/// The elements of a constructed value, each with its bytes.
+fn parts(mut bytes: &[u8]) -> Option<Vec<(&[u8], Any<'_>)>> {
+    let mut parts = Vec::new();
+    while !bytes.is_empty() {
+        let (rest, part) = Any::from_ber(bytes).ok()?;
+        parts.push((&bytes[..bytes.len() - rest.len()], part));
+        bytes = rest;
+    }
+    Some(parts)
+}

@@ -1,0 +1,87 @@
+//! Chooses the certificate that this process shows [TLS-11] [DEC-8].
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::UnixTime;
+use rustls::sign::CertifiedKey;
+
+use super::files::{CertificateSource, Certificates};
+use super::policy::{PeerRole, Policy, Rules};
+use super::x509::{display_names, expiry, is_valid_at, parse};
+use super::{Thumbprint, TlsError};
+
+/// A certificate gives way to its successor so long before it ends: longer than the time between two choices.
+const MARGIN: Duration = Duration::from_secs(10);
+
+/// The own certificates that the rules name, the preferred one first: that of thumbprint A, then B. Without thumbprints those of
+/// subject A, then B, and of each the one that ends last.
+pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<CertifiedKey>> {
+    let own = || certificates.own.iter().cloned();
+    if rules.has_thumbprints() {
+        let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));
+        return rules.thumbprints.iter().flatten().filter_map(named).collect();
+    }
+    let mut found = Vec::new();
+    for rule in rules.subjects.iter().flatten() {
+        let start = found.len();
+        let has_subject = |own: &Arc<CertifiedKey>| {
+            parse(&own.cert[0]).is_some_and(|parsed| display_names(&parsed).contains(&rule.subject))
+        };
+        found.extend(own().filter(has_subject));
+        found[start..].sort_by_key(|own| Reverse(expiry(&own.cert[0])));
+    }
+    found
+}
+
+/// The certificate to show.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) own: Arc<CertifiedKey>,
+    /// Why it is not valid now, or why peers with the same settings refuse it.
+    pub(super) flaw: Option<String>,
+}
+
+/// The first candidate that peers with the same settings accept now and after the margin; without one, the least flawed.
+pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
+    let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
+    let rank = |own: &Arc<CertifiedKey>| {
+        let is_valid = parse(&own.cert[0]).is_some_and(|parsed| is_valid_at(&parsed, now));
+        let has_flaw = |time| flaw(own, policy, time).is_some();
+        (!is_valid, has_flaw(now), has_flaw(soon))
+    };
+    let own = match candidates {
+        [only] => only,
+        _ => candidates.iter().min_by_key(|own| rank(own))?,
+    };
+    Some(Choice { own: Arc::clone(own), flaw: flaw(own, policy, now) })
+}
+
+fn flaw(own: &CertifiedKey, policy: &Policy, time: UnixTime) -> Option<String> {
+    let (certificate, chain) = own.cert.split_first()?;
+    if !parse(certificate).is_some_and(|parsed| is_valid_at(&parsed, time)) {
+        return Some("it is not valid now".to_owned());
+    }
+    let refusal = |role| policy.judge(certificate, chain, role, time).err();
+    let refusal = refusal(PeerRole::Server).or_else(|| refusal(PeerRole::Client))?;
+    Some(format!("peers with the same settings refuse it: {refusal}"))
+}
+
+pub(super) fn no_certificate(
+    rules: &Rules,
+    source: &CertificateSource,
+    certificates: &Certificates,
+) -> TlsError {
+    let thumbprints: Vec<String> =
+        rules.thumbprints.iter().flatten().map(|thumbprint| format!("thumbprint {thumbprint}")).collect();
+    let subjects = rules.subjects.iter().flatten().map(|rule| format!("subject {:?}", rule.subject));
+    let wanted = if thumbprints.is_empty() { subjects.collect() } else { thumbprints };
+    let own: Vec<String> =
+        certificates.own.iter().map(|own| Thumbprint::sha1(&own.cert[0]).to_string()).collect();
+    let mut found = if own.is_empty() { "none".to_owned() } else { own.join(", ") };
+    if !certificates.ignored.is_empty() {
+        found = format!("{found}; ignored: {}", certificates.ignored.join("; "));
+    }
+    TlsError::NoCertificate { path: source.path().to_owned(), wanted: wanted.join(" or "), found }
+}

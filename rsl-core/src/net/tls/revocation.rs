@@ -1,0 +1,131 @@
+//! Revocation lists from files. All lists of an issuer count, whatever their version, age and order [TLS-19].
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use rustls::pki_types::CertificateDer;
+use x509_parser::num_bigint::BigUint;
+use x509_parser::oid_registry::{
+    OID_X509_EXT_DELTA_CRL_INDICATOR, OID_X509_EXT_ISSUER, OID_X509_EXT_ISSUER_DISTRIBUTION_POINT,
+};
+use x509_parser::prelude::{
+    CertificateRevocationList, FromDer, ReasonCode, RevokedCertificate, X509Certificate,
+};
+
+use super::x509::{Name, parse};
+
+/// One revocation list.
+#[derive(Debug)]
+pub(super) struct List {
+    path: PathBuf,
+    der: Vec<u8>,
+    issuer: Name,
+    /// Its date and number: a later list has a greater one.
+    edition: (i64, Option<BigUint>),
+    /// The part of the issuer's certificates that it covers. `None`: all.
+    scope: Option<Vec<u8>>,
+    is_delta: bool,
+    reasons: HashMap<BigUint, ReasonCode>,
+    /// The public key that has signed it, once that is known. A long list is expensive to verify.
+    signer: OnceLock<Vec<u8>>,
+}
+
+impl List {
+    pub(super) fn new(path: &Path, list: &CertificateRevocationList<'_>) -> Result<List, String> {
+        let names_issuer =
+            |entry: &RevokedCertificate<'_>| entry.find_extension(&OID_X509_EXT_ISSUER).is_some();
+        if list.iter_revoked_certificates().any(names_issuer) {
+            return Err("an indirect revocation list, for the certificates of other issuers".to_owned());
+        }
+        let entry = |entry: &RevokedCertificate<'_>| {
+            (entry.serial().clone(), entry.reason_code().map_or(ReasonCode::Unspecified, |(_, code)| code))
+        };
+        let extension = |id| list.tbs_cert_list.find_extension(id);
+        Ok(List {
+            path: path.to_owned(),
+            der: list.as_raw().to_vec(),
+            issuer: Name::new(list.issuer()),
+            edition: (list.last_update().timestamp(), list.crl_number().cloned()),
+            scope: extension(&OID_X509_EXT_ISSUER_DISTRIBUTION_POINT).map(|scope| scope.value.to_vec()),
+            is_delta: extension(&OID_X509_EXT_DELTA_CRL_INDICATOR).is_some(),
+            reasons: list.iter_revoked_certificates().map(entry).collect(),
+            signer: OnceLock::new(),
+        })
+    }
+
+    fn is_signed_by(&self, issuer: &X509Certificate<'_>) -> bool {
+        let key = issuer.public_key();
+        if self.signer.get().is_none()
+            && CertificateRevocationList::from_der(&self.der)
+                .is_ok_and(|(_, list)| list.verify_signature(key).is_ok())
+        {
+            self.signer.get_or_init(|| key.raw.to_vec());
+        }
+        self.signer.get().is_some_and(|signer| signer == key.raw)
+    }
+
+    /// Whether this list releases a certificate that `earlier` has on hold.
+    fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
+        self.edition > earlier.edition
+            && match self.reasons.get(serial) {
+                Some(reason) => *reason == ReasonCode::RemoveFromCRL,
+                None => !self.is_delta && self.scope == earlier.scope,
+            }
+    }
+}
+
+/// The revocation lists of a source.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lists {
+    pub(super) usable: Vec<Arc<List>>,
+    /// Files that should hold a list and cannot be read, with the reasons. They may name anybody.
+    pub(super) unusable: Vec<String>,
+}
+
+impl Lists {
+    /// Adds the usable lists of `earlier` that are missing.
+    pub(super) fn keep(&mut self, earlier: &Lists) {
+        for list in &earlier.usable {
+            if !self.usable.iter().any(|known| known.der == list.der) {
+                self.usable.push(Arc::clone(list));
+            }
+        }
+    }
+
+    /// Fails when a list names the certificate, or when one that could name it cannot be used. `namesakes` are the local
+    /// certificates with the name of the issuer: an authority that has changed its key signs lists with each key.
+    pub(super) fn check(
+        &self,
+        certificate: &X509Certificate<'_>,
+        issuer: &X509Certificate<'_>,
+        namesakes: &[CertificateDer<'_>],
+    ) -> Result<(), String> {
+        if let Some(unusable) = self.unusable.first() {
+            return Err(format!("a revocation list cannot be used: {unusable}"));
+        }
+        let (name, serial) = (Name::new(certificate.issuer()), &certificate.serial);
+        let lists = || self.usable.iter().filter(|list| list.issuer == name);
+        for list in lists() {
+            let is_revoked = match list.reasons.get(serial) {
+                None | Some(&ReasonCode::RemoveFromCRL) => false,
+                Some(&ReasonCode::CertificateHold) => {
+                    !lists().any(|later| later.releases(list, serial) && later.is_signed_by(issuer))
+                }
+                Some(_) => true,
+            };
+            let (path, subject) = (list.path.display(), certificate.subject().to_string());
+            if is_revoked {
+                return Err(format!("{subject:?} is revoked by {path}"));
+            }
+            if !list.is_signed_by(issuer)
+                && !namesakes.iter().filter_map(parse).any(|key| list.is_signed_by(&key))
+            {
+                return Err(format!(
+                    "a revocation list cannot be used: {path}: its issuer has not signed it"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,107 @@
+//! What is read from a certificate: names, dates, and who has signed it.
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509Name};
+
+use crate::types::MemberId;
+
+/// How an alternative name of a certificate names a member.
+const MEMBER: &str = "rsl:member:";
+
+pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
+}
+
+/// A distinguished name. Names are equal whatever their string types, case and spaces are, as in RFC 5280.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Name(Vec<(Vec<u8>, Vec<u8>)>);
+
+impl Name {
+    pub(super) fn new(name: &X509Name<'_>) -> Name {
+        let folded = |text: String| text.to_lowercase().split_whitespace().collect::<Vec<_>>().join(" ");
+        let part = |attribute: &AttributeTypeAndValue<'_>| {
+            let value =
+                text(attribute).map_or_else(|| attribute.as_slice().into(), |text| folded(text).into());
+            (attribute.attr_type().as_bytes().to_vec(), value)
+        };
+        Name(name.iter_attributes().map(part).collect())
+    }
+}
+
+/// The value of an attribute in any of the string types of X.509.
+fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.as_slice();
+    match attribute.attr_value().tag() {
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        Tag::UniversalString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            units.iter().map(|unit| char::from_u32(u32::from_be_bytes(*unit))).collect()
+        }
+        // Programs write UTF-8 or Latin-1 there, and not T.61.
+        Tag::T61String | Tag::VisibleString => Some(
+            String::from_utf8(bytes.to_vec())
+                .unwrap_or_else(|_| bytes.iter().copied().map(char::from).collect()),
+        ),
+        _ => attribute.as_str().ok().map(str::to_owned),
+    }
+}
+
+/// The simple display name, as Windows chooses it: common name, else unit, organization, e-mail address, the first
+/// alternative e-mail address, else the first attribute. A subject that repeats the attribute has several.
+pub(super) fn display_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let subject = certificate.subject();
+    let mail = alternative_names(certificate).iter().find_map(|name| match name {
+        GeneralName::RFC822Name(mail) => Some((*mail).to_owned()),
+        _ => None,
+    });
+    let kinds: [Vec<String>; 6] = [
+        subject.iter_common_name().filter_map(text).collect(),
+        subject.iter_organizational_unit().filter_map(text).collect(),
+        subject.iter_organization().filter_map(text).collect(),
+        subject.iter_email().filter_map(text).collect(),
+        mail.into_iter().collect(),
+        subject.iter_attributes().take(1).filter_map(text).collect(),
+    ];
+    kinds.into_iter().find(|names| !names.is_empty()).unwrap_or_default()
+}
+
+fn alternative_names<'a>(certificate: &'a X509Certificate<'_>) -> &'a [GeneralName<'a>] {
+    let names = certificate.subject_alternative_name().ok().flatten();
+    names.map(|names| &names.value.general_names[..]).unwrap_or_default()
+}
+
+/// The members that a certificate names, as `URI:rsl:member:ID`.
+pub(super) fn named_members(certificate: &X509Certificate<'_>) -> Vec<MemberId> {
+    let member = |name: &GeneralName<'_>| match name {
+        GeneralName::URI(name) => name.strip_prefix(MEMBER)?.parse().ok(),
+        _ => None,
+    };
+    alternative_names(certificate).iter().filter_map(member).collect()
+}
+
+/// The last second of a certificate, since 1970.
+pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
+    u64::try_from(parse(certificate)?.validity().not_after.timestamp()).ok()
+}
+
+pub(super) fn is_valid_at(certificate: &X509Certificate<'_>, time: UnixTime) -> bool {
+    let validity = certificate.validity();
+    let period = validity.not_before.timestamp()..=validity.not_after.timestamp();
+    i64::try_from(time.as_secs()).is_ok_and(|time| period.contains(&time))
+}
+
+pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    Name::new(certificate.subject()) == Name::new(certificate.issuer())
+}
+
+/// Whether the key of `issuer` has signed this certificate.
+pub(super) fn is_signed_by(certificate: &CertificateDer<'_>, issuer: &CertificateDer<'_>) -> bool {
+    let (Some(certificate), Some(issuer)) = (parse(certificate), parse(issuer)) else { return false };
+    Name::new(certificate.issuer()) == Name::new(issuer.subject())
+        && certificate.verify_signature(Some(issuer.public_key())).is_ok()
+}
