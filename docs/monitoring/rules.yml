@@ -50,7 +50,7 @@ groups:
           severity: warning
         annotations:
           summary: "The TLS certificate of replica {{ $labels.replica }} expires in {{ $value | humanizeDuration }}"
-          description: "Put a new one beside it, with the same subject or listed as the other thumbprint on every member. Replicas change to it by themselves before the date."
+          description: "Put a new one beside it, whose thumbprint or subject every member accepts. Replicas change to it by themselves before the date."
       - alert: RslDamagedFiles
         expr: rsl_damaged_files > 0
         labels:

@@ -89,7 +89,10 @@ impl Active {
         if candidates(&rules, &found).is_empty() {
             let error = no_certificate(&rules, &self.source, &found);
             tracing::error!(%error, "the earlier TLS certificates stay in use");
-            // A new revocation list does not wait for the repair.
+            // Neither a new revocation list nor a successor with a listed subject waits for the repair.
+            let own = &mut self.certificates.own;
+            own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
+            own.extend(found.own);
             found.lists.keep(&self.certificates.lists);
             self.certificates.lists = found.lists;
         } else {

@@ -15,15 +15,15 @@ use super::{Thumbprint, TlsError};
 /// A certificate gives way to its successor so long before it ends: longer than the time between two choices.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The own certificates that the rules name, the preferred one first: that of thumbprint A, then B. Without thumbprints those of
-/// subject A, then B, and of each the one that ends last.
+/// The own certificates that the rules name, the preferred one first: that of thumbprint A, then B, then those of subject A, then
+/// B, and of each subject the one that ends last. There is none if thumbprints are set and name none [TLS-7].
 pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<CertifiedKey>> {
     let own = || certificates.own.iter().cloned();
-    if rules.has_thumbprints() {
-        let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));
-        return rules.thumbprints.iter().flatten().filter_map(named).collect();
+    let named = |thumbprint: &Thumbprint| own().find(|own| thumbprint.names(&own.cert[0]));
+    let mut found: Vec<Arc<CertifiedKey>> = rules.thumbprints.iter().flatten().filter_map(named).collect();
+    if rules.has_thumbprints() && found.is_empty() {
+        return found;
     }
-    let mut found = Vec::new();
     for rule in rules.subjects.iter().flatten() {
         let start = found.len();
         let has_subject = |own: &Arc<CertifiedKey>| {
@@ -46,26 +46,29 @@ pub(super) struct Choice {
 /// The first candidate that peers with the same settings accept now and after the margin; without one, the least flawed.
 pub(super) fn choose(candidates: &[Arc<CertifiedKey>], policy: &Policy, now: UnixTime) -> Option<Choice> {
     let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + MARGIN);
+    // Without validation, peers accept an expired certificate. That is better than a valid one that they refuse.
     let rank = |own: &Arc<CertifiedKey>| {
-        let is_valid = parse(&own.cert[0]).is_some_and(|parsed| is_valid_at(&parsed, now));
-        let has_flaw = |time| flaw(own, policy, time).is_some();
-        (!is_valid, has_flaw(now), has_flaw(soon))
+        [now, soon].map(|time| (refusal(own, policy, time).is_some(), !is_valid(own, time)))
     };
     let own = match candidates {
         [only] => only,
         _ => candidates.iter().min_by_key(|own| rank(own))?,
     };
-    Some(Choice { own: Arc::clone(own), flaw: flaw(own, policy, now) })
+    let flaw = if is_valid(own, now) {
+        refusal(own, policy, now).map(|reason| format!("peers with the same settings refuse it: {reason}"))
+    } else {
+        Some("it is not valid now".to_owned())
+    };
+    Some(Choice { own: Arc::clone(own), flaw })
 }
 
-fn flaw(own: &CertifiedKey, policy: &Policy, time: UnixTime) -> Option<String> {
-    let (certificate, chain) = own.cert.split_first()?;
-    if !parse(certificate).is_some_and(|parsed| is_valid_at(&parsed, time)) {
-        return Some("it is not valid now".to_owned());
-    }
-    let refusal = |role| policy.judge(certificate, chain, role, time).err();
-    let refusal = refusal(PeerRole::Server).or_else(|| refusal(PeerRole::Client))?;
-    Some(format!("peers with the same settings refuse it: {refusal}"))
+fn is_valid(own: &CertifiedKey, time: UnixTime) -> bool {
+    parse(&own.cert[0]).is_some_and(|parsed| is_valid_at(&parsed, time))
+}
+
+fn refusal(own: &CertifiedKey, policy: &Policy, time: UnixTime) -> Option<String> {
+    let refusal = |role| policy.judge(&own.cert[0], &own.cert[1..], role, time).err();
+    refusal(PeerRole::Server).or_else(|| refusal(PeerRole::Client))
 }
 
 pub(super) fn no_certificate(

@@ -63,6 +63,23 @@ fn a_subject_shows_its_latest_certificate() {
     assert_eq!(shown_at(&tls, start_of(2091)), start_of(2200));
     place.write("ca.crl", authority.revoke(&new));
     assert_eq!(shown_at(&tls, start_of(2091)), start_of(2100));
+    tls.set_thumbprints(None, None, false, false).unwrap();
+    assert_eq!(shown_at(&tls, start_of(2201)), start_of(2200), "an expired one is better than a refused one");
+}
+
+/// The successor of a certificate with a thumbprint may have a listed subject instead, beside it or in its file [TLS-11].
+#[test]
+fn a_subject_succeeds_a_thumbprint() {
+    let authority = Authority::new("root");
+    for name in ["2.pem", "1.pem"] {
+        let (place, old, new) = old_and_new(&authority);
+        std::fs::remove_file(place.0.join("2.pem")).unwrap();
+        let tls = settings(&place, [&old.thumbprint(); 2], true);
+        tls.set_subjects(Some(("member", &authority.thumbprint())), None, true).unwrap();
+        place.write(name, new.both());
+        assert_eq!(shown_at(&tls, start_of(2099)), start_of(2100));
+        assert_eq!(shown_at(&tls, start_of(2101)), start_of(2200));
+    }
 }
 
 /// A directory that is missing for a while changes nothing, and is read when it is back [TLS-37].
