@@ -93,10 +93,14 @@ impl Active {
             let own = &mut self.certificates.own;
             own.retain(|earlier| found.own.iter().all(|new| new.cert[0] != earlier.cert[0]));
             own.extend(found.own);
-            found.lists.keep(&self.certificates.lists);
+            found.lists.keep(&self.certificates.lists, |_| true);
             self.certificates.lists = found.lists;
         } else {
             tracing::info!(path = %self.source.path().display(), "TLS certificates were read again");
+            // A failed download leaves an empty file, whose name need not tell that it had a list.
+            found
+                .lists
+                .keep(&self.certificates.lists, |path| found.useless.iter().any(|useless| useless == path));
             (self.certificates, self.is_stale) = (found, false);
         }
         self.policy = Arc::new(Policy::new(rules, &self.certificates));

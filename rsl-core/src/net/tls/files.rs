@@ -224,6 +224,8 @@ pub(super) struct Certificates {
     pub(super) lists: Lists,
     /// The files with keys or certificates that cannot be used, and why.
     pub(super) ignored: Vec<String>,
+    /// The files without any part that can be used.
+    pub(super) useless: Vec<PathBuf>,
     /// Judges chains, in place of the roots and lists above.
     #[cfg(windows)]
     pub(super) engine: Option<rsl_windows_chain::Engine>,
@@ -235,6 +237,7 @@ struct Found {
     keys: Vec<Arc<dyn SigningKey>>,
     lists: Lists,
     ignored: Vec<String>,
+    useless: Vec<PathBuf>,
 }
 
 impl Found {
@@ -243,6 +246,9 @@ impl Found {
             Ok(bytes) => formats::decode(path, bytes),
             Err(error) => vec![Item::Unusable(Kind::Unknown, error.to_string())],
         };
+        if items.iter().all(|item| matches!(item, Item::Unusable(..))) {
+            self.useless.push(path.clone());
+        }
         let has_list = items.iter().any(|item| matches!(item, Item::List(_)));
         if !has_list && (extension(path) == "crl" || (items.is_empty() && has_name_of_list(path))) {
             items.push(Item::Unusable(Kind::List, "the file has no revocation list".to_owned()));
@@ -274,7 +280,12 @@ impl Found {
         self.certificates.sort_by_cached_key(|der| {
             Reverse((parse(der).is_some_and(|parsed| is_valid_at(&parsed, now)), expiry(der)))
         });
-        let mut sorted = Certificates { lists: self.lists, ignored: self.ignored, ..Certificates::default() };
+        let mut sorted = Certificates {
+            lists: self.lists,
+            ignored: self.ignored,
+            useless: self.useless,
+            ..Certificates::default()
+        };
         for certificate in &self.certificates {
             let Some(parsed) = parse(certificate) else { continue };
             let public = parsed.public_key().raw;

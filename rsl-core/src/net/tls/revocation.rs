@@ -84,9 +84,9 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// Adds the usable lists of `earlier` that are missing.
-    pub(super) fn keep(&mut self, earlier: &Lists) {
-        for list in &earlier.usable {
+    /// Adds the missing lists that `earlier` has from the files that `from` selects.
+    pub(super) fn keep(&mut self, earlier: &Lists, from: impl Fn(&Path) -> bool) {
+        for list in earlier.usable.iter().filter(|list| from(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
                 self.usable.push(Arc::clone(list));
             }

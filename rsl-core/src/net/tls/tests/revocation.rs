@@ -136,6 +136,12 @@ fn lists_are_read_again() {
     assert!(refusal().contains("ca.crl"));
     place.write("ca.crl", set.middle.list(1, &[]));
     assert_eq!(refusal(), "");
+    for content in [&set.middle.revoke(&set.peer)[..], b""] {
+        place.write("any.pem", content);
+        assert!(refusal().contains("is revoked"), "also when the file has become empty");
+    }
+    std::fs::remove_file(place.0.join("any.pem")).unwrap();
+    assert_eq!(refusal(), "");
     place.write("own.pem", "");
     assert_eq!(refusal(), "", "the earlier certificate stays");
     place.write("ca.crl", set.middle.revoke(&set.peer));
