@@ -227,7 +227,7 @@ fn remove_card(rsl: &Path) -> Result<()> {
         loop {
             let said = logs.iter().map(fs::read_to_string).collect::<Result<Vec<String>, _>>()?;
             ensure!(Instant::now() < end && !said.concat().contains("panicked"), "{}", said.concat());
-            if said.iter().all(|said| said.contains(words)) && load(&mut cluster, primary) > 0 {
+            if said[primary].contains(words) && load(&mut cluster, primary) > 0 {
                 return Ok(());
             }
             load(&mut cluster, primary);
@@ -236,8 +236,8 @@ fn remove_card(rsl: &Path) -> Result<()> {
     load_until("packets take a lane")?;
     fs::write("/tmp/card-removed", "")?;
     load_until("a lane has failed")?;
-    // By now each replica has destroyed a lane.
-    load_until("a lane has failed")?;
+    // The primary tries another lane only after it has destroyed the failed one.
+    load_until("no lane to a peer")?;
     println!("SERVED WITHOUT THE CARD");
     Ok(())
 }
