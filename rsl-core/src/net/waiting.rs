@@ -107,6 +107,10 @@ impl PacketService {
             if self.polls { look(&mut poll, &mut ready, timeout) } else { poll.poll(&mut ready, timeout) };
         if polled.is_ok() {
             ready.iter().for_each(|event| self.ready(event));
+            // A turn looks at all connections, so the number of turns must not grow with them too.
+            if ready.iter().count() == ready.capacity() {
+                ready = Events::with_capacity(4 * ready.capacity());
+            }
         }
         self.poll = Some((poll, ready));
         match polled {
