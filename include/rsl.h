@@ -191,6 +191,26 @@ inline ProcessCallbacks& Callbacks() {
     return callbacks;
 }
 
+// In a catch block of a callback. The exception reaches the service where its own call has run the callback. On other threads
+// nobody would catch it, and it ends the process.
+inline void Escaped(const char* callback) {
+    std::exception_ptr* thrown = new std::exception_ptr(std::current_exception());
+    if (rsl_cancel_call(thrown) != RSL_OK) {
+        rsl_fatal((std::string("exception escaped ") + callback).c_str());
+    }
+}
+
+// After a call that runs callbacks on this thread: throws what has escaped from one.
+inline rsl_status Rethrow(rsl_status status) {
+    std::exception_ptr* kept = static_cast<std::exception_ptr*>(rsl_take_cancel_reason());
+    if (kept != NULL) {
+        const std::exception_ptr thrown = *kept;
+        delete kept;
+        std::rethrow_exception(thrown);
+    }
+    return status;
+}
+
 // A va_list can only be made by a function with "...".
 inline void ForwardEntry(RSLib::LogEntryCallback log, const rsl_log_record* record, RSLib::CallBackLogLevel level, const char* fmt, ...) {
     va_list args;
@@ -206,12 +226,12 @@ inline void RSL_CALL OnLog(void*, const rsl_log_record* record) {
     RSL_TRY_ {
         ForwardEntry(Callbacks().log, record, static_cast<RSLib::CallBackLogLevel>(level), "%s", record->text);
     }
-    RSL_CATCH_ALL_ { rsl_fatal("exception escaped the log entry callback"); }
+    RSL_CATCH_ALL_ { Escaped("the log entry callback"); }
 }
 
 inline void RSL_CALL OnNotify(void*, int32_t level, int32_t log_id, const char* title, const char* message) {
     RSL_TRY_ { Callbacks().notify(level, log_id, title, message); }
-    RSL_CATCH_ALL_ { rsl_fatal("exception escaped the notifications callback"); }
+    RSL_CATCH_ALL_ { Escaped("the notifications callback"); }
 }
 
 #ifdef _WIN32
@@ -316,13 +336,19 @@ inline bool __stdcall SetThumbprintsForSsl(const char* thumbprintA, const char* 
 
 inline bool __stdcall SetSubjectNamesForSsl(const char* subjectA, const char* thumbprintsParentA, const char* subjectB,
                                           const char* thumbprintsParentB, bool considerIdentitiesWhitelist) {
-    return rsl_tls_set_subjects(subjectA, thumbprintsParentA, subjectB, thumbprintsParentB,
-                                considerIdentitiesWhitelist) == RSL_OK;
+    const RslDetail_::Text a(subjectA), b(subjectB);
+    return rsl_tls_set_subjects(a.Get(), thumbprintsParentA, b.Get(), thumbprintsParentB, considerIdentitiesWhitelist) == RSL_OK;
 }
 
 inline void __stdcall EnableListenOnAllIPs() { rsl_enable_listen_on_all_ips(); }
 
-inline void __stdcall RSLUnload() { rsl_shutdown(); }
+inline void __stdcall RSLUnload() {
+    rsl_shutdown();
+    // Only the log files end.
+    if (RslDetail_::Callbacks().notify != NULL || RslDetail_::Callbacks().log != NULL) {
+        RSLInit(NULL, false, RslDetail_::Callbacks().notify, RslDetail_::Callbacks().log);
+    }
+}
 
 // ---- checksum ---------------------------------------------------------------------------------------------------------
 
@@ -987,7 +1013,7 @@ namespace RslDetail_ {
 
 // Switches that the legacy configuration does not have. Set them before Initialize.
 struct Options {
-    unsigned int m_requestQueueLimitMB; // 0 = 512
+    unsigned int m_requestQueueLimitMB; // also for reads; 0 = 1024, or a quarter of ulimit -v
     bool m_remoteBootstrap;             // members of a proposed set may bootstrap this replica by message
     // After a copied checkpoint, or when it gave up being primary, the machine goes on in place: requests are aborted,
     // NotifyStatus(false) if it was primary, no ShutDown, then LoadState. Otherwise the process ends with code 0.
@@ -1010,10 +1036,14 @@ struct Options {
     // As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is
     // no way back: legacy members and earlier releases then cannot participate or read the log.
     bool m_pipelining;
+    // Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; the SpawnRoutine is not called. For
+    // hundreds of machines. Order and exclusion stay; thread-local state does not work.
+    bool m_sharedCallbacks;
 
     Options()
         : m_requestQueueLimitMB(0), m_remoteBootstrap(true), m_reloadInPlace(false), m_acceptAllMessages(false), m_zeroedLog(false),
-          m_checkpointRateMB(0), m_majorityTimeoutSec(0), m_diskHangLimitSec(0), m_repairDamage(false), m_pipelining(false) {}
+          m_checkpointRateMB(0), m_majorityTimeoutSec(0), m_diskHangLimitSec(0), m_repairDamage(false), m_pipelining(false),
+          m_sharedCallbacks(false) {}
 };
 
 // A log file that is served.
@@ -1041,7 +1071,7 @@ inline bool ServeMetrics(const char* address) { return rsl_metrics_listen(addres
 namespace RSLib {
 
 #ifndef RSL_NO_EXTENSIONS
-// Too many bytes of requests wait already (default bound: 512 MiB); try again later.
+// Too many bytes of requests or reads wait already (see Options); try again later.
 const RSLResponseCode RSLQueueFull = static_cast<RSLResponseCode>(RSL_QUEUE_FULL);
 
 namespace Extensions {
@@ -1065,14 +1095,8 @@ public:
         return *this;
     }
 
-    // A machine that runs must be unloaded before: the derived part, which its callbacks need, is gone here.
-    virtual ~RSLStateMachine() {
-        if (m_rsl_.machine != NULL && rsl_machine_is_running(m_rsl_.machine)) {
-            rsl_log(4, "an RSLStateMachine was destroyed while it runs");
-            rsl_fatal("an RSLStateMachine was destroyed while it runs: call UnloadThisOne first");
-        }
-        rsl_machine_destroy(m_rsl_.machine);
-    }
+    // A machine that still runs ends without another callback: the derived part, which they need, is gone here.
+    virtual ~RSLStateMachine() { rsl_machine_abandon(m_rsl_.machine); }
 
     // Restores the state on this thread, listens, and takes part. With members: configuration 1 where none is stored.
     bool Initialize(RSLConfigParam* cfg, const RSLNodeCollection& rgNodes, const RSLNode& self, RSLProtocolVersion version,
@@ -1110,7 +1134,7 @@ public:
     // reading only. The newest vote of a log is not known to be chosen: compare GetCurrentSequenceNumber afterwards.
     bool Replay(const char* directory, unsigned long long maxSeqNo) {
         const RslDetail_::Text path(directory);
-        return rsl_machine_replay(m_rsl_.Handle(this), path.Get(), maxSeqNo) == RSL_OK;
+        return RslDetail_::Rethrow(rsl_machine_replay(m_rsl_.Handle(this), path.Get(), maxSeqNo)) == RSL_OK;
     }
 
     // And writes the state to another directory as the checkpoint of checkpointSeqNo. Both of the last two, or neither.
@@ -1124,7 +1148,8 @@ public:
         }
         const RslDetail_::Text path(directory);
         const RslDetail_::Text into(checkpointDirectory);
-        return rsl_machine_replay_to_checkpoint(m_rsl_.Handle(this), path.Get(), maxSeqNo, checkpointSeqNo, into.Get()) == RSL_OK;
+        const rsl_status status = rsl_machine_replay_to_checkpoint(m_rsl_.Handle(this), path.Get(), maxSeqNo, checkpointSeqNo, into.Get());
+        return RslDetail_::Rethrow(status) == RSL_OK;
     }
 
     // Submits a request; never calls back. After RSLSuccess the cookie comes back exactly once.
@@ -1177,7 +1202,7 @@ public:
     }
 
     RSLResponseCode CopyStateFromReplica(void* cookie) {
-        return m_rsl_.Code(rsl_machine_copy_state(m_rsl_.Handle(this), cookie), RSLShuttingDown);
+        return m_rsl_.Code(RslDetail_::Rethrow(rsl_machine_copy_state(m_rsl_.Handle(this), cookie)), RSLShuttingDown);
     }
 
     void AttemptPromotion() { rsl_machine_attempt_promotion(m_rsl_.Handle(this)); }
@@ -1254,15 +1279,18 @@ public:
     void Pause() { rsl_machine_pause(m_rsl_.Handle(this)); }
     void Resume() { rsl_machine_resume(m_rsl_.Handle(this)); }
 
-    // Ends the machine. Without a SpawnRoutine the process ends with code 0.
+    // Ends the machine; AbortRequest and ShutDown run on this thread. Without a SpawnRoutine the process ends with code 0.
     void UnloadThisOne() {
         if (m_rsl_.machine != NULL) {
-            rsl_machine_unload(m_rsl_.machine);
+            RslDetail_::Rethrow(rsl_machine_unload(m_rsl_.machine));
         }
     }
 
     // UnloadThisOne on every machine of the process.
-    static void Unload() { rsl_unload_all(); }
+    static void Unload() {
+        rsl_unload_all();
+        RslDetail_::Rethrow(RSL_OK);
+    }
 
     static unsigned long long GetHighResolutionCurrentTickCount() { return rsl_tick_count_us(); }
 
@@ -1304,7 +1332,7 @@ public:
 
 protected:
     // What a service implements. Threads and exclusion are as the comment of rsl_callbacks in rsl_c.h says. An exception
-    // that leaves a callback ends the process.
+    // that leaves a callback reaches the caller of Initialize, Replay or an unload on that thread; elsewhere it ends the process.
 
     // NULL: start empty; the result is ignored. False for a checkpoint: not usable, an older one is tried.
     virtual bool LoadState(RSLCheckpointStreamReader* reader) = 0;
@@ -1406,8 +1434,9 @@ private:
             if (!rsl_machine_is_running(Handle(owner))) {
                 spawner = spawnRoutine;
             }
-            return rsl_machine_initialize(Handle(owner), &config, members == NULL ? NULL : &view, &node, version, serialize,
-                                          spawnRoutine == NULL ? NULL : &spawn, independentHeartbeat) == RSL_OK;
+            const rsl_status status = rsl_machine_initialize(Handle(owner), &config, members == NULL ? NULL : &view, &node, version,
+                                                             serialize, spawnRoutine == NULL ? NULL : &spawn, independentHeartbeat);
+            return RslDetail_::Rethrow(status) == RSL_OK;
         }
 
         rsl_config ToConfig(const RSLConfigParam& from, const std::string& directory) const {
@@ -1422,7 +1451,7 @@ private:
                        (options.m_reloadInPlace ? RSL_CFG_RELOAD_IN_PLACE : 0u) |
                        (options.m_acceptAllMessages ? RSL_CFG_ACCEPT_ALL_MESSAGES : 0u) |
                        (options.m_zeroedLog ? RSL_CFG_ZEROED_LOG : 0u) | (options.m_repairDamage ? RSL_CFG_REPAIR_DAMAGE : 0u) |
-                       (options.m_pipelining ? RSL_CFG_PIPELINING : 0u);
+                       (options.m_pipelining ? RSL_CFG_PIPELINING : 0u) | (options.m_sharedCallbacks ? RSL_CFG_SHARED_CALLBACKS : 0u);
             to.new_leader_grace_period_sec = from.m_newLeaderGracePeriodSec;
             to.heart_beat_interval_sec = from.m_heartBeatIntervalSec;
             to.election_delay_sec = from.m_electionDelaySec;
@@ -1514,13 +1543,18 @@ private:
         }
 
         static int32_t RSL_CALL Spawn(void* ctx, rsl_thread_main start, int32_t priority, void* arg) {
+            Thread* thread = NULL;
             RSL_TRY_ {
-                Thread* thread = new Thread;
+                thread = new Thread;
                 thread->m_start = start;
                 thread->m_arg = arg;
                 Self(ctx)->m_rsl_.spawner(&ThreadMain, static_cast<ThreadPriority>(priority), thread);
             }
-            RSL_CATCH_ALL_ { rsl_fatal("exception escaped the SpawnRoutine"); }
+            RSL_CATCH_ALL_ {
+                delete thread;
+                RslDetail_::Escaped("the SpawnRoutine");
+                return 1;
+            }
             return 0;
         }
 
@@ -1528,11 +1562,11 @@ private:
 
         static RSLStateMachine* Self(void* ctx) { return static_cast<RSLStateMachine*>(ctx); }
 
-        // No exception leaves a callback.
+        // No exception passes through the library.
         template <typename F>
         static void Guarded(const char* name, F call) {
             RSL_TRY_ { call(); }
-            RSL_CATCH_ALL_ { rsl_fatal((std::string("exception escaped ") + name).c_str()); }
+            RSL_CATCH_ALL_ { RslDetail_::Escaped(name); }
         }
 
         static int32_t RSL_CALL OnLoadState(void* ctx, rsl_reader* reader) {

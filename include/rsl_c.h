@@ -76,6 +76,10 @@
 // back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
 #define RSL_CFG_PIPELINING 512
 
+// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. For hundreds of
+// machines. Order and exclusion stay, and a callback that blocks delays no other machine. Thread-local state does not work.
+#define RSL_CFG_SHARED_CALLBACKS 1024
+
 // Log Debug entries too.
 #define RSL_INIT_DEBUG_LOG 1
 
@@ -289,9 +293,12 @@ typedef struct rsl_node {
 // What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
 // must return normally, and may call the machine's request and query functions.
 //
-// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize;
-// everything else on threads of the library, or on those of rsl_spawn. Callbacks marked X run one at a time and never
-// while one marked S runs; those marked S may overlap each other; the others may overlap anything.
+// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
+// and shut_down of an unload on the thread that unloads. Each machine has its own threads for the others, made by the library or
+// by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
+// notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
+// run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
+// the others may overlap anything on another thread.
 typedef struct rsl_callbacks {
   // sizeof(rsl_callbacks).
   uint32_t struct_size;
@@ -518,7 +525,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 // The machine is not initialised, was unloaded, or is running already.
 #define RSL_E_STATE (-2)
 
-// Must not be called inside a callback.
+// The call would wait for the callback that makes it.
 #define RSL_E_REENTRANT (-3)
 
 // The buffer is too small; the needed count was written.
@@ -624,8 +631,8 @@ rsl_status RSL_CALL rsl_config_defaults(struct rsl_config *config);
 // RSL_E_IO when the log files cannot be opened: nothing is logged then, notifications are given.
 rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 
-// Ends logging: entries go nowhere until the next rsl_init. Call it after every machine has ended. Inside a callback it
-// does nothing but log an error.
+// Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
+// afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
 void RSL_CALL rsl_shutdown(void);
 
 // Says who is asked before the library ends the process; NULL = nobody. The struct is copied.
@@ -637,7 +644,7 @@ void RSL_CALL rsl_set_minidump_enabled(int32_t on);
 // Machines that are initialised from now on listen on all addresses, and connect from any. Cannot be taken back.
 void RSL_CALL rsl_enable_listen_on_all_ips(void);
 
-// Microseconds of a monotonic clock with an arbitrary origin.
+// Microseconds since the system has started, on a monotonic clock.
 uint64_t RSL_CALL rsl_tick_count_us(void);
 
 // The 64-bit checksum of messages, log records and checkpoints; 0 for NULL with a length.
@@ -704,10 +711,10 @@ rsl_status RSL_CALL rsl_machine_create(const struct rsl_callbacks *callbacks,
 //
 // With members it is configuration 1 of a directory that knows none; without (NULL) it waits to be bootstrapped, which
 // needs version 4 or later. self is this node; version 1..6; spawn creates the threads that run callbacks, NULL = native
-// threads. After a failure everything is released and the machine can be initialised again.
+// threads with the default stack of the process. After a failure everything is released and the machine can be initialised again.
 //
-// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT,
-// RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
+// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after rsl_cancel_call,
+// RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
 rsl_status RSL_CALL rsl_machine_initialize(struct rsl_machine *machine,
                                            const struct rsl_config *config,
                                            const struct rsl_member_view *members_or_null,
@@ -717,25 +724,12 @@ rsl_status RSL_CALL rsl_machine_initialize(struct rsl_machine *machine,
                                            const struct rsl_spawn *spawn_or_null,
                                            int32_t independent_heartbeat);
 
-// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
-// end and ports close. Then, if the machine was initialised without rsl_spawn, the process ends with code 0 unless the
-// exit policy says otherwise. Waits for all that, except inside a callback, where it only begins. No-op when nothing runs.
-// The machine may be initialised again.
-rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
-
-// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them.
-void RSL_CALL rsl_unload_all(void);
-
-// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a
-// callback it ends the process as rsl_fatal does. NULL is allowed.
-void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
-
 // Executes the history in a directory, as far as its logs prove it, up to decree max_seq: without ports, threads or
 // writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
 // rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With
-// max_seq 0 nothing is done. Not inside a callback.
+// max_seq 0 nothing is done.
 //
-// RSL_E_STATE when the machine runs, RSL_E_REENTRANT, RSL_E_CORRUPT when the files do not allow it.
+// RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow it.
 rsl_status RSL_CALL rsl_machine_replay(struct rsl_machine *machine,
                                        const char *directory,
                                        uint64_t max_seq);
@@ -754,20 +748,50 @@ rsl_status RSL_CALL rsl_machine_replay_to_checkpoint(struct rsl_machine *machine
 // ends the process.
 int32_t RSL_CALL rsl_machine_is_running(const struct rsl_machine *machine);
 
-// Adopts a first member set, sends it to the members and waits for the first primary. Not inside a callback. Waits up to
-// timeout_sec; after a timeout the set stays adopted.
+// Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
+// timeout_sec, at least a second; after a timeout the set stays adopted.
 //
 // RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 rsl_status RSL_CALL rsl_machine_bootstrap(struct rsl_machine *machine,
                                           const struct rsl_member_view *members,
                                           uint32_t timeout_sec);
 
-// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests. Not inside a
-// callback; without effect when it is paused already.
+// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests.
+// Without effect when it is paused already.
 rsl_status RSL_CALL rsl_machine_pause(struct rsl_machine *machine);
 
-// Ends a pause; without effect when there is none. Not inside a callback.
+// Ends a pause; without effect when there is none.
 rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
+
+// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
+// end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
+// the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
+// machine, where it only begins. No-op when nothing runs. The machine may be initialised again.
+//
+// RSL_E_CALLBACK after rsl_cancel_call.
+rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
+
+// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
+// rsl_cancel_call the remaining ones go on running.
+void RSL_CALL rsl_unload_all(void);
+
+// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
+// this machine it is rsl_machine_abandon. NULL is allowed.
+void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
+
+// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. One that runs
+// is ended without ending the process; the call waits up to a second for that. NULL is allowed.
+void RSL_CALL rsl_machine_abandon(struct rsl_machine *machine);
+
+// For a callback that cannot go on, such as one that has caught an exception: gives up the rsl_machine_initialize,
+// rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
+// what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+//
+// RSL_E_STATE when this thread is in no such call, or that is cancelled already.
+rsl_status RSL_CALL rsl_cancel_call(void *reason);
+
+// The reason of the last rsl_cancel_call on this thread, once; else NULL.
+void *RSL_CALL rsl_take_cancel_reason(void);
 
 // Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, any value, comes back
 // in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
@@ -813,7 +837,7 @@ rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine
                                                      const struct rsl_member_view *members,
                                                      void *cookie);
 
-// Copies a checkpoint from a peer that has one at least as new. Never blocks. After RSL_OK there is exactly one
+// Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
 // state_copied with this cookie.
 //
 // RSL_SHUTTING_DOWN, RSL_E_STATE.

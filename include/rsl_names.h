@@ -20,6 +20,8 @@
 #undef Cookie
 #pragma push_macro("Dword")
 #undef Dword
+#pragma push_macro("Escaped")
+#undef Escaped
 #pragma push_macro("Extensions")
 #undef Extensions
 #pragma push_macro("F")
@@ -108,6 +110,8 @@
 #undef Recode
 #pragma push_macro("Requests")
 #undef Requests
+#pragma push_macro("Rethrow")
+#undef Rethrow
 #pragma push_macro("RslCapacity_")
 #undef RslCapacity_
 #pragma push_macro("RslCheckIndex_")
@@ -162,6 +166,8 @@
 #undef ToSystemTime
 #pragma push_macro("ToUtf8")
 #undef ToUtf8
+#pragma push_macro("a")
+#undef a
 #pragma push_macro("a_or_null")
 #undef a_or_null
 #pragma push_macro("abort_change_configuration")
@@ -198,6 +204,8 @@
 #undef array
 #pragma push_macro("assign")
 #undef assign
+#pragma push_macro("b")
+#undef b
 #pragma push_macro("b_or_null")
 #undef b_or_null
 #pragma push_macro("back")
@@ -426,6 +434,8 @@
 #undef is_saving
 #pragma push_macro("join_messages_interval_sec")
 #undef join_messages_interval_sec
+#pragma push_macro("kept")
+#undef kept
 #pragma push_macro("last")
 #undef last
 #pragma push_macro("lastSequenceNumber")
@@ -552,6 +562,8 @@
 #undef m_rslWriter_
 #pragma push_macro("m_rsl_")
 #undef m_rsl_
+#pragma push_macro("m_sharedCallbacks")
+#undef m_sharedCallbacks
 #pragma push_macro("m_start")
 #undef m_start
 #pragma push_macro("m_text")
@@ -764,6 +776,8 @@
 #undef rsl_abi_version
 #pragma push_macro("rsl_callbacks")
 #undef rsl_callbacks
+#pragma push_macro("rsl_cancel_call")
+#undef rsl_cancel_call
 #pragma push_macro("rsl_checkpoint_get_members")
 #undef rsl_checkpoint_get_members
 #pragma push_macro("rsl_checkpoint_latest")
@@ -808,6 +822,8 @@
 #undef rsl_log_record
 #pragma push_macro("rsl_machine")
 #undef rsl_machine
+#pragma push_macro("rsl_machine_abandon")
+#undef rsl_machine_abandon
 #pragma push_macro("rsl_machine_allow_save_state")
 #undef rsl_machine_allow_save_state
 #pragma push_macro("rsl_machine_attempt_promotion")
@@ -932,6 +948,8 @@
 #undef rsl_status
 #pragma push_macro("rsl_struct_size")
 #undef rsl_struct_size
+#pragma push_macro("rsl_take_cancel_reason")
+#undef rsl_take_cancel_reason
 #pragma push_macro("rsl_thread_main")
 #undef rsl_thread_main
 #pragma push_macro("rsl_tick_count_us")
@@ -1052,6 +1070,8 @@
 #undef text
 #pragma push_macro("thread")
 #undef thread
+#pragma push_macro("thrown")
+#undef thrown
 #pragma push_macro("thumbprintA")
 #undef thumbprintA
 #pragma push_macro("thumbprintB")
@@ -1165,6 +1185,9 @@
 #pragma push_macro("RSL_CFG_PIPELINING")
 #undef RSL_CFG_PIPELINING
 #define RSL_CFG_PIPELINING 512
+#pragma push_macro("RSL_CFG_SHARED_CALLBACKS")
+#undef RSL_CFG_SHARED_CALLBACKS
+#define RSL_CFG_SHARED_CALLBACKS 1024
 #pragma push_macro("RSL_INIT_DEBUG_LOG")
 #undef RSL_INIT_DEBUG_LOG
 #define RSL_INIT_DEBUG_LOG 1
@@ -1334,6 +1357,7 @@
 #pragma pop_macro("ConsistentReadRequest")
 #pragma pop_macro("Cookie")
 #pragma pop_macro("Dword")
+#pragma pop_macro("Escaped")
 #pragma pop_macro("Extensions")
 #pragma pop_macro("F")
 #pragma pop_macro("Field")
@@ -1378,6 +1402,7 @@
 #pragma pop_macro("RSLQueueFull")
 #pragma pop_macro("Recode")
 #pragma pop_macro("Requests")
+#pragma pop_macro("Rethrow")
 #pragma pop_macro("RslCapacity_")
 #pragma pop_macro("RslCheckIndex_")
 #pragma pop_macro("RslCopy_")
@@ -1405,6 +1430,7 @@
 #pragma pop_macro("ToHealth")
 #pragma pop_macro("ToSystemTime")
 #pragma pop_macro("ToUtf8")
+#pragma pop_macro("a")
 #pragma pop_macro("a_or_null")
 #pragma pop_macro("abort_change_configuration")
 #pragma pop_macro("abort_request")
@@ -1423,6 +1449,7 @@
 #pragma pop_macro("args")
 #pragma pop_macro("array")
 #pragma pop_macro("assign")
+#pragma pop_macro("b")
 #pragma pop_macro("b_or_null")
 #pragma pop_macro("back")
 #pragma pop_macro("before")
@@ -1537,6 +1564,7 @@
 #pragma pop_macro("is_same")
 #pragma pop_macro("is_saving")
 #pragma pop_macro("join_messages_interval_sec")
+#pragma pop_macro("kept")
 #pragma pop_macro("last")
 #pragma pop_macro("lastSequenceNumber")
 #pragma pop_macro("last_request_sent_at_us")
@@ -1600,6 +1628,7 @@
 #pragma pop_macro("m_rslSink_")
 #pragma pop_macro("m_rslWriter_")
 #pragma pop_macro("m_rsl_")
+#pragma pop_macro("m_sharedCallbacks")
 #pragma pop_macro("m_start")
 #pragma pop_macro("m_text")
 #pragma pop_macro("m_thrown")
@@ -1706,6 +1735,7 @@
 #pragma pop_macro("role")
 #pragma pop_macro("rsl_abi_version")
 #pragma pop_macro("rsl_callbacks")
+#pragma pop_macro("rsl_cancel_call")
 #pragma pop_macro("rsl_checkpoint_get_members")
 #pragma pop_macro("rsl_checkpoint_latest")
 #pragma pop_macro("rsl_checkpoint_save")
@@ -1728,6 +1758,7 @@
 #pragma pop_macro("rsl_log_fn")
 #pragma pop_macro("rsl_log_record")
 #pragma pop_macro("rsl_machine")
+#pragma pop_macro("rsl_machine_abandon")
 #pragma pop_macro("rsl_machine_allow_save_state")
 #pragma pop_macro("rsl_machine_attempt_promotion")
 #pragma pop_macro("rsl_machine_bootstrap")
@@ -1790,6 +1821,7 @@
 #pragma pop_macro("rsl_stats")
 #pragma pop_macro("rsl_status")
 #pragma pop_macro("rsl_struct_size")
+#pragma pop_macro("rsl_take_cancel_reason")
 #pragma pop_macro("rsl_thread_main")
 #pragma pop_macro("rsl_tick_count_us")
 #pragma pop_macro("rsl_tls_is_enabled")
@@ -1850,6 +1882,7 @@
 #pragma pop_macro("taken")
 #pragma pop_macro("text")
 #pragma pop_macro("thread")
+#pragma pop_macro("thrown")
 #pragma pop_macro("thumbprintA")
 #pragma pop_macro("thumbprintB")
 #pragma pop_macro("thumbprintsParentA")
@@ -1901,6 +1934,7 @@
 #pragma pop_macro("RSL_CFG_ZEROED_LOG")
 #pragma pop_macro("RSL_CFG_REPAIR_DAMAGE")
 #pragma pop_macro("RSL_CFG_PIPELINING")
+#pragma pop_macro("RSL_CFG_SHARED_CALLBACKS")
 #pragma pop_macro("RSL_INIT_DEBUG_LOG")
 #pragma pop_macro("RSL_EXIT_REASON_SHUTDOWN")
 #pragma pop_macro("RSL_EXIT_REASON_FATAL")

@@ -39,11 +39,6 @@ static void on_log(void *ctx, const rsl_log_record *record)
     }
 }
 
-static void destroy_inside(app *app)
-{
-    rsl_machine_destroy(app->machine);
-}
-
 static void unload_inside(app *app)
 {
     app->inside = NULL;
@@ -126,7 +121,7 @@ int main(int count, char **words)
         sleep_ms(30000);
         return 98;
     }
-    self.inside = strcmp(way, "destroy-inside") == 0 ? destroy_inside : unload_inside;
+    self.inside = unload_inside;
     SAME(rsl_machine_replicate(self.machine, "x", 1, NULL, 0), RSL_OK);
     sleep_ms(30000);
     return 98;

@@ -9,13 +9,13 @@ static void inside(app *app)
     CHECK(rsl_machine_current_sequence(app->machine) > 0);
     CHECK(rsl_machine_highest_passed_sequence(app->machine) >= rsl_machine_current_sequence(app->machine));
     SAME(rsl_machine_has_pending_execution(app->machine), 1);
-    /* Forbidden: answered at once, no deadlock. */
+    /* Answered at once, no deadlock. */
     rsl_config config = app_config("nowhere");
     rsl_node node = app_node("1", 1);
     rsl_member_view view = app_view(&node, 1);
-    SAME(rsl_machine_pause(app->machine), RSL_E_REENTRANT);
-    SAME(rsl_machine_resume(app->machine), RSL_E_REENTRANT);
-    SAME(rsl_machine_bootstrap(app->machine, &view, 60), RSL_E_REENTRANT);
+    SAME(rsl_machine_pause(app->machine), RSL_OK);
+    SAME(rsl_machine_resume(app->machine), RSL_OK);
+    SAME(rsl_machine_bootstrap(app->machine, &view, 60), RSL_ALREADY_BOOTSTRAPPED);
     SAME(rsl_machine_initialize(app->machine, &config, &view, &node, 6, 0, NULL, 0), RSL_E_REENTRANT);
     rsl_shutdown();
     app->inside = NULL;

@@ -77,6 +77,8 @@ pub fn generate() -> Result<String> {
         "callbacks",
         "process",
         "lifecycle",
+        "ends",
+        "cancel",
         "calls",
         "queries",
         "members",

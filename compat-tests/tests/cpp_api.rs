@@ -343,14 +343,13 @@ fn end(way: &str) -> (Option<i32>, String) {
     (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
 }
 
-/// [API-6] [API-112] [API-113] [API-114] [API-118] [HARD-510] [HARD-544] [HARD-577] [HARD-580] [CABI-19] What no service can
-/// go on after: an exception in a callback, a running machine destroyed, an index out of range. The entry names it, both
+/// [API-6] [API-112] [API-113] [API-114] [API-118] [HARD-510] [HARD-577] [HARD-580] [CABI-19] What no service can
+/// go on after: an exception on a thread of the library, an index out of range. The entry names it, both
 /// callbacks are notified, the exit code is 1.
 #[test]
 fn what_is_fatal_is_told_and_ends_with_1() {
     for (way, what) in [
         ("exception", "exception escaped ExecuteReplicatedRequest"),
-        ("destroy", "an RSLStateMachine was destroyed while it runs: call UnloadThisOne first"),
         ("index", "RSLNodeCollection: index out of range"),
     ] {
         let (code, text) = end(way);

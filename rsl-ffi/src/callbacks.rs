@@ -4,6 +4,7 @@ use std::ffi::c_void;
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rsl_core::replica::{
     Cookie, CookieSink, Execution, Priority, Refused, Replica, StateMachine, StateReader, ThreadSpawner,
@@ -11,9 +12,10 @@ use rsl_core::replica::{
 };
 use rsl_core::types::{Decree, Node};
 
+use crate::cancel::{is_cancelled, leave};
 use crate::codes::{RSL_E_ABI, rsl_status};
 use crate::convert::{c_node, node as rust_node};
-use crate::guard::{Fail, Inside, born, dead, no_panic};
+use crate::guard::{Fail, born, dead, no_panic};
 use crate::machine::{Life, Machine};
 use crate::paths::c_path;
 use crate::process::exit_policy;
@@ -31,9 +33,12 @@ pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 /// What the application implements. Copied when a machine is created. Every callback gets the ctx of the machine first,
 /// must return normally, and may call the machine's request and query functions.
 ///
-/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize;
-/// everything else on threads of the library, or on those of rsl_spawn. Callbacks marked X run one at a time and never
-/// while one marked S runs; those marked S may overlap each other; the others may overlap anything.
+/// Threads: load_state, and the execution of what the log holds, run on the thread that calls rsl_machine_initialize; the aborts
+/// and shut_down of an unload on the thread that unloads. Each machine has its own threads for the others, made by the library or
+/// by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
+/// notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
+/// run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
+/// the others may overlap anything on another thread.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {
@@ -134,19 +139,29 @@ fn cookie_out(cookie: Cookie) -> *mut c_void {
     usize::try_from(cookie.0).map_or(std::ptr::null_mut(), std::ptr::with_exposed_provenance_mut)
 }
 
-/// Calls one callback of the table, if it is there: marked as inside, with the context first.
+/// Calls one callback of the table with the context first, if it is there and the application still listens.
 macro_rules! call {
     ($machine:expr, $name:ident($($argument:expr),*), else $otherwise:expr) => {
-        match $machine.table.$name {
-            Some(callback) => {
-                let _inside = Inside::enter();
-                // SAFETY: the application promised with `rsl_machine_create` that its callbacks can be called with this
-                // context from any thread until the machine is destroyed; the arguments live until it returns.
-                unsafe { callback($machine.ctx.0, $($argument),*) }
-            }
+        match $machine.table.$name.filter(|_| $machine.listens()) {
+            // SAFETY: the application promised with `rsl_machine_create` that its callbacks can be called with this context from
+            // any thread until the machine is released; the arguments live until it returns.
+            Some(callback) => unsafe { callback($machine.ctx.0, $($argument),*) },
             None => $otherwise,
         }
     };
+}
+
+impl Machine {
+    fn listens(&self) -> bool {
+        !self.is_muted() && !is_cancelled()
+    }
+
+    /// Follows the callbacks of a restore, so that it goes no further than the application has.
+    fn leave_cancelled_restore(&self) {
+        if is_cancelled() && self.life() == Life::Starting {
+            leave();
+        }
+    }
 }
 
 impl StateMachine for Machine {
@@ -155,14 +170,14 @@ impl StateMachine for Machine {
     }
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        let Some(state) = checkpoint else {
-            return call!(self, load_state(std::ptr::null_mut()), else 0) != 0;
-        };
-        let mut reader = Reader::borrowed(state);
-        let handle = (&raw mut reader).cast::<rsl_reader>();
+        let mut reader = checkpoint.map(Reader::borrowed);
+        let handle =
+            reader.as_mut().map_or(std::ptr::null_mut(), |reader| (&raw mut *reader).cast::<rsl_reader>());
         born(handle);
-        let loaded = call!(self, load_state(handle), else 0) != 0;
+        // A checkpoint is no worse because nobody listens.
+        let loaded = call!(self, load_state(handle), else 1) != 0;
         dead(handle);
+        self.leave_cancelled_restore();
         loaded
     }
 
@@ -181,6 +196,7 @@ impl StateMachine for Machine {
 
     fn after_execute(&self) {
         call!(self, after_execute(), else ());
+        self.leave_cancelled_restore();
     }
 
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
@@ -197,12 +213,15 @@ impl StateMachine for Machine {
         born(handle);
         let saved = call!(self, try_save_state(handle), else 0) != 0;
         dead(handle);
-        saved
+        self.leave_cancelled_restore();
+        // The state may have been destroyed meanwhile.
+        saved && self.listens()
     }
 
     fn state_saved(&self, decree: Decree, file: &Path) {
         let file = c_path(file);
         call!(self, state_saved(decree.0, file.as_ptr()), else ());
+        self.leave_cancelled_restore();
     }
 
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
@@ -221,6 +240,7 @@ impl StateMachine for Machine {
 
     fn notify_configuration_changed(&self, cookie: Cookie) {
         call!(self, notify_configuration_changed(cookie_out(cookie)), else ());
+        self.leave_cancelled_restore();
     }
 
     fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
@@ -230,7 +250,7 @@ impl StateMachine for Machine {
     fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
         let handle = (&raw mut *sink).cast::<rsl_cookie_sink>();
         born(handle);
-        let yes = call!(self, can_become_primary(handle), else 1) != 0;
+        let yes = call!(self, can_become_primary(handle), else 1) != 0 && self.listens();
         dead(handle);
         yes
     }
@@ -271,6 +291,7 @@ impl StateMachine for Machine {
     }
 
     fn shut_down(&self, why: Refused) {
+        self.shuts_down.store(true, Ordering::SeqCst);
         call!(self, shut_down(why.code()), else ());
     }
 }

@@ -130,7 +130,7 @@ pub unsafe extern "C" fn rsl_machine_change_configuration(
     })
 }
 
-/// Copies a checkpoint from a peer that has one at least as new. Never blocks. After RSL_OK there is exactly one
+/// Copies a checkpoint from a peer that has one at least as new, on a new thread. After RSL_OK there is exactly one
 /// state_copied with this cookie.
 ///
 /// RSL_SHUTTING_DOWN, RSL_E_STATE.
@@ -144,7 +144,8 @@ pub unsafe extern "C" fn rsl_machine_copy_state(
 ) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
         let copy = |replica: &Replica| replica.copy_state_from_replica(cookie_in(cookie));
-        machine.machine.require(copy)?.map_err(Fail::from)
+        // The function of rsl_spawn runs on this thread.
+        crate::cancel::cancellable(|| machine.machine.require(copy)?.map_err(Fail::from))
     })
 }
 

@@ -26,7 +26,7 @@ pub const RSL_QUEUE_FULL: rsl_status = 100;
 pub const RSL_E_ARGUMENT: rsl_status = -1;
 /// The machine is not initialised, was unloaded, or is running already.
 pub const RSL_E_STATE: rsl_status = -2;
-/// Must not be called inside a callback.
+/// The call would wait for the callback that makes it.
 pub const RSL_E_REENTRANT: rsl_status = -3;
 /// The buffer is too small; the needed count was written.
 pub const RSL_E_BUFFER_TOO_SMALL: rsl_status = -4;

@@ -14,6 +14,8 @@ pub(crate) struct Environment {
     journal: Option<OsString>,
     /// `RSL_TRUNKS`.
     trunks: Option<Result<bool, String>>,
+    /// `RSL_SHARED_CALLBACKS`.
+    shared_callbacks: Option<Result<bool, String>>,
     /// `RSL_RDMA`: the name of a network card, or `auto`.
     rdma: Option<String>,
     /// `RSL_POLLING`: the processors.
@@ -30,10 +32,19 @@ impl Environment {
         };
         Environment {
             journal: variable("RSL_JOURNAL").filter(|directory| !directory.is_empty()),
-            trunks: text("RSL_TRUNKS").as_deref().map(trunks),
+            trunks: text("RSL_TRUNKS").as_deref().map(switch),
+            shared_callbacks: text("RSL_SHARED_CALLBACKS").as_deref().map(switch),
             rdma: text("RSL_RDMA"),
             polling: text("RSL_POLLING").as_deref().map(processors),
         }
+    }
+
+    /// Whether callbacks run on threads that the machines share.
+    pub(crate) fn shares_callbacks(&self) -> bool {
+        if let Some(Err(value)) = &self.shared_callbacks {
+            tracing::error!(value, "RSL_SHARED_CALLBACKS is ignored: it is on or off");
+        }
+        self.shared_callbacks == Some(Ok(true))
     }
 
     /// Adds the settings to those of a replica with this address, and logs those that it ignores.
@@ -63,7 +74,7 @@ impl Environment {
     }
 }
 
-fn trunks(value: &str) -> Result<bool, String> {
+fn switch(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {
         "on" | "1" => Ok(true),
         "off" | "0" => Ok(false),

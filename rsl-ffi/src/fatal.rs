@@ -93,7 +93,7 @@ pub(crate) fn orderly_exit(machine: *mut crate::rsl_machine) {
 pub(crate) fn exit_now() -> ! {
     EXITING.store(true, Ordering::Relaxed);
     crate::log::flush();
-    std::process::exit(0);
+    crate::system::exit_process(0);
 }
 
 /// Text for C; a NUL inside ends it.

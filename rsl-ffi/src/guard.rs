@@ -45,7 +45,7 @@ thread_local! {
 
 /// The text of the last negative result on this thread.
 pub(crate) fn last_error() -> String {
-    LAST_ERROR.with(|text| text.borrow().clone())
+    LAST_ERROR.try_with(|text| text.borrow().clone()).unwrap_or_default()
 }
 
 /// Guards the body of an exported function: converts its pointers with the functions of this module, and lets no panic
@@ -105,7 +105,8 @@ pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> 
 }
 
 fn remember(fail: Fail) {
-    LAST_ERROR.with(|text| *text.borrow_mut() = fail.text);
+    // The text is gone when a destructor of the application calls while its thread or the process ends.
+    let _ = LAST_ERROR.try_with(|text| *text.borrow_mut() = fail.text);
 }
 
 /// Runs `body`; a panic ends the process [CABI-24] [CABI-25].
@@ -119,7 +120,8 @@ fn panic_text(payload: &(dyn Any + Send)) -> String {
     format!("panic: {}", text.unwrap_or("(no text)"))
 }
 
-/// Marks the thread as inside a callback while it lives [CABI-20].
+/// Marks the thread as inside a callback of the process while it lives: a log entry, a notification or the exit policy. Any
+/// thread of any machine may run one [CABI-20].
 pub(crate) struct Inside(());
 
 impl Inside {
@@ -135,18 +137,20 @@ impl Drop for Inside {
     }
 }
 
-/// Whether the calling thread is inside a callback.
-pub(crate) fn inside_callback() -> bool {
+/// Whether the calling thread is inside a callback of the process.
+pub(crate) fn inside_process_callback() -> bool {
     DEPTH.with(Cell::get) > 0
 }
 
-/// Fails inside callbacks.
-pub(crate) fn outside_callback(what: &str) -> Result<(), Fail> {
-    if inside_callback() {
-        tracing::error!("{what} must not be called from a callback");
-        return Err(Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from a callback")));
-    }
-    Ok(())
+/// Fails inside callbacks of the process.
+pub(crate) fn outside_process_callback(what: &str) -> Result<(), Fail> {
+    if inside_process_callback() { Err(reentrant(what)) } else { Ok(()) }
+}
+
+/// Logs and describes a call that would wait for the callback that makes it.
+pub(crate) fn reentrant(what: &str) -> Fail {
+    tracing::error!("{what} must not be called from this callback");
+    Fail::new(RSL_E_REENTRANT, format!("{what} must not be called from this callback"))
 }
 
 /// A struct, or an error for NULL.

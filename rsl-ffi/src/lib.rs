@@ -10,7 +10,9 @@
 //! | `paths.rs`, `priority.rs`, `lasting.rs` | paths; the priority of a node; texts that outlive a callback |
 //! | `fatal.rs` | the one path that ends the process after a failed assertion |
 //! | `callbacks.rs` | the application's table as a state machine; threads of its own |
-//! | `machine.rs`, `lifecycle.rs` | a machine: its handle; start, unload, end |
+//! | `machine.rs`, `lifecycle.rs`, `ends.rs` | a machine: its handle; its start; unload and release |
+//! | `cancel.rs` | how a callback gives up the call that it runs in |
+//! | `system.rs` | stack size, uptime and exit, as legacy has them from the system |
 //! | `environment.rs` | settings in environment variables |
 //! | `calls.rs`, `queries.rs` | requests and what a running machine is told; what it is asked |
 //! | `members.rs` | member sets handed out |
@@ -40,9 +42,11 @@ mod guard;
 
 mod callbacks;
 mod calls;
+mod cancel;
 mod checkpoint_tools;
 mod codes;
 mod convert;
+mod ends;
 mod environment;
 mod fatal;
 mod lasting;
@@ -59,12 +63,15 @@ mod queries;
 mod sized;
 mod standard;
 mod streams;
+mod system;
 mod types;
 
 pub use callbacks::*;
 pub use calls::*;
+pub use cancel::*;
 pub use checkpoint_tools::*;
 pub use codes::*;
+pub use ends::*;
 pub use lifecycle::*;
 pub use machine::rsl_machine;
 pub use members::*;

@@ -1,26 +1,32 @@
-//! From the creation of a machine to its destruction.
+//! The creation and the start of a machine, replay, bootstrap and pause.
 
 use std::ffi::{c_char, c_void};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rsl_core::replica::{ByteSize, ReplayError, Replica, Setup, StartError, StateMachine, StopReason, Tls};
+use rsl_core::replica::{
+    ByteSize, ReplayError, Replica, Setup, StartError, StateMachine, ThreadsWithStack, Tls,
+};
 use rsl_core::types::Decree;
 
 use crate::callbacks::{AppThreads, check, rsl_callbacks};
+use crate::cancel::{cancellable, is_cancelled};
 use crate::codes::{
     RSL_E_ARGUMENT, RSL_E_CONFIG, RSL_E_CORRUPT, RSL_E_IO, RSL_E_NETWORK, RSL_E_STATE, RSL_E_TLS, rsl_status,
 };
 use crate::convert;
+use crate::ends::{unload, watch};
 use crate::environment::Environment;
-use crate::fatal::{exit_now, fatal, is_exiting, orderly_exit};
-use crate::guard::{Fail, born, dead, inside_callback, outside_callback};
+use crate::fatal::is_exiting;
+use crate::guard::{Fail, born, outside_process_callback, reentrant};
 use crate::log::{LEVEL_ERROR, LOG_RSL, notify};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::process::LISTEN_ON_ALL;
+use crate::system::stack_size;
 use crate::types::{
     RSL_CFG_ACCEPT_ALL_MESSAGES, RSL_CFG_ALL, RSL_CFG_PIPELINING, RSL_CFG_RELOAD_IN_PLACE,
-    RSL_CFG_REPAIR_DAMAGE, RSL_CFG_ZEROED_LOG, rsl_config, rsl_member_view, rsl_node, rsl_spawn,
+    RSL_CFG_REPAIR_DAMAGE, RSL_CFG_SHARED_CALLBACKS, RSL_CFG_ZEROED_LOG, rsl_config, rsl_member_view,
+    rsl_node, rsl_spawn,
 };
 use std::sync::atomic::Ordering;
 
@@ -50,10 +56,10 @@ pub unsafe extern "C" fn rsl_machine_create(
 ///
 /// With members it is configuration 1 of a directory that knows none; without (NULL) it waits to be bootstrapped, which
 /// needs version 4 or later. self is this node; version 1..6; spawn creates the threads that run callbacks, NULL = native
-/// threads. After a failure everything is released and the machine can be initialised again.
+/// threads with the default stack of the process. After a failure everything is released and the machine can be initialised again.
 ///
-/// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback, RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT,
-/// RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
+/// RSL_E_STATE when it runs already, RSL_E_REENTRANT inside a callback of this machine, RSL_E_CALLBACK after rsl_cancel_call,
+/// RSL_E_CONFIG, RSL_E_IO, RSL_E_CORRUPT, RSL_E_NETWORK, RSL_E_TLS; RSL_INVALID_PARAMETER when members or self cannot be used.
 ///
 /// # Safety
 /// Pointers as the rules of this library say; the functions of `spawn` are callable from any thread until the machine is
@@ -76,7 +82,6 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         node = borrow(self_node),
         spawn = sized_or_null(spawn_or_null),
     ] {
-        outside_callback("initialize")?;
         // SAFETY: the caller passes a string or NULL.
         let directory = unsafe { crate::paths::working_directory(config.working_dir) }.map_err(|fail| fail.about("working_dir"))?;
         // SAFETY: the caller passes a valid view.
@@ -85,7 +90,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         if config.flags & !RSL_CFG_ALL != 0 {
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
-        let checked = convert::config(&config, directory).map_err(|error| {
+        let checked = cancellable(|| convert::config(&config, directory).map_err(|error| {
             // Legacy looks at the members first.
             let error = match &members {
                 Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
@@ -93,12 +98,13 @@ pub unsafe extern "C" fn rsl_machine_initialize(
                 None => error.into(),
             };
             failed(&error, error.title())
-        })?;
+        }))?;
         let (ip, id, for_title) = (node.ip, node.id, checked.clone());
         let fail = |error| failed(&error, convert::title(&error, &for_title, id));
         let mut setup = Setup::new(checked, version, node)
             .serialize_fast_reads(serialize_fast_reads != 0)
             .independent_heartbeat(independent_heartbeat != 0)
+            .legacy_main_thread(true)
             .listen_on_all(LISTEN_ON_ALL.load(Ordering::Relaxed))
             .reload_in_place(config.flags & RSL_CFG_RELOAD_IN_PLACE != 0)
             .checkpoint_rate(ByteSize::mib(u64::from(config.checkpoint_rate_mb)))
@@ -121,15 +127,19 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         if config.disk_hang_limit_sec != 0 {
             setup = setup.disk_hang_limit(Duration::from_secs(config.disk_hang_limit_sec.into()));
         }
-        setup = Environment::read(std::env::var_os).apply(setup, ip);
-        let own_threads = spawn.is_some();
-        if let Some(spawn) = spawn {
-            if spawn.spawn.is_none() {
-                return Err(Fail::argument("spawn: its function is NULL"));
-            }
-            setup = setup.spawner(Arc::new(AppThreads(spawn)));
+        let environment = Environment::read(std::env::var_os);
+        let shares_callbacks = config.flags & RSL_CFG_SHARED_CALLBACKS != 0 || environment.shares_callbacks();
+        setup = environment.apply(setup, ip);
+        if spawn.is_some_and(|spawn| spawn.spawn.is_none()) {
+            return Err(Fail::argument("spawn: its function is NULL"));
         }
-        start(&machine.machine, machine, setup, own_threads, fail)
+        let own_threads = spawn.is_some();
+        setup = match spawn {
+            _ if shares_callbacks => setup.shared_threads(true),
+            Some(spawn) => setup.spawner(Arc::new(AppThreads(spawn))),
+            None => setup.spawner(Arc::new(ThreadsWithStack(stack_size()))),
+        };
+        start(machine, setup, own_threads, fail)
     })
 }
 
@@ -147,168 +157,68 @@ fn failed(error: &StartError, title: &str) -> Fail {
     Fail::new(code, format!("{title}: {error}"))
 }
 
+/// The time in which a machine is started or replayed. It is idle again unless the start succeeds.
+struct Starting<'a>(&'a Machine);
+
+impl Starting<'_> {
+    fn begin<'a>(machine: &'a Machine, what: &str) -> Result<Starting<'a>, Fail> {
+        if machine.is_inside_callback() {
+            return Err(reentrant(what));
+        }
+        let mut life = machine.life.lock();
+        if *life != Life::Idle {
+            return Err(Fail::new(RSL_E_STATE, "the machine runs already"));
+        }
+        *life = Life::Starting;
+        machine.muted.store(false, Ordering::SeqCst);
+        machine.shuts_down.store(false, Ordering::SeqCst);
+        machine.replica.store(None);
+        Ok(Starting(machine))
+    }
+}
+
+impl Drop for Starting<'_> {
+    fn drop(&mut self) {
+        if self.0.life() == Life::Starting {
+            self.0.set_life(Life::Idle);
+        }
+    }
+}
+
 fn start(
-    machine: &Arc<Machine>,
     handle: &rsl_machine,
     setup: Setup,
     own_threads: bool,
     fail: impl FnOnce(StartError) -> Fail,
 ) -> Result<(), Fail> {
-    {
-        let mut life = machine.life.lock();
-        if *life != Life::Idle {
-            return Err(Fail::new(RSL_E_STATE, "the machine runs already"));
-        }
-        // Who asked for TLS never gets plaintext [DEC-7].
-        if Tls::process().is_refusing() {
-            let reason =
-                "TLS was asked for, but its settings are not valid; the replica does not start without it";
-            tracing::error!("{reason}");
-            return Err(Fail::new(RSL_E_TLS, reason));
-        }
-        *life = Life::Starting;
+    let machine = &Arc::clone(&handle.machine);
+    let _starting = Starting::begin(machine, "initialize")?;
+    // Who asked for TLS never gets plaintext [DEC-7].
+    if Tls::process().is_refusing() {
+        let reason =
+            "TLS was asked for, but its settings are not valid; the replica does not start without it";
+        tracing::error!("{reason}");
+        return Err(Fail::new(RSL_E_TLS, reason));
     }
     machine.handle.store((&raw const *handle).addr(), Ordering::Relaxed);
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    let started = Replica::start(setup, application).map_err(fail);
-    let replica = started.inspect_err(|_| {
-        machine.replica.store(None);
-        machine.set_life(Life::Idle);
-    })?;
-    machine.set_life(Life::Running { own_threads, keep_process: false });
-    let machine = Arc::clone(machine);
-    replica.when_ended(move |reason| {
-        // What follows may end the process, which waits for other threads.
-        let attend = move || crate::guard::no_panic(|| attend(&machine, reason));
-        if let Err(error) = std::thread::Builder::new().name("rsl watcher".into()).spawn(attend) {
-            fatal(&format!("cannot create a thread for the end of a replica: {error}"));
-        }
+    let started = cancellable(|| {
+        let replica = Replica::start(setup, application).map_err(fail)?;
+        let is_given_up = is_cancelled() || machine.is_muted();
+        machine.set_life(Life::Running { own_threads, keep_process: is_given_up });
+        machine.muted.fetch_or(is_given_up, Ordering::SeqCst);
+        watch(machine, &replica);
+        if is_given_up { unload(machine) } else { Ok(()) }
     });
-    Ok(())
-}
-
-/// Does what has to be done when a replica has ended.
-fn attend(machine: &Machine, reason: StopReason) {
-    let keep_process = {
-        let mut life = machine.life.lock();
-        let keep = match (*life, &reason) {
-            (Life::Running { own_threads, keep_process }, StopReason::Unloaded) => {
-                own_threads || keep_process
-            }
-            (Life::Running { keep_process, .. }, _) => keep_process,
-            _ => true,
-        };
-        *life = Life::Ending;
-        keep
-    };
-    match reason {
-        StopReason::Unloaded => {
-            tracing::info!("the replica was unloaded");
-            if !keep_process {
-                orderly_exit(machine.handle());
-            }
-        }
-        // The exit policy was asked before the replica ended [CABI-26].
-        StopReason::CheckpointCopied | StopReason::Relinquished => {
-            tracing::info!(?reason, "the replica has ended and must be started again");
-            if !keep_process {
-                exit_now();
-            }
-        }
-        StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
-            fatal(&why)
-        }
-        other => fatal(&format!("the replica ended: {other:?}")),
-    }
-    machine.replica.store(None);
-    machine.set_life(Life::Idle);
-}
-
-/// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
-/// end and ports close. Then, if the machine was initialised without rsl_spawn, the process ends with code 0 unless the
-/// exit policy says otherwise. Waits for all that, except inside a callback, where it only begins. No-op when nothing runs.
-/// The machine may be initialised again.
-///
-/// # Safety
-/// `machine` is a handle.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn rsl_machine_unload(machine: *mut rsl_machine) -> rsl_status {
-    guard!(status, [machine = handle(machine)] {
-        unload(&machine.machine);
-        Ok(())
-    })
-}
-
-fn unload(machine: &Machine) {
-    let life = machine.life();
-    if !matches!(life, Life::Running { .. } | Life::Ending) {
-        return;
-    }
-    if life != Life::Ending {
-        machine.with(Replica::unload);
-    }
-    if !inside_callback() {
-        machine.wait_until_idle();
-    }
-}
-
-/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them.
-#[unsafe(no_mangle)]
-pub extern "C" fn rsl_unload_all() {
-    guard!((), [] {
-        let mut exit = false;
-        for machine in Machine::all() {
-            if let Life::Running { own_threads, keep_process } = &mut *machine.life.lock() {
-                exit |= !*own_threads;
-                *keep_process = !inside_callback();
-            }
-            unload(&machine);
-        }
-        if exit && !inside_callback() {
-            orderly_exit(std::ptr::null_mut());
-        }
-        Ok(())
-    });
-}
-
-/// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a
-/// callback it ends the process as rsl_fatal does. NULL is allowed.
-///
-/// # Safety
-/// `machine` is NULL or a handle that nobody uses any more.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn rsl_machine_destroy(machine: *mut rsl_machine) {
-    guard!((), [] {
-        if machine.is_null() {
-            return Ok(());
-        }
-        // SAFETY: the caller passes a handle; this also finds one that was released before.
-        let found = unsafe { crate::guard::handle(machine) }?;
-        if is_exiting() {
-            // Destructors of the application: the end of the process releases everything.
-            return Ok(());
-        }
-        if inside_callback() {
-            fatal("rsl_machine_destroy inside a callback");
-        }
-        if let Life::Running { keep_process, .. } = &mut *found.machine.life.lock() {
-            *keep_process = true;
-        }
-        unload(&found.machine);
-        found.machine.wait_until_idle();
-        dead(machine);
-        // SAFETY: made by `Box::into_raw` in `rsl_machine_create`, and released once, as the caller promises.
-        drop(unsafe { Box::from_raw(machine) });
-        Ok(())
-    });
+    started.inspect_err(|_| machine.replica.store(None))
 }
 
 /// Executes the history in a directory, as far as its logs prove it, up to decree max_seq: without ports, threads or
 /// writing. Its callbacks run on this thread: load_state, execution without cookies, notify_configuration_changed.
 /// rsl_machine_current_sequence and rsl_machine_get_configuration say afterwards where it ended; nothing runs then. With
-/// max_seq 0 nothing is done. Not inside a callback.
+/// max_seq 0 nothing is done.
 ///
-/// RSL_E_STATE when the machine runs, RSL_E_REENTRANT, RSL_E_CORRUPT when the files do not allow it.
+/// RSL_E_STATE, RSL_E_REENTRANT and RSL_E_CALLBACK as for rsl_machine_initialize; RSL_E_CORRUPT when the files do not allow it.
 ///
 /// # Safety
 /// `machine` is a handle; `directory` is a string.
@@ -351,19 +261,13 @@ fn replay(
     machine: &Arc<Machine>,
     run: impl FnOnce(&Arc<dyn StateMachine>) -> Result<Replica, ReplayError>,
 ) -> Result<(), Fail> {
-    outside_callback("replay")?;
-    {
-        let mut life = machine.life.lock();
-        if *life != Life::Idle {
-            return Err(Fail::new(RSL_E_STATE, "the machine runs already"));
-        }
-        *life = Life::Starting;
-    }
+    // A callback may release the handle.
+    let machine = &Arc::clone(machine);
+    let _starting = Starting::begin(machine, "replay")?;
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
-    let replayed = run(&application);
-    machine.replica.store(replayed.as_ref().ok().map(|replica| Arc::new(replica.clone())));
-    machine.set_life(Life::Idle);
-    replayed.map(drop).map_err(|error| {
+    // After a failure the replica that was attached tells how far the replay has come.
+    let replayed = cancellable(|| Ok(run(&application)))?;
+    replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
         tracing::error!(%error, "the directory cannot be replayed");
         let code = match error {
             ReplayError::Output => RSL_E_ARGUMENT,
@@ -386,8 +290,8 @@ pub unsafe extern "C" fn rsl_machine_is_running(machine: *const rsl_machine) -> 
     })
 }
 
-/// Adopts a first member set, sends it to the members and waits for the first primary. Not inside a callback. Waits up to
-/// timeout_sec; after a timeout the set stays adopted.
+/// Adopts a first member set, sends it to the members and waits for the first primary. Waits up to
+/// timeout_sec, at least a second; after a timeout the set stays adopted.
 ///
 /// RSL_INVALID_PARAMETER, RSL_ALREADY_BOOTSTRAPPED, RSL_BOOTSTRAP_FAILED, RSL_E_STATE, RSL_E_REENTRANT.
 ///
@@ -400,7 +304,7 @@ pub unsafe extern "C" fn rsl_machine_bootstrap(
     timeout_sec: u32,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine), members = sized(members)] {
-        outside_callback("bootstrap")?;
+        outside_process_callback("bootstrap")?;
         // SAFETY: the caller passes a valid view.
         let members = convert::usable(unsafe { convert::members(&members) }?)?;
         let timeout = Duration::from_secs(u64::from(timeout_sec));
@@ -408,27 +312,27 @@ pub unsafe extern "C" fn rsl_machine_bootstrap(
     })
 }
 
-/// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests. Not inside a
-/// callback; without effect when it is paused already.
+/// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests.
+/// Without effect when it is paused already.
 ///
 /// # Safety
 /// `machine` is a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_pause(machine: *mut rsl_machine) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
-        outside_callback("pause")?;
+        outside_process_callback("pause")?;
         machine.machine.require(Replica::pause)
     })
 }
 
-/// Ends a pause; without effect when there is none. Not inside a callback.
+/// Ends a pause; without effect when there is none.
 ///
 /// # Safety
 /// `machine` is a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_resume(machine: *mut rsl_machine) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
-        outside_callback("resume")?;
+        outside_process_callback("resume")?;
         machine.machine.require(Replica::resume)
     })
 }

@@ -1,8 +1,9 @@
 //! A machine: one replica behind a handle, and the list of all that exist.
 
 use std::ffi::c_void;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::{Condvar, Mutex};
@@ -10,7 +11,7 @@ use rsl_core::replica::Replica;
 
 use crate::callbacks::rsl_callbacks;
 use crate::codes::RSL_E_STATE;
-use crate::guard::Fail;
+use crate::guard::{Fail, inside_process_callback};
 
 /// One replica of one replicated state machine.
 pub struct rsl_machine {
@@ -36,6 +37,10 @@ pub(crate) struct Machine {
     pub(crate) changed: Condvar,
     /// Where its handle is, for the exit policy.
     pub(crate) handle: AtomicUsize,
+    /// The application gets no more callbacks of this run.
+    pub(crate) muted: AtomicBool,
+    /// The last callback of this run has begun.
+    pub(crate) shuts_down: AtomicBool,
 }
 
 /// Where a machine is in its life. It may go round more than once.
@@ -67,6 +72,8 @@ impl Machine {
             life: Mutex::new(Life::Idle),
             changed: Condvar::new(),
             handle: AtomicUsize::new(0),
+            muted: AtomicBool::new(false),
+            shuts_down: AtomicBool::new(false),
         });
         let mut all = ALL.lock();
         all.retain(|machine| machine.strong_count() > 0);
@@ -97,11 +104,28 @@ impl Machine {
         matches!(self.life(), Life::Running { .. })
     }
 
+    pub(crate) fn is_muted(&self) -> bool {
+        self.muted.load(Ordering::SeqCst)
+    }
+
+    /// Whether this thread cannot wait for the end of the machine, because that may wait for this thread.
+    pub(crate) fn is_inside_callback(&self) -> bool {
+        inside_process_callback() || self.with(Replica::is_inside_callback) == Some(true)
+    }
+
+    /// The end of this run does not end the process.
+    pub(crate) fn keep_process(&self) {
+        if let Life::Running { keep_process, .. } = &mut *self.life.lock() {
+            *keep_process = true;
+        }
+    }
+
     /// Waits until nothing runs.
-    pub(crate) fn wait_until_idle(&self) {
-        let mut life = self.life.lock();
-        while matches!(*life, Life::Running { .. } | Life::Ending) {
-            self.changed.wait(&mut life);
+    pub(crate) fn wait_until_idle(&self, limit: Option<Duration>) {
+        let runs = |life: &mut Life| matches!(*life, Life::Running { .. } | Life::Ending);
+        match limit {
+            Some(limit) => _ = self.changed.wait_while_for(&mut self.life.lock(), runs, limit),
+            None => self.changed.wait_while(&mut self.life.lock(), runs),
         }
     }
 

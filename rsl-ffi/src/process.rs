@@ -3,18 +3,18 @@
 use std::ffi::{c_char, c_void};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use rsl_core::replica::{Tls, TlsError};
+use rsl_core::replica::{Tls, TlsError, end_idle_threads};
 
 use crate::callbacks::rsl_callbacks;
 use crate::codes::{RSL_E_NOT_FOUND, RSL_E_TLS, rsl_status};
 use crate::convert;
 use crate::fatal::{MINIDUMPS, fatal};
-use crate::guard::{Fail, Inside, inside_callback, last_error};
+use crate::guard::{Fail, Inside, inside_process_callback, last_error};
 use crate::log;
-use crate::machine::rsl_machine;
+use crate::machine::{Life, Machine, rsl_machine};
 use crate::types::{
     RSL_EXIT_REASON_FATAL, rsl_config, rsl_engine_status, rsl_exit_policy, rsl_health, rsl_init_params,
     rsl_log_file, rsl_log_record, rsl_member_view, rsl_node, rsl_spawn, rsl_stats,
@@ -24,6 +24,9 @@ use crate::types::{
 pub const RSL_ABI_MAJOR: u32 = 1;
 /// Additions.
 pub const RSL_ABI_MINOR: u32 = 8;
+
+/// The longest wait for idle threads. One may hang on a disk or in a look-up.
+const THREADS_END: Duration = Duration::from_secs(5);
 
 /// Machines listen on all addresses.
 pub(crate) static LISTEN_ON_ALL: AtomicBool = AtomicBool::new(false);
@@ -116,17 +119,23 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
     })
 }
 
-/// Ends logging: entries go nowhere until the next rsl_init. Call it after every machine has ended. Inside a callback it
-/// does nothing but log an error.
+/// Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
+/// afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_shutdown() {
     guard!((), [] {
-        if inside_callback() {
-            tracing::error!("shutdown must not be called from a callback");
-        } else {
-            crate::metrics::stop();
-            log::uninstall();
+        if inside_process_callback() {
+            tracing::error!("shutdown must not be called from this callback");
+            return Ok(());
         }
+        crate::metrics::stop();
+        if Machine::all().iter().all(|machine| machine.life() == Life::Idle) {
+            Tls::process().stop_watching();
+            if let Err(threads) = end_idle_threads(THREADS_END) {
+                tracing::warn!(?threads, "threads of the library are left");
+            }
+        }
+        log::uninstall();
         Ok(())
     });
 }
@@ -155,13 +164,12 @@ pub extern "C" fn rsl_enable_listen_on_all_ips() {
     LISTEN_ON_ALL.store(true, Ordering::Relaxed);
 }
 
-/// Microseconds of a monotonic clock with an arbitrary origin.
+/// Microseconds since the system has started, on a monotonic clock.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_tick_count_us() -> u64 {
-    static ORIGIN: OnceLock<Instant> = OnceLock::new();
-    let since = ORIGIN.get_or_init(Instant::now).elapsed();
-    // A caller may take 0 for "never".
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX - 1) + 1
+    static ORIGIN: OnceLock<(Duration, Instant)> = OnceLock::new();
+    let (uptime, at) = ORIGIN.get_or_init(|| (crate::system::uptime(), Instant::now()));
+    u64::try_from((*uptime + at.elapsed()).as_micros()).unwrap_or(u64::MAX)
 }
 
 /// The 64-bit checksum of messages, log records and checkpoints; 0 for NULL with a length.

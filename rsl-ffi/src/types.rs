@@ -77,9 +77,12 @@ pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 /// As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is no way
 /// back: legacy members and earlier releases then cannot participate or read the log. Since ABI 1.7.
 pub const RSL_CFG_PIPELINING: u32 = 0x200;
+/// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not called. For hundreds of
+/// machines. Order and exclusion stay, and a callback that blocks delays no other machine. Thread-local state does not work.
+pub const RSL_CFG_SHARED_CALLBACKS: u32 = 0x400;
 
 /// All of them.
-pub(crate) const RSL_CFG_ALL: u32 = 0x3ff;
+pub(crate) const RSL_CFG_ALL: u32 = 0x7ff;
 
 /// The configuration. Ranges and defaults are those of the legacy RSLConfigParam; `rsl_config_defaults` fills them in.
 #[repr(C)]

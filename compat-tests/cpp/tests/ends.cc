@@ -55,10 +55,6 @@ int main(int argc, char** argv) {
         std::this_thread::sleep_for(std::chrono::seconds(30));
         return 98;
     }
-    if (way == "destroy") {
-        delete service;
-        return 98;
-    }
     if (way == "unload") {
         service->UnloadThisOne();
         return 98;

@@ -81,12 +81,12 @@ static void Requests(Service& service) {
         service.SetVotePayload(3);
         service.AllowSaveState(true);
         service.AttemptPromotion();
-        // Forbidden: answered, and nothing hangs.
+        // Answered, and nothing hangs.
         RSLNodeCollection nodes;
         nodes.Append(TestNode("1", 1));
         RSLMemberSet set(nodes, NULL, 0);
         RSLConfigParam config = TestConfig("nowhere");
-        CHECK(service.Bootstrap(&set, 60) == RSLInvalidParameter);
+        CHECK(service.Bootstrap(&set, 60) == RSLAlreadyBootstrapped);
         CHECK(!service.Initialize(&config, TestNode("1", 1), RSLProtocolVersion_6, false));
         service.Pause();
         service.Resume();

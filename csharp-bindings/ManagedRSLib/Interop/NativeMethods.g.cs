@@ -20,6 +20,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_CFG_ZEROED_LOG = 128;
         internal const int RSL_CFG_REPAIR_DAMAGE = 256;
         internal const int RSL_CFG_PIPELINING = 512;
+        internal const int RSL_CFG_SHARED_CALLBACKS = 1024;
         internal const int RSL_INIT_DEBUG_LOG = 1;
         internal const int RSL_EXIT_REASON_SHUTDOWN = 1;
         internal const int RSL_EXIT_REASON_FATAL = 2;
@@ -409,15 +410,6 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_machine_initialize(MachineHandle machine, rsl_config* config, rsl_member_view* members_or_null, rsl_node* self_node, int version, int serialize_fast_reads, rsl_spawn* spawn_or_null, int independent_heartbeat);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern int rsl_machine_unload(MachineHandle machine);
-
-        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern void rsl_unload_all();
-
-        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
-        internal static extern void rsl_machine_destroy(IntPtr machine);
-
-        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_replay(MachineHandle machine, byte* directory, ulong max_seq);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
@@ -434,6 +426,24 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_resume(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_unload(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern void rsl_unload_all();
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern void rsl_machine_destroy(IntPtr machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern void rsl_machine_abandon(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_cancel_call(IntPtr reason);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern IntPtr rsl_take_cancel_reason();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_replicate(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint flags);

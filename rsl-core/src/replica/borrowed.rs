@@ -47,9 +47,7 @@ impl Replica {
     ) -> Result<(), Refused> {
         let admits = || {
             let shared = self.shared();
-            if !shared.is_running() || shared.admission.is_draining() {
-                return Err(Refused::ShuttingDown);
-            }
+            let at = if shared.is_early_read()? { Decree::ZERO } else { at };
             shared.reads.admits(at, request.len(), timeout)
         };
         self.fast_read(at, copy(request, admits)?, cookie, timeout)

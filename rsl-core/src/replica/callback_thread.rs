@@ -1,21 +1,19 @@
-//! The callback thread: asks the application consensus questions, copies checkpoints for it, and ends the replica.
+//! The callback thread: asks the application consensus questions, announces its role, and ends the replica.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
 
-use super::callbacks::Inside;
-use super::copier::{Copier, Sources};
-use super::executor::abort_late;
+use super::announcement::{aborts, announce};
+use super::copier::{Copier, StateCopy};
 use super::hosted_loop::ENDINGS;
 use super::resolver::Resolver;
 use super::shared::Shared;
 use super::start::Reload;
-use super::threads::{Priority, ThreadGroup, ThreadSpawner};
-use super::{Cookie, CookieSink, Refused, StateMachine};
+use super::threads::ThreadGroup;
+use super::{CookieSink, Refused, StateMachine};
 use crate::engine::{Answer, Input, Question, QuestionId, Status, StopReason};
-use crate::net::learn::LearnCanceller;
 use crate::threads::{Signal, catch_panic};
-use crate::types::{Decree, Node};
+use crate::types::Node;
 
 /// A task for the callback thread. Tasks run in order.
 #[derive(Debug)]
@@ -27,10 +25,14 @@ pub(super) enum CallbackTask {
         /// The member that an AcceptMessage question concerns, if it is still a member.
         from: Option<Node>,
     },
-    /// Copy a checkpoint for the application [XFER-26].
-    CopyState { cookie: Cookie, sources: Sources },
-    /// End the replica after the loop has ended.
-    Finish { reason: StopReason, last: Option<Box<Status>> },
+    /// Make the announcements up to this number, each when execution has reached it.
+    Announce(u64),
+    /// Look up the members of a new configuration.
+    Resolve,
+    /// Start a copy of a checkpoint for the application [XFER-26].
+    Start(StateCopy),
+    /// End the replica after the loop has ended, or leave that to the caller that unloads it.
+    Finish { reason: StopReason, last: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
 }
 
 /// Submits tasks to the callback thread.
@@ -63,40 +65,8 @@ pub(super) struct ThreadGroups {
     pub(super) resolving: Arc<Resolver>,
     /// The loop's threads and the threads that the loop started.
     pub(super) native: ThreadGroup,
-}
-
-/// The running copies for the application, and the means to start one.
-#[derive(Debug)]
-pub(super) struct Copies {
-    pub(super) spawner: Arc<dyn ThreadSpawner>,
-    pub(super) copier: Arc<Copier>,
-    pub(super) group: ThreadGroup,
-    pub(super) cancellers: Vec<LearnCanceller>,
-}
-
-impl Copies {
-    /// Starts a copy on a separate thread. If no thread can be created, the copy fails immediately.
-    fn start(&mut self, machine: &Arc<dyn StateMachine>, cookie: Cookie, sources: Sources) {
-        let canceller = LearnCanceller::default();
-        self.cancellers.retain(|canceller| !canceller.is_cancelled());
-        self.cancellers.push(canceller.clone());
-        let (copier, for_thread) = (Arc::clone(&self.copier), Arc::clone(machine));
-        let shared = Arc::clone(&self.copier.shared);
-        let copy = move || copier.run(&*for_thread, cookie, sources, &canceller);
-        let panicked = move |text| shared.stop(StopReason::Panicked(text));
-        let spawned = self.group.spawn(&*self.spawner, "rsl copy", Priority::Normal, copy, panicked);
-        if let Err(error) = spawned {
-            tracing::error!(%error, "cannot create a thread to copy a checkpoint");
-            let (_guard, _inside) = self.copier.shared.callbacks.shared();
-            machine.state_copied(Decree::ZERO, None, cookie);
-        }
-    }
-
-    /// Cancels all copies.
-    fn end(&mut self) {
-        self.cancellers.iter().for_each(LearnCanceller::cancel);
-        self.group.join();
-    }
+    /// The callback thread.
+    pub(super) callbacks: ThreadGroup,
 }
 
 /// The callback thread.
@@ -105,14 +75,10 @@ pub(super) struct CallbackThread {
     pub(super) machine: Arc<dyn StateMachine>,
     pub(super) tasks: Receiver<CallbackTask>,
     pub(super) groups: ThreadGroups,
-    pub(super) copies: Copies,
+    pub(super) copier: Arc<Copier>,
     pub(super) reload: Option<Reload>,
-}
-
-/// How a replica has ended.
-struct End {
-    reason: StopReason,
-    last: Option<Box<Status>>,
+    /// The number of the announcement that comes before the next task.
+    pub(super) announcing: u64,
 }
 
 impl CallbackThread {
@@ -120,52 +86,116 @@ impl CallbackThread {
     /// there is none at the moment.
     pub(super) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
         while let Some(thread) = slot {
+            if !thread.announce() {
+                return false;
+            }
             let task = match thread.tasks.try_recv() {
                 Err(TryRecvError::Empty) if waits => thread.tasks.recv().ok(),
                 Err(TryRecvError::Empty) => return false,
                 task => task.ok(),
             };
-            // Without a sender, the start of the replica has failed.
-            let Some(task) = task else { break };
-            if let Some(end) = thread.perform(task)
-                && let Some(thread) = slot.take()
-            {
-                if waits { thread.finish(end) } else { thread.finish_elsewhere(end) }
+            match task {
+                // Without a sender, the start of the replica has failed.
+                None => break,
+                Some(CallbackTask::Ask { question, ask, from }) => {
+                    let answer = ask_application(&thread.shared, &*thread.machine, &ask, from.as_ref());
+                    thread.shared.mailbox.input(Input::Answered { question, answer });
+                }
+                Some(CallbackTask::Announce(last)) => thread.announcing = last,
+                Some(CallbackTask::Resolve) => {
+                    let _inside = thread.shared.callbacks.unlocked();
+                    thread.groups.resolving.resolve_due(&*thread.machine, &thread.shared.mailbox);
+                }
+                Some(CallbackTask::Start(copy)) => copy.start_or_report(),
+                Some(CallbackTask::Finish { reason, last, unloader }) => {
+                    let Some(thread) = slot.take() else { break };
+                    let ending = Ending { thread, reason, last };
+                    let left = match unloader {
+                        Some(unloader) => unloader.send(ending).err().map(|SendError(ending)| ending),
+                        None => Some(ending),
+                    };
+                    left.into_iter().for_each(if waits { Ending::finish } else { Ending::finish_elsewhere });
+                }
             }
         }
         true
     }
 
-    fn perform(&mut self, task: CallbackTask) -> Option<End> {
-        match task {
-            CallbackTask::Ask { question, ask, from } => {
-                let answer = ask_application(&self.shared, &*self.machine, &ask, from.as_ref());
-                self.shared.mailbox.input(Input::Answered { question, answer });
-            }
-            CallbackTask::CopyState { cookie, sources } => self.copies.start(&self.machine, cookie, sources),
-            CallbackTask::Finish { reason, last } => return Some(End { reason, last }),
+    /// Makes the announcements that come before the next task. A task of the workers returns false when it has to wait.
+    fn announce(&mut self) -> bool {
+        let path = |decree| self.copier.files.checkpoint_path(decree);
+        let tell = |due| announce(&self.shared, &*self.machine, path, due);
+        if self.announcing > 0 && self.shared.execution.announce(self.announcing, tell) {
+            self.announcing = 0;
         }
-        None
+        self.announcing == 0
+    }
+}
+
+/// What is left to do when the loop has ended.
+pub(super) struct Ending {
+    thread: CallbackThread,
+    reason: StopReason,
+    last: Option<Box<Status>>,
+}
+
+impl Ending {
+    /// Ends the replica on the thread that unloads it.
+    pub(super) fn finish_for_caller(self) {
+        self.thread.groups.callbacks.join();
+        self.finish();
     }
 
     /// Finishes on another thread, because this one may have to run the callbacks that the end waits for.
-    fn finish_elsewhere(self, end: End) {
-        let shared = Arc::clone(&self.shared);
-        let finish = move || {
-            if let Err(text) = catch_panic("rsl callbacks", || self.finish(end)) {
-                shared.end(StopReason::Panicked(text), None);
-            }
-        };
-        if let Err(error) = ENDINGS.run(Box::new(finish)) {
+    fn finish_elsewhere(self) {
+        if let Err(error) = ENDINGS.run(Box::new(|| self.finish())) {
             tracing::error!(%error, "cannot create a thread to end a replica");
         }
     }
 
-    fn finish(mut self, end: End) {
-        self.copies.end();
+    fn finish(self) {
+        let shared = Arc::clone(&self.thread.shared);
+        if let Err(text) = catch_panic("rsl ending", || self.make_last_callbacks()) {
+            shared.end(StopReason::Panicked(text), None);
+        }
+    }
+
+    /// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees, aborts
+    /// requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
+    fn make_last_callbacks(self) {
+        let Ending { thread, reason, last } = self;
+        let CallbackThread { shared, machine, groups, copier, reload, .. } = thread;
+        copier.end();
+        let late = shared.admission.shut_down();
+        shared.execution.stop();
+        groups.execution.join();
+        let mut left = shared.execution.take_announcements();
+        left.extend(late.into_iter().flat_map(|command| aborts(command, Refused::ShuttingDown)));
+        announce(&shared, &*machine, |decree| copier.files.checkpoint_path(decree), left);
         // This releases the directory. It may be opened again as soon as the replica has ended.
-        drop(self.copies);
-        finish(&self.shared, &*self.machine, &self.groups, end.reason, end.last, self.reload.as_ref());
+        drop(copier);
+        shared.reads.close();
+        groups.readers.join();
+        groups.resolving.stop();
+        groups.resolver.join();
+        let inside = shared.callbacks.unlocked();
+        for cookie in shared.reads.drain() {
+            machine.abort_request(Refused::ShuttingDown, cookie);
+        }
+        if let Some(reload) = reload.filter(|reload| !shared.is_unload_wanted() && reload.wants(&reason)) {
+            // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
+            if shared.admission.is_open() {
+                shared.admission.ended();
+                machine.notify_status(false);
+            }
+            groups.native.join();
+            return reload.run(&shared, &reason);
+        }
+        machine.shut_down(Refused::ShuttingDown);
+        drop(inside);
+        shared.admission.ended();
+        groups.native.join();
+        shared.end(reason, last);
     }
 }
 
@@ -177,7 +207,7 @@ fn ask_application(
     ask: &Question,
     from: Option<&Node>,
 ) -> Answer {
-    let _inside = Inside::enter();
+    let _inside = shared.callbacks.unlocked();
     match ask {
         Question::CanBecomePrimary => {
             if shared.no_candidate_until.is_some_and(|until| shared.clock.now() < until) {
@@ -202,45 +232,6 @@ fn ask_application(
             Answer::Accept(from.is_some_and(|node| machine.accept_message_from_replica(node, cookie)))
         }
     }
-}
-
-/// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees, aborts
-/// requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
-fn finish(
-    shared: &Shared,
-    machine: &dyn StateMachine,
-    groups: &ThreadGroups,
-    reason: StopReason,
-    last: Option<Box<Status>>,
-    reload: Option<&Reload>,
-) {
-    let late = shared.admission.shut_down();
-    shared.reads.close();
-    shared.execution.stop();
-    groups.execution.join();
-    for command in late {
-        abort_late(shared, machine, command);
-    }
-    groups.readers.join();
-    groups.resolving.stop();
-    groups.resolver.join();
-    let _inside = Inside::enter();
-    for cookie in shared.reads.drain() {
-        machine.abort_request(Refused::ShuttingDown, cookie);
-    }
-    if let Some(reload) = reload.filter(|reload| !shared.is_unload_wanted() && reload.wants(&reason)) {
-        // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
-        if shared.admission.is_open() {
-            shared.admission.ended();
-            machine.notify_status(false);
-        }
-        groups.native.join();
-        return reload.run(shared, &reason);
-    }
-    machine.shut_down(Refused::ShuttingDown);
-    shared.admission.ended();
-    groups.native.join();
-    shared.end(reason, last);
 }
 
 #[cfg(test)]

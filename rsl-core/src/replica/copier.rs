@@ -1,13 +1,18 @@
 //! CopyStateFromReplica: copies a checkpoint for the application on a separate thread [XFER-26].
 
+use std::fmt;
+use std::io;
 use std::net::SocketAddrV4;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use super::files::Files;
 use super::shared::Shared;
+use super::threads::{Membership, Priority, ThreadGroup, ThreadSpawner};
 use super::{Cookie, StateMachine};
-use crate::engine::{CheckpointInfo, Command, Input};
+use crate::engine::{CheckpointInfo, Command, Input, StopReason};
 use crate::net::learn::{self, LearnCanceller, LearnTimeouts};
 use crate::net::tls::Tls;
 use crate::types::{Ballot, Decree, ProtocolVersion};
@@ -27,23 +32,72 @@ pub(super) struct Sources {
 }
 
 /// Copies checkpoints for the application.
-#[derive(Debug)]
 pub(super) struct Copier {
     pub(super) shared: Arc<Shared>,
+    pub(super) machine: Arc<dyn StateMachine>,
     pub(super) files: Arc<Files>,
     pub(super) timeouts: LearnTimeouts,
     pub(super) tls: Tls,
+    pub(super) spawner: Arc<dyn ThreadSpawner>,
+    /// The copies that are prepared or run.
+    pub(super) group: ThreadGroup,
+    pub(super) cancellers: Mutex<Vec<LearnCanceller>>,
+}
+
+/// A copy that the end of the replica waits for. The loop cannot start it, because the application's spawner may block.
+pub(super) struct StateCopy {
+    copier: Arc<Copier>,
+    cookie: Cookie,
+    sources: Sources,
+    canceller: LearnCanceller,
+    _membership: Membership,
+}
+
+impl fmt::Debug for StateCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StateCopy").field("cookie", &self.cookie).finish_non_exhaustive()
+    }
+}
+
+impl StateCopy {
+    /// Starts the thread of the copy.
+    pub(super) fn start(self) -> io::Result<()> {
+        let StateCopy { copier, cookie, sources, canceller, _membership } = self;
+        let (spawner, group, shared) =
+            (Arc::clone(&copier.spawner), copier.group.clone(), Arc::clone(&copier.shared));
+        let copy = move || copier.run(cookie, sources, &canceller);
+        let panicked = move |text| shared.stop(StopReason::Panicked(text));
+        let spawned = group.spawn(&*spawner, "rsl copy", Priority::Normal, copy, panicked);
+        spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
+    }
+
+    /// For a caller that does not wait: without a thread the application is told that no source was found.
+    pub(super) fn start_or_report(self) {
+        let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
+        if self.start().is_err() {
+            let (_guard, _inside) = copier.shared.callbacks.shared();
+            copier.machine.state_copied(Decree::ZERO, None, cookie);
+        }
+    }
 }
 
 impl Copier {
+    pub(super) fn prepare(self: &Arc<Self>, cookie: Cookie, sources: Sources) -> StateCopy {
+        let canceller = LearnCanceller::default();
+        let mut cancellers = self.cancellers.lock();
+        cancellers.retain(|canceller| !canceller.is_cancelled());
+        cancellers.push(canceller.clone());
+        StateCopy { copier: Arc::clone(self), cookie, sources, canceller, _membership: self.group.join_in() }
+    }
+
+    /// Cancels all copies, and waits for their callbacks.
+    pub(super) fn end(&self) {
+        self.cancellers.lock().iter().for_each(LearnCanceller::cancel);
+        self.group.join();
+    }
+
     /// Tries the peers in random order. Tells the application the result in any case [API-101].
-    pub(super) fn run(
-        &self,
-        machine: &dyn StateMachine,
-        cookie: Cookie,
-        mut sources: Sources,
-        canceller: &LearnCanceller,
-    ) {
+    fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
         let mut copied = None;
         while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {
             let at = random_below(sources.peers.len());
@@ -63,7 +117,7 @@ impl Copier {
         let path: Option<PathBuf> = copied.map(|info| self.files.checkpoint_path(info.decree));
         let decree = copied.map_or(Decree::ZERO, |info| info.decree);
         let (_guard, _inside) = self.shared.callbacks.shared();
-        machine.state_copied(decree, path.as_deref(), cookie);
+        self.machine.state_copied(decree, path.as_deref(), cookie);
     }
 
     fn copy(

@@ -6,6 +6,7 @@ mod returning;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ pub(super) use self::returning::Marks;
 use super::Refused;
 use super::address_check::AddressCheck;
 use super::batch_delay::BatchDelay;
-use super::callback_thread::{CallbackTask, CallbackTasks};
-use super::copier::Sources;
+use super::callback_thread::{CallbackTask, CallbackTasks, Ending};
+use super::copier::{Copier, Sources};
 use super::files::Files;
 use super::identity::IdentityState;
 use super::log_writing::Batch;
@@ -64,6 +65,7 @@ pub(super) struct Driver<C> {
     pub(super) unlogged: VecDeque<(AppendSeq, Decree)>,
     pub(super) files: Arc<Files>,
     pub(super) transfers: Transfers,
+    pub(super) copier: Arc<Copier>,
     pub(super) callback_tasks: CallbackTasks,
     pub(super) resolver: Arc<Resolver>,
     pub(super) outbox: Outbox,
@@ -93,6 +95,10 @@ pub(super) struct Driver<C> {
     pub(super) pipelining: bool,
     /// The reason for ending the replica after its last batch is submitted.
     pub(super) ending: Option<StopReason>,
+    /// The caller that unloads the replica.
+    pub(super) unloader: Option<Sender<Ending>>,
+    /// See [`Setup::legacy_main_thread`](super::Setup::legacy_main_thread).
+    pub(super) legacy_main_thread: bool,
     /// What the directory says about its right to vote.
     pub(super) marks: Marks,
     /// When the files are checked for damage, if they are.
@@ -121,7 +127,7 @@ impl<C: Consensus> Driver<C> {
     pub(super) fn step(&mut self, wake_at: Option<Instant>) -> Turned {
         match self.net.wait(self.timeout(wake_at)) {
             Ok(()) => {
-                if self.paused {
+                if self.is_paused() {
                     // Messages that arrive would end every wait at once.
                     std::thread::sleep(PAUSED);
                 }
@@ -129,6 +135,10 @@ impl<C: Consensus> Driver<C> {
             }
             Err(error) => Turned::stop(StopReason::NetworkFailed(error.to_string())),
         }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.paused || self.legacy_main_thread && self.shared.is_promoting.load(Ordering::Relaxed)
     }
 
     /// Ends transfers and the engine. Returns the engine's last state.
@@ -140,7 +150,7 @@ impl<C: Consensus> Driver<C> {
 
     /// The maximum sleep of the loop, which ends at `wake_at`. `None` means until another thread wakes it.
     pub(super) fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
-        if self.paused || self.persisting {
+        if self.is_paused() || self.persisting {
             return Some(PAUSED);
         }
         if !self.inputs.is_empty() {
@@ -157,7 +167,7 @@ impl<C: Consensus> Driver<C> {
         if let Some(reason) = self.read_mailbox() {
             return Turned::stop(reason);
         }
-        if self.paused || self.persisting {
+        if self.is_paused() || self.persisting {
             return Turned::default();
         }
         let now = self.shared.clock.now();
@@ -270,9 +280,12 @@ impl<C: Consensus> Driver<C> {
                 LoopMessage::Read(read) => self.engine.begin_read(read),
                 LoopMessage::FilesDamaged => self.engine.renew_files(),
                 LoopMessage::CopyCheckpoint(decree) => self.engine.copy_checkpoint_at(decree),
-                LoopMessage::CopyState { cookie, accepted } => {
-                    self.callback_task(CallbackTask::CopyState { cookie, sources: self.sources() });
-                    let _ = accepted.send(());
+                LoopMessage::CopyState { cookie, caller } => {
+                    let copy = self.copier.prepare(cookie, self.sources());
+                    match caller {
+                        Some(caller) => drop(caller.send(copy)),
+                        None => self.callback_task(CallbackTask::Start(copy)),
+                    }
                 }
                 LoopMessage::Pause(paused, done) => {
                     if self.paused == paused {
@@ -290,6 +303,10 @@ impl<C: Consensus> Driver<C> {
                     }
                 }
                 LoopMessage::Stop(reason) => return Some(reason),
+                LoopMessage::Unload(unloader) => {
+                    self.unloader = Some(unloader);
+                    return Some(StopReason::Unloaded);
+                }
             }
         }
         if has_resolved {
@@ -378,6 +395,7 @@ impl<C: Consensus> Driver<C> {
             Effect::Apply(apply) => Some(apply),
             _ => None,
         });
+        // Whoever ends the replica makes these announcements.
         self.shared.execution.submit(&self.shared, applies);
     }
 }

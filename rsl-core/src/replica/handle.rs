@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
-use super::callbacks::inside_callback;
 use super::mailbox::LoopMessage;
 use super::newcomers;
 use super::reading;
@@ -17,7 +16,11 @@ use super::reads::Answer;
 use super::shared::{Life, Shared, Watcher};
 use super::{Cookie, Grouping, PeerHealth, Refused, Stats};
 use crate::engine::{Command, Input, Role, Status, StopReason};
+use crate::threads::is_loop_thread;
 use crate::types::{Decree, MemberId, MemberSet, Node, SetId};
+
+/// The legacy Bootstrap looks for success after this time, at least once.
+const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
 
 /// A replica. Clones are cheap and refer to the same replica. Dropping the handle does not end the replica:
 /// [`unload`] does, and the replica ends itself when it must be restarted.
@@ -132,29 +135,42 @@ impl Replica {
         cookie: Cookie,
         timeout: Duration,
     ) -> Result<(), Refused> {
-        if !self.shared().is_running() || self.shared().admission.is_draining() {
-            return Err(Refused::ShuttingDown);
+        let shared = self.shared();
+        if shared.is_early_read()? {
+            return shared.reads.submit_early(at, request.into(), cookie, timeout);
         }
-        self.shared().reads.submit(at, request.into(), cookie, timeout)
+        shared.reads.submit(at, request.into(), cookie, timeout)
     }
 
     /// Adopts the first member set: stores it, sends it to the members, and waits for the first primary [API-89].
-    /// Must not be called from a callback [HARD-572]. The set stays adopted after a timeout.
+    /// It then waits up to a second for the callbacks that tell the application its role. The set stays adopted after a timeout.
     ///
     /// # Errors
     /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`: this node is not in the set, another set was
     /// adopted, or the timeout expired.
     pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
-        if inside_callback() {
-            tracing::error!("bootstrap must not be called from a callback");
-            return Err(Refused::InvalidParameter);
-        }
         if !self.shared().is_running() {
             return Err(Refused::BootstrapFailed);
         }
-        let members = Arc::new(members);
-        self.ask(|done| LoopMessage::Bootstrap { members, timeout, done })
-            .unwrap_or(Err(Refused::BootstrapFailed))
+        if self.is_primary() && members.verify(self.shared().progress.version()).is_ok() {
+            // The loop may wait for the callback that makes this call.
+            return Err(Refused::AlreadyBootstrapped);
+        }
+        let (members, timeout) = (Arc::new(members), timeout.max(BOOTSTRAP_ROUND));
+        let (done, result) = mpsc::channel();
+        self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
+        // A paused loop does not see the time pass.
+        result
+            .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
+            .unwrap_or(Err(Refused::BootstrapFailed))?;
+        // Services count on a primary that takes requests by then.
+        let (shared, begun) = (self.current.load_full(), Instant::now());
+        while !shared.execution.is_told(shared.progress.role() == Role::Primary)
+            && begun.elapsed() < BOOTSTRAP_ROUND
+        {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
     }
 
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
@@ -197,12 +213,18 @@ impl Replica {
     /// `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
     ///
     /// # Errors
-    /// `ShuttingDown`, also before the start and after the end.
+    /// `ShuttingDown`, also when no thread can be created. A call during a start that then fails has no callback.
     pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
-        if !self.shared().is_running() || self.shared().admission.is_draining() {
+        let shared = self.current.load_full();
+        if shared.admission.is_draining() || shared.mailbox.is_closed() {
             return Err(Refused::ShuttingDown);
         }
-        self.ask(|accepted| LoopMessage::CopyState { cookie, accepted }).ok_or(Refused::ShuttingDown)
+        if shared.is_starting() || is_loop_thread() {
+            shared.mailbox.post(LoopMessage::CopyState { cookie, caller: None });
+            return Ok(());
+        }
+        let copy = self.ask(|caller| LoopMessage::CopyState { cookie, caller: Some(caller) });
+        copy.ok_or(Refused::ShuttingDown)?.start().map_err(|_| Refused::ShuttingDown)
     }
 
     /// Asks the replica to start one election [API-85]. If a checkpoint or the execution prevents that, the replica
@@ -246,6 +268,7 @@ impl Replica {
 
     /// Disables or enables saving checkpoints [API-99].
     pub fn allow_save_state(&self, allow: bool) {
+        self.shared().allows_saving.store(allow, Ordering::SeqCst);
         self.command(Command::AllowSaveState(allow));
     }
 
@@ -371,8 +394,12 @@ impl Replica {
         self.replicas_information().into_iter().find(|health| health.member == member)
     }
 
-    /// Asks the loop. `None` means that the loop has ended. The loop never waits for a callback.
+    /// Asks the loop. `None` means that the loop has ended, or that a loop itself asks: from the handler of a log line. The loop
+    /// never waits for a callback.
     fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
+        if is_loop_thread() {
+            return None;
+        }
         let (sender, receiver) = mpsc::channel();
         self.shared().mailbox.post(note(sender));
         receiver.recv().ok()
@@ -385,8 +412,7 @@ impl Replica {
     }
 
     /// Stops the loop from handling messages and timers, and waits until it has stopped. Execution and fast reads
-    /// continue. This is for tests [API-54]. It is ignored inside callbacks and if the loop is already paused
-    /// [HARD-546].
+    /// continue. This is for tests [API-54]. It is ignored if the loop is already paused [HARD-546].
     pub fn pause(&self) {
         self.set_paused(true);
     }
@@ -397,36 +423,54 @@ impl Replica {
     }
 
     fn set_paused(&self, paused: bool) {
-        if inside_callback() {
-            tracing::error!("pause and resume must not be called from a callback");
-        } else if self.shared().is_running() {
+        if self.shared().is_running() {
             // An answer means that the loop has done it. No answer means that the replica has ended.
             let _ = self.ask(|done| LoopMessage::Pause(paused, done));
         }
     }
 
     /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests with
-    /// `ShuttingDown`, calls `shut_down`, then ends all threads and closes the ports. Waits for all of this, except
-    /// inside a callback, where it only starts it [HARD-576]. It may be called repeatedly.
+    /// `ShuttingDown`, calls `shut_down`, then ends all threads and closes the ports. The aborts and `shut_down` run on this
+    /// thread. Inside a callback of this replica it is [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called
+    /// repeatedly.
     pub fn unload(&self) {
+        if self.is_inside_callback() {
+            return self.begin_unload();
+        }
         loop {
             let shared = self.current.load_full();
             if !shared.can_stop() {
                 return;
             }
-            shared.stop(StopReason::Unloaded);
-            if inside_callback() || shared.wait_for_end().is_some() {
+            if let Ok(ending) = shared.unload().recv() {
+                ending.finish_for_caller();
+            }
+            if shared.wait_for_end().is_some() {
                 return;
             }
             // The replica was restarting in place. The next run must end as well.
         }
     }
 
+    /// Like [`unload`](Self::unload), but returns at once. The last callbacks run on the callback thread.
+    pub fn begin_unload(&self) {
+        let shared = self.shared();
+        if shared.can_stop() {
+            shared.stop(StopReason::Unloaded);
+        }
+    }
+
+    /// Whether the calling thread is inside a callback of this replica. Those of other replicas do not count.
+    #[must_use]
+    pub fn is_inside_callback(&self) -> bool {
+        self.shared().callbacks.is_inside()
+    }
+
     /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an end.
-    /// Returns `None` inside a callback, which would wait for itself.
+    /// Returns `None` inside a callback of this replica, which would wait for itself.
     #[must_use]
     pub fn wait(&self) -> Option<StopReason> {
-        if inside_callback() {
+        if self.is_inside_callback() {
             return None;
         }
         loop {

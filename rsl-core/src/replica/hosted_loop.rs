@@ -14,13 +14,13 @@ use crate::threads::Workers;
 use crate::threads::event_loop::{Client, Turn};
 
 /// Run the callbacks.
-pub(super) static CALLBACKS: Workers = Workers::new("rsl callbacks", 2);
+pub(super) static CALLBACKS: Workers = Workers::for_callbacks("rsl callbacks", 2);
 /// Write the logs. Syncs that run at the same time take less than one after the other.
 pub(super) static LOGS: Workers = Workers::new("rsl logs", 16);
 /// Run transfers, and copies for the application.
 pub(super) static TRANSFERS: Workers = Workers::new("rsl transfers", 4);
 /// End replicas, which waits for their callbacks.
-pub(super) static ENDINGS: Workers = Workers::new("rsl endings", 2);
+pub(super) static ENDINGS: Workers = Workers::for_callbacks("rsl endings", 2);
 
 /// A turn that leaves work is followed by another at once, while the replica's state is in the processor's cache.
 const TURNS_IN_A_ROW: u32 = 2;

@@ -17,7 +17,7 @@ use crate::storage::{
     Directory, DirectoryError, Disk, EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, LockError,
     SpareJournal, data_directory, give_up_damaged_journal, journal_path_from, set_damaged_journal_aside,
 };
-use crate::threads::{Sleeper, wake, wake_together};
+use crate::threads::{Sleeper, spawn, wake, wake_together};
 
 /// A replica whose log records a journal makes durable.
 pub(super) trait Journaled: Send + Sync {
@@ -49,6 +49,10 @@ struct Queue {
     /// The runs that have ended in order.
     left: Vec<JournalKey>,
     members: BTreeMap<JournalKey, Weak<dyn Journaled>>,
+    /// Whether the thread should end if no replica uses the journal.
+    dismissed: bool,
+    /// What the next thread needs, while there is none.
+    unattended: Option<(Journal, Option<Receiver<SpareJournal>>)>,
 }
 
 impl std::fmt::Debug for JournalThread {
@@ -59,6 +63,14 @@ impl std::fmt::Debug for JournalThread {
 
 /// The journals of this process.
 static JOURNALS: Mutex<Vec<&'static JournalThread>> = Mutex::new(Vec::new());
+
+/// Ends the threads of the journals that no replica uses. The next one starts them again.
+pub(super) fn dismiss() {
+    for journal in JOURNALS.lock().iter() {
+        journal.queue.lock().dismissed = true;
+        journal.changed.notify_one();
+    }
+}
 
 impl Sleeper for JournalThread {
     fn wake_now(&'static self) {
@@ -89,17 +101,29 @@ impl JournalThread {
             directory,
             number: AtomicU64::new(journal.number()),
             earlier: Mutex::new(earlier),
-            queue: Mutex::default(),
+            queue: Mutex::new(Queue { unattended: Some((journal, None)), ..Queue::default() }),
             changed: Condvar::new(),
         }));
-        Builder::new().name("rsl journal".to_owned()).spawn(move || thread.run(journal))?;
         journals.push(thread);
         Ok(thread)
     }
 
     /// Adds a run of a replica. The mark must be durable in its directory before the first record is.
-    pub(super) fn enter(&self, key: JournalKey, member: Weak<dyn Journaled>) {
-        self.queue.lock().members.insert(key, member);
+    ///
+    /// # Errors
+    /// When the journal has no thread, and none can be created.
+    pub(super) fn enter(&'static self, key: JournalKey, member: Weak<dyn Journaled>) -> io::Result<()> {
+        let mut queue = self.queue.lock();
+        if queue.unattended.is_some() {
+            // Of two threads that start at once, the second one finds nothing.
+            spawn(Builder::new().name("rsl journal".to_owned()), move || {
+                let unattended = self.queue.lock().unattended.take();
+                unattended.into_iter().for_each(|(journal, releasing)| self.run(journal, releasing));
+            })?;
+        }
+        queue.dismissed = false;
+        queue.members.insert(key, member);
+        Ok(())
     }
 
     /// The mark for the data directory of the run.
@@ -122,11 +146,14 @@ impl JournalThread {
         self.changed.notify_one();
     }
 
-    fn run(&self, mut journal: Journal) {
-        let mut releasing = None;
+    fn run(&self, mut journal: Journal, mut releasing: Option<Receiver<SpareJournal>>) {
         loop {
             let mut queue = self.queue.lock();
             while queue.waiting.is_empty() && queue.left.is_empty() {
+                if queue.dismissed && queue.members.values().all(|member| member.strong_count() == 0) {
+                    queue.unattended = Some((journal, releasing));
+                    return;
+                }
                 self.changed.wait(&mut queue);
             }
             let (mut members, left) = (std::mem::take(&mut queue.waiting), std::mem::take(&mut queue.left));

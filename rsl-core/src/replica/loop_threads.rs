@@ -37,6 +37,7 @@ pub(super) struct LoopThreads<C> {
 impl<C: Consensus> LoopThreads<C> {
     /// The body of both threads. One of them starts by running the turns.
     pub(super) fn run(&self, runs_turns: bool) {
+        crate::threads::become_loop_thread();
         if !runs_turns && self.write_log() {
             return;
         }
@@ -97,16 +98,16 @@ impl<C: Consensus> LoopThreads<C> {
     /// Ends the replica. Waits for the disk first, unless it hangs: then the application is notified before the last
     /// write has finished.
     pub(super) fn end(&self, reason: &StopReason) {
-        let (last, callback_tasks) = {
+        let (last, callback_tasks, unloader) = {
             let mut driver = self.driver.lock();
-            (driver.end(reason), driver.callback_tasks.clone())
+            (driver.end(reason), driver.callback_tasks.clone(), driver.unloader.take())
         };
         if self.logging.end() {
             self.close_log();
         } else {
             tracing::warn!("the disk hangs: the replica stops before its last log write is finished");
         }
-        finish(&self.shared, &callback_tasks, reason.clone(), Some(last));
+        finish(&self.shared, &callback_tasks, reason.clone(), Some(last), unloader);
         // The ports close before the replica counts as ended.
         drop(self.learn_server.lock().take());
     }
@@ -125,7 +126,7 @@ impl<C: Consensus> LoopThreads<C> {
     pub(super) fn end_after_panic(&self, reason: StopReason) {
         self.logging.end();
         let callback_tasks = self.driver.lock().callback_tasks.clone();
-        finish(&self.shared, &callback_tasks, reason, None);
+        finish(&self.shared, &callback_tasks, reason, None, None);
         drop(self.learn_server.lock().take());
     }
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::callback_thread::Ending;
+use super::copier::StateCopy;
 use super::log_writing::Written;
 use super::newcomers::Newcomer;
 use super::reading::LoopReading;
@@ -64,8 +66,8 @@ pub(super) enum LoopMessage {
     CopyState {
         /// StateCopied returns this cookie.
         cookie: Cookie,
-        /// Confirms that StateCopied will follow. If it is dropped, the replica has ended.
-        accepted: Sender<()>,
+        /// Gets the copy, and starts its thread. If it is dropped, the replica has ended. `None`: the callback thread starts it.
+        caller: Option<Sender<StateCopy>>,
     },
     /// Pause or resume the handling of messages and timers [PROTO-171].
     Pause(bool, Sender<()>),
@@ -73,6 +75,8 @@ pub(super) enum LoopMessage {
     Logged(Result<Written, LogWriteError>),
     /// End the replica.
     Stop(StopReason),
+    /// End the replica for a caller that waits, and makes the last callbacks itself.
+    Unload(Sender<Ending>),
 }
 
 /// The inbox of the loop. Any thread may post; the loop takes all messages at the start of a turn.
@@ -126,6 +130,10 @@ impl Mailbox {
         let dropped = std::mem::take(&mut notes.list);
         drop(notes);
         drop(dropped);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.notes.lock().closed
     }
 
     pub(super) fn input(&self, input: Input) {

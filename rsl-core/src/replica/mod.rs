@@ -6,8 +6,8 @@
 //! |---|---|---|
 //! | `rsl loop` | the turns of the loop, and usually the log writes | the engine, the packet service, the log |
 //! | `rsl log` | log writes while the disk is slow; takes over the turns when a write hangs | shares all of these with `rsl loop` |
-//! | `rsl execute` | all callbacks that must come in order, and saving checkpoints | the application's state |
-//! | `rsl callbacks` | consensus questions to the application; the end of the replica | the running copies for the application |
+//! | `rsl execute` | the execution of decrees, and saving checkpoints | the application's state |
+//! | `rsl callbacks` | consensus questions to the application, changes of the role; the end of a replica that nobody unloads | nothing |
 //! | `rsl reader`, one or more | fast and consistent reads | nothing |
 //! | `rsl resolver` | look-ups of the peers' addresses | the addresses found |
 //! | `rsl-learn-accept` | requests on the learn port; starts a thread for each answer | the listener of the learn port |
@@ -40,7 +40,8 @@
 //! | `identity.rs` | the identity file, and the recognition of non-members |
 //! | `admission.rs`, `admission/explored.rs` | accepts or refuses requests; its model tests |
 //! | `batch_delay.rs`, `batch_delay/pace.rs` | decides when waiting requests go to the engine |
-//! | `executor.rs` | the execution thread and its queue |
+//! | `executor.rs`, `execution_queue.rs` | the execution thread; its queue |
+//! | `announcement.rs` | changes of the role and their aborts, which the callback thread makes between two decrees |
 //! | `reads.rs` | fast and consistent reads, and their threads |
 //! | `callback_thread.rs` | the callback thread |
 //! | `callbacks.rs` | the lock that orders callbacks |
@@ -83,6 +84,7 @@
 
 mod address_check;
 mod admission;
+mod announcement;
 mod batch_delay;
 mod borrowed;
 mod callback_thread;
@@ -90,6 +92,7 @@ mod callbacks;
 mod config;
 mod copier;
 mod driver;
+mod execution_queue;
 mod executor;
 mod files;
 mod handle;
@@ -139,4 +142,4 @@ pub use result::Refused;
 pub use setup::{OtherMember, ReplayError, Setup, StartError};
 pub use state_machine::{Cookie, CookieSink, Execution, StateMachine, StateReader, default_resolve};
 pub use stats::{Span, Stats};
-pub use threads::{NativeThreads, Priority, ThreadSpawner};
+pub use threads::{NativeThreads, Priority, ThreadSpawner, ThreadsWithStack, end_idle_threads};

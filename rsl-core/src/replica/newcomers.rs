@@ -32,7 +32,9 @@ pub(super) fn ask(added: Vec<Node>, version: ProtocolVersion, tls: &Tls) -> Vec<
         let body = move || {
             let _ = ask_one(&node, version, &tls).map(|newcomer| sender.send(newcomer).is_ok());
         };
-        if let Err(error) = std::thread::Builder::new().name("rsl newcomer".to_owned()).spawn(body) {
+        if let Err(error) =
+            crate::threads::spawn(std::thread::Builder::new().name("rsl newcomer".to_owned()), body)
+        {
             tracing::warn!(%error, "cannot create a thread to ask an added member");
         }
     }

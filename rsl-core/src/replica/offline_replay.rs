@@ -81,6 +81,9 @@ fn run(
     };
     let config = Config::builder(directory).build()?;
     let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, nobody)));
+    // No thread would answer.
+    shared.reads.close();
+    shared.mailbox.close();
     let replica = Replica::new(Arc::clone(&shared));
     if max == Decree::ZERO {
         shared.end(StopReason::Unloaded, None);

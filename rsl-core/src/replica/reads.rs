@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-use super::callbacks::{CallbackLock, Inside};
+use super::callbacks::CallbackLock;
 use super::progress::Progress;
 use super::{ByteSize, Config, Cookie, Refused, StateMachine};
 use crate::engine::ReadToken;
@@ -187,13 +187,36 @@ impl FastReads {
         cookie: Cookie,
         timeout: Duration,
     ) -> Result<(), Refused> {
-        let mut queue = self.queue.lock();
+        let queue = self.queue.lock();
         let distance = self.check(&queue, at, payload.len(), timeout)?;
+        self.push(queue, distance == 0, at, Answer::Callback { payload, cookie }, timeout)
+    }
+
+    /// Like [`submit`](Self::submit) while the state is restored. The reader threads judge the read when they start.
+    pub(super) fn submit_early(
+        &self,
+        at: Decree,
+        payload: Bytes,
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let queue = self.queue.lock();
+        self.check(&queue, Decree::ZERO, payload.len(), timeout)?;
+        self.push(queue, at == Decree::ZERO, at, Answer::Callback { payload, cookie }, timeout)
+    }
+
+    fn push(
+        &self,
+        mut queue: MutexGuard<'_, Queue>,
+        is_ready: bool,
+        at: Decree,
+        answer: Answer,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
         queue.ready.try_reserve(1).map_err(|_| Refused::QueueFull)?;
-        queue.bytes += size(payload.len());
-        let answer = Answer::Callback { payload, cookie };
+        queue.bytes += size(answer.payload_len());
         let read = Read { at, whole: false, answer, deadline: deadline(timeout) };
-        if distance == 0 {
+        if is_ready {
             queue.ready.push_back(read);
         } else {
             queue.next += 1;
@@ -283,7 +306,7 @@ impl FastReads {
         self.changed.notify_all();
     }
 
-    /// Refuses further reads and ends the reader threads [PROTO-168].
+    /// Refuses further reads, and ends the reader threads when no read can run [PROTO-168].
     pub(super) fn close(&self) {
         self.queue.lock().closed = true;
         self.changed.notify_all();
@@ -297,9 +320,10 @@ impl FastReads {
         let Queue { ready, waiting, consistent, asked, .. } = std::mem::take(&mut *queue);
         queue.closed = true;
         drop(queue);
-        let waiting = waiting.into_values().chain(consistent.into_values()).chain(asked.into_values());
+        let mut by_number = asked;
+        by_number.extend(waiting.into_iter().chain(consistent).map(|((_, number), read)| (number, read)));
         let mut cookies = Vec::new();
-        for read in ready.into_iter().chain(waiting) {
+        for read in ready.into_iter().chain(by_number.into_values()) {
             match read.answer {
                 Answer::Callback { cookie, .. } => cookies.push(cookie),
                 Answer::Call(call) => call(Err(Refused::ShuttingDown)),
@@ -329,7 +353,7 @@ impl FastReads {
                 let (guard, inside) = lock.shared();
                 (Some(guard), inside)
             } else {
-                (None, Inside::enter())
+                (None, lock.unlocked())
             };
             // The state at this moment decides the result [PROTO-180].
             if reached {
@@ -344,9 +368,6 @@ impl FastReads {
     fn next(&self) -> Next<Read> {
         let mut queue = self.queue.lock();
         loop {
-            if queue.closed {
-                return Next::End;
-            }
             // This thread stores the smallest decree before it reads the progress. The execution thread stores the
             // progress before it reads the smallest decree. So at least one of them sees the other's change.
             self.note_smallest(&queue);
@@ -370,6 +391,9 @@ impl FastReads {
                     self.changed.notify_one();
                 }
                 return Next::Work(queue.release(read));
+            }
+            if queue.closed {
+                return Next::End;
             }
             let given_up = self.progress.is_saving() && !self.progress.is_leading();
             let first = if given_up { queue.waiting.pop_first() } else { None };

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::StateMachine;
-use super::callbacks::Inside;
 use super::mailbox::{LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
 use crate::types::{MemberId, Node};
@@ -38,6 +37,8 @@ struct State {
     found: BTreeMap<MemberId, Found>,
     /// The peers that were resolved in this configuration, as the application returned them.
     nodes: BTreeMap<MemberId, Node>,
+    /// How many calls of [`Resolver::resolve_due`] the thread waits for.
+    held: usize,
     stopped: bool,
 }
 
@@ -141,20 +142,45 @@ impl Resolver {
                 Next::Nothing => return false,
                 Next::End => return true,
             };
-            let Some((mut resolved, named_at)) = self.resolve(machine, &node, cause) else { continue };
-            let mut state = self.state.lock();
-            // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
-            // the peer has changed or the peer was removed.
-            if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != node) {
-                continue;
-            }
-            state.wanted.remove(&node.id);
-            state.found.insert(node.id, Found { configured: node.ip, ip: resolved.ip, named_at });
-            resolved.id = node.id;
-            state.nodes.insert(node.id, resolved.clone());
-            drop(state);
-            mailbox.post(LoopMessage::Resolved(resolved));
+            self.look_up(machine, mailbox, &node, cause);
         }
+    }
+
+    /// Makes the resolver thread leave the next look-ups to [`resolve_due`](Self::resolve_due).
+    pub(super) fn hold_back(&self) {
+        self.state.lock().held += 1;
+    }
+
+    /// Makes the look-ups that are due on this thread. The resolver thread then tries again where they have failed.
+    pub(super) fn resolve_due(&self, machine: &dyn StateMachine, mailbox: &Mailbox) {
+        let now = Instant::now();
+        let is_due = |wanted: &&Wanted| wanted.at <= now;
+        let due = |wanted: &Wanted| (wanted.at, wanted.node.clone(), wanted.cause);
+        let mut due: Vec<_> = self.state.lock().wanted.values().filter(is_due).map(due).collect();
+        // They were wanted in the order of the set.
+        due.sort_by_key(|(at, ..)| *at);
+        for (_, node, cause) in due {
+            self.look_up(machine, mailbox, &node, cause);
+        }
+        self.state.lock().held -= 1;
+        self.changed.notify_one();
+    }
+
+    /// Resolves a peer, and tells the loop.
+    fn look_up(&self, machine: &dyn StateMachine, mailbox: &Mailbox, node: &Node, cause: Cause) {
+        let Some((mut resolved, named_at)) = self.resolve(machine, node, cause) else { return };
+        let mut state = self.state.lock();
+        // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
+        // the peer has changed or the peer was removed.
+        if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != *node) {
+            return;
+        }
+        state.wanted.remove(&node.id);
+        state.found.insert(node.id, Found { configured: node.ip, ip: resolved.ip, named_at });
+        resolved.id = node.id;
+        state.nodes.insert(node.id, resolved.clone());
+        drop(state);
+        mailbox.post(LoopMessage::Resolved(resolved));
     }
 
     /// Finds the address of a peer. Also returns when its name was looked up in addition to its configured address.
@@ -193,7 +219,7 @@ impl Resolver {
                 return Next::End;
             }
             let now = Instant::now();
-            let Some(&(at, member)) = state.attempts.first() else {
+            let Some(&(at, member)) = state.attempts.first().filter(|_| state.held == 0) else {
                 if self.changed.wait(&mut state) {
                     continue;
                 }
@@ -237,7 +263,6 @@ fn choose(configured: Ipv4Addr, named: &[Ipv4Addr], used: Ipv4Addr, seen: Option
 fn ask(machine: &dyn StateMachine, node: &Node) -> Option<Node> {
     // The application gets the port in use and may change it.
     let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.clone() };
-    let _inside = Inside::enter();
     let usable = machine.resolve_node(&mut resolved);
     (usable && !resolved.ip.is_unspecified() && resolved.rsl_port != 0).then_some(resolved)
 }

@@ -29,6 +29,7 @@ pub struct Setup {
     pub(super) reload_in_place: bool,
     pub(super) step_down_in_place: bool,
     pub(super) accept_all_messages: bool,
+    pub(super) legacy_main_thread: bool,
     pub(super) zeroed_log: bool,
     pub(super) pipelining: bool,
     /// How often the files are checked, if damage is repaired.
@@ -83,6 +84,7 @@ impl Setup {
             reload_in_place: false,
             step_down_in_place: false,
             accept_all_messages: false,
+            legacy_main_thread: false,
             zeroed_log: false,
             pipelining: false,
             repair_interval: None,
@@ -167,6 +169,15 @@ impl Setup {
     #[must_use]
     pub fn accept_all_messages(mut self, yes: bool) -> Setup {
         self.accept_all_messages = yes;
+        self
+    }
+
+    /// Sets whether two callbacks hold the replica up, as on the main thread of the legacy library. The first `resolve_node` for
+    /// each member of a configuration comes before the next consensus question. And a primary sends nothing during
+    /// `notify_status(true)`, so another member takes over if that hangs. Default false.
+    #[must_use]
+    pub fn legacy_main_thread(mut self, yes: bool) -> Setup {
+        self.legacy_main_thread = yes;
         self
     }
 

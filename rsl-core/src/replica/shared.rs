@@ -2,18 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
 use super::admission::Admission;
+use super::callback_thread::Ending;
 use super::callbacks::CallbackLock;
-use super::executor::ExecutionQueue;
+use super::execution_queue::ExecutionQueue;
 use super::mailbox::{LoopMessage, Mailbox};
 use super::progress::Progress;
 use super::reads::FastReads;
 use super::stats::Counters;
-use super::{Config, Setup};
+use super::{Config, Refused, Setup};
 use crate::engine::{Status, StopReason};
 use crate::net::tls::Tls;
 use crate::types::{Configuration, Decree, Instant, Node, SetId};
@@ -56,6 +58,10 @@ pub(super) struct Shared {
     pub(super) counters: Counters,
     /// The payload of this replica's answers to votes [API-84].
     pub(super) vote_payload: AtomicU64,
+    /// Whether the application allows checkpoints. It counts at once, also for a save that the engine has ordered [API-99].
+    pub(super) allows_saving: AtomicBool,
+    /// Whether the application is being told that it is primary.
+    pub(super) is_promoting: AtomicBool,
     /// The configuration in the executed state [API-93].
     pub(super) configuration: Mutex<Configuration>,
     /// The identity of the set, after the members have agreed on it.
@@ -126,6 +132,8 @@ impl Shared {
             callbacks: CallbackLock::default(),
             counters: Counters::default(),
             vote_payload: AtomicU64::new(0),
+            allows_saving: AtomicBool::new(true),
+            is_promoting: AtomicBool::new(false),
             configuration: Mutex::new(Configuration::empty(0)),
             set_identity: Mutex::new(None),
             current_primary: Mutex::new(None),
@@ -146,12 +154,17 @@ impl Shared {
         matches!(*self.life.lock(), Life::Running)
     }
 
+    pub(super) fn is_starting(&self) -> bool {
+        matches!(*self.life.lock(), Life::Starting)
+    }
+
     pub(super) fn running(&self) {
         *self.life.lock() = Life::Running;
     }
 
     /// Marks the run as ended. All its threads have finished.
     pub(super) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
+        self.mailbox.close();
         *self.life.lock() = Life::Ended { reason: reason.clone(), last };
         self.ended.notify_all();
         self.watchers.take().into_iter().for_each(|watcher| watcher(reason.clone()));
@@ -193,6 +206,19 @@ impl Shared {
         }
     }
 
+    /// Whether a fast read has to wait for the restore before it is judged. In legacy its caller waits [API-75].
+    ///
+    /// # Errors
+    /// When the replica takes no reads any more.
+    pub(super) fn is_early_read(&self) -> Result<bool, Refused> {
+        match *self.life.lock() {
+            Life::Starting => return Ok(!self.callbacks.is_inside()),
+            Life::Running => {}
+            Life::Reloaded | Life::Ended { .. } => return Err(Refused::ShuttingDown),
+        }
+        if self.admission.is_draining() { Err(Refused::ShuttingDown) } else { Ok(false) }
+    }
+
     /// Whether a caller has asked the replica to end.
     pub(super) fn is_unload_wanted(&self) -> bool {
         self.unload_wanted.load(Ordering::Acquire)
@@ -208,6 +234,15 @@ impl Shared {
                 Life::Starting | Life::Running => self.ended.wait(&mut life),
             }
         }
+    }
+
+    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. They do not arrive if the replica ends in
+    /// another way first.
+    pub(super) fn unload(&self) -> Receiver<Ending> {
+        let (unloader, ending) = mpsc::channel();
+        self.unload_wanted.store(true, Ordering::Release);
+        self.mailbox.post(LoopMessage::Unload(unloader));
+        ending
     }
 
     /// Asks the loop to end the replica for this reason.

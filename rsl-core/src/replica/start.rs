@@ -62,7 +62,7 @@ impl Replica {
         replica.register();
         machine.attach(&replica);
         let reload = Reload { setup, machine, replica: replica.clone(), restore, launch: launch::<C> };
-        (reload.launch)(&reload, &shared)?;
+        (reload.launch)(&reload, &shared).inspect_err(|_| reload.abort_reads(&shared))?;
         Ok(replica)
     }
 }
@@ -85,10 +85,21 @@ impl Reload {
         restart && (self.setup.reload_in_place || self.machine.reload_in_place())
     }
 
+    /// Aborts the reads that were accepted during a start that has failed.
+    fn abort_reads(&self, shared: &Shared) {
+        let _inside = shared.callbacks.unlocked();
+        shared.mailbox.close();
+        shared.reads.close();
+        for cookie in shared.reads.drain() {
+            self.machine.abort_request(super::Refused::ShuttingDown, cookie);
+        }
+    }
+
     /// Starts the next run after the previous one has ended completely. `load_state` runs on this thread.
     pub(super) fn run(&self, last: &Shared, reason: &StopReason) {
         let mut next = Shared::new(&self.setup);
         next.is_reload = true;
+        next.callbacks = last.callbacks.for_next_run();
         let payload = last.vote_payload.load(Ordering::Relaxed);
         next.vote_payload.store(payload, Ordering::Relaxed);
         if *reason == StopReason::Relinquished {
@@ -100,11 +111,8 @@ impl Reload {
         self.replica.continue_as(Arc::clone(&next));
         if let Err(error) = (self.launch)(self, &next) {
             tracing::error!(%error, "in-place restart failed");
-            let _inside = super::callbacks::Inside::enter();
-            next.reads.close();
-            for cookie in next.reads.drain() {
-                self.machine.abort_request(super::Refused::ShuttingDown, cookie);
-            }
+            self.abort_reads(&next);
+            let _inside = next.callbacks.unlocked();
             self.machine.shut_down(super::Refused::ShuttingDown);
             next.end(StopReason::ReloadFailed(error.to_string()), None);
         } else if last.is_unload_wanted() {
@@ -398,7 +406,7 @@ pub(super) struct Target<'a> {
 
 impl RestoreTarget for Target<'_> {
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
-        let _inside = super::callbacks::Inside::enter();
+        let _inside = self.shared.callbacks.unlocked();
         let Some(reader) = state else {
             self.shared.progress.set_executed(Decree::ZERO);
             return self.machine.load_state(None);

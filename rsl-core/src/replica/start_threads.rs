@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak, mpsc};
 
 use parking_lot::Mutex;
 
-use super::callback_thread::{CallbackTask, CallbackTasks, CallbackThread, Copies, ThreadGroups};
+use super::callback_thread::{CallbackTask, CallbackTasks, CallbackThread, Ending, ThreadGroups};
 use super::copier::Copier;
 use super::driver::{Driver, Marks};
 use super::executor::Executor;
@@ -92,16 +92,26 @@ pub(super) fn spawn<C: Consensus + 'static>(
     let callback_group = ThreadGroup::default();
     let waker = parts.net.waker();
     shared.mailbox.connect(move || waker.wake());
-    let (files, timeouts) = (Arc::clone(&parts.files), parts.transfers.timeouts);
+    let files = Arc::clone(&parts.files);
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
-    let for_copies = setup.spawner.clone().unwrap_or_else(|| Arc::clone(&parts.transfers.spawner));
-    let threads = Arc::new(loop_threads(setup, shared, parts, &callback_tasks, loop_parts));
+    let copier = Arc::new(Copier {
+        shared: Arc::clone(shared),
+        machine: Arc::clone(machine),
+        files: Arc::clone(&files),
+        timeouts: parts.transfers.timeouts,
+        tls: setup.tls.clone(),
+        spawner: setup.spawner.clone().unwrap_or_else(|| Arc::clone(&parts.transfers.spawner)),
+        group: ThreadGroup::default(),
+        cancellers: Mutex::default(),
+    });
+    let threads = Arc::new(loop_threads(setup, shared, parts, &callback_tasks, &copier, loop_parts));
     let groups = ThreadGroups {
         execution: execution.clone(),
         readers: readers.clone(),
         resolver: resolver.clone(),
         resolving: Arc::clone(&resolving),
         native: native.clone(),
+        callbacks: callback_group.clone(),
     };
     let resolver_of_start = Arc::clone(&resolving);
     let started = (|| {
@@ -120,31 +130,25 @@ pub(super) fn spawn<C: Consensus + 'static>(
             }
         };
         let (for_machine, for_shared) = (Arc::clone(machine), Arc::clone(shared));
-        let resolve = move || resolving.run(&*for_machine, &for_shared.mailbox);
+        let resolve = move || {
+            let _inside = for_shared.callbacks.unlocked();
+            resolving.run(&*for_machine, &for_shared.mailbox)
+        };
         let task = callbacks.start(&resolver, "rsl resolver", Priority::Normal, resolve, panicked())?;
         attach(&resolver_of_start.changed, task.into_iter().collect());
-        let copies = Copies {
-            spawner: for_copies,
-            copier: Arc::new(Copier {
-                shared: Arc::clone(shared),
-                files: Arc::clone(&files),
-                timeouts,
-                tls: setup.tls.clone(),
-            }),
-            group: ThreadGroup::default(),
-            cancellers: Vec::new(),
-        };
         let mut thread = Some(CallbackThread {
             shared: Arc::clone(shared),
             machine: Arc::clone(machine),
             tasks: receiver,
             groups,
-            copies,
+            copier,
             reload: Some(reload.clone()),
+            announcing: 0,
         });
         let waits = matches!(callbacks, CallbackThreads::Own(_));
         let body = move || CallbackThread::run_in(&mut thread, waits);
         let task = callbacks.start(&callback_group, "rsl callbacks", Priority::Highest, body, panicked())?;
+        attach(&shared.execution.due, task.iter().cloned().collect());
         attach(&callback_tasks.signal, task.into_iter().collect());
         let mut executor = Executor::new(Arc::clone(shared), Arc::clone(machine), files);
         let polling = setup.polling.clone().filter(|_| place.is_none());
@@ -194,6 +198,7 @@ fn loop_threads<C: Consensus>(
     shared: &Arc<Shared>,
     parts: Parts<C>,
     callback_tasks: &CallbackTasks,
+    copier: &Arc<Copier>,
     loop_parts: LoopParts,
 ) -> LoopThreads<C> {
     let marks = Marks::new(parts.engine.return_mark());
@@ -220,6 +225,7 @@ fn loop_threads<C: Consensus>(
         unlogged: Default::default(),
         files: parts.files,
         transfers: parts.transfers,
+        copier: Arc::clone(copier),
         callback_tasks: callback_tasks.clone(),
         resolver: Arc::clone(&parts.resolver),
         outbox: Outbox::default(),
@@ -238,6 +244,8 @@ fn loop_threads<C: Consensus>(
         accept_all_messages: setup.accept_all_messages,
         pipelining: setup.pipelining,
         ending: None,
+        unloader: None,
+        legacy_main_thread: setup.legacy_main_thread,
         marks,
         scrub: setup.repair_interval.map(|interval| Schedule::new(interval, shared.clock.now())),
     };
@@ -274,7 +282,7 @@ fn start_loop<C: Consensus + 'static>(
         match &threads.journal {
             Some((journal, key)) => {
                 let member: Weak<LoopThreads<C>> = Arc::downgrade(threads);
-                journal.enter(*key, member);
+                journal.enter(*key, member)?;
             }
             None => {
                 let for_log = Arc::clone(threads);
@@ -307,10 +315,11 @@ pub(super) fn finish(
     callback_tasks: &CallbackTasks,
     reason: StopReason,
     last: Option<Box<crate::engine::Status>>,
+    unloader: Option<mpsc::Sender<Ending>>,
 ) {
     shared.mailbox.close();
-    if let Some(CallbackTask::Finish { reason, last }) =
-        callback_tasks.send(CallbackTask::Finish { reason, last })
+    if let Some(CallbackTask::Finish { reason, last, .. }) =
+        callback_tasks.send(CallbackTask::Finish { reason, last, unloader })
     {
         shared.end(reason, last);
     }

@@ -114,12 +114,13 @@ pub trait StateReader: Read + Seek + fmt::Debug {
 /// | callbacks | thread | overlap |
 /// |---|---|---|
 /// | `load_state`, and execution of what the log holds | the one that starts the replica | nothing else runs |
-/// | `before_execute`, `execute`, `after_execute`, `notify_configuration_changed`, `notify_status`, `notify_primary_recovered`, `abort_request` and `abort_change_configuration` of replicated requests | execute | nothing of this row and the next two |
-/// | `try_save_state`, `state_saved`, `state_copied` | execute, callback | each other and fast reads |
+/// | `before_execute`, `execute`, `after_execute`, `notify_configuration_changed`, `notify_primary_recovered` | execute | nothing of this row and the next two |
+/// | `notify_status`, `abort_request` and `abort_change_configuration` of replicated requests, the two notifications of a bootstrap | callback | likewise, and no question |
+/// | `try_save_state`, `state_saved`, `state_copied` | execute, copy | each other and fast reads |
 /// | `execute_fast_read`, `abort_request(FastReadStale)` | readers | each other; anything unless fast reads are serialized |
-/// | `can_become_primary`, `accept_message_from_replica` | callback | anything but each other |
+/// | `can_become_primary`, `accept_message_from_replica` | callback | anything but the other callbacks of that thread |
 /// | `resolve_node` | resolver | anything |
-/// | `abort_request(ShuttingDown)` of fast reads, then `shut_down` | callback | nothing; they are the last calls |
+/// | `abort_request(ShuttingDown)`, then `shut_down` | the one that unloads, else callback | nothing; they are the last calls |
 ///
 /// Every callback may call the replica's request methods and getters: none of them waits for a callback [PROTO-174].
 /// A panic in a callback ends the replica with `StopReason::Panicked`.
@@ -238,10 +239,6 @@ pub fn default_resolve(node: &mut Node) -> bool {
         return true;
     }
     let Ok(host) = std::str::from_utf8(&node.host_name) else { return false };
-    if host.is_empty() {
-        // Windows resolves the empty name to this machine.
-        return false;
-    }
     let Ok(mut addresses) = (host, node.rsl_port).to_socket_addrs() else { return false };
     let first = addresses.find_map(|address| match address {
         SocketAddr::V4(v4) if !v4.ip().is_unspecified() => Some(*v4.ip()),
@@ -269,7 +266,8 @@ mod tests {
         assert!(default_resolve(&mut named));
         assert!(named.ip.is_loopback());
         assert!(!default_resolve(&mut node(Ipv4Addr::LOCALHOST, "localhost", 0)));
-        assert!(!default_resolve(&mut node(Ipv4Addr::UNSPECIFIED, "", 1)));
+        // Windows takes the empty name for this machine.
+        assert_eq!(default_resolve(&mut node(Ipv4Addr::UNSPECIFIED, "", 1)), cfg!(windows));
     }
 
     /// The last cookie is used [HARD-522].

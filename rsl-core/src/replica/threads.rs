@@ -4,10 +4,13 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::Builder;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::threads::{Task, Workers, catch_panic};
+use super::journal_thread;
+use crate::threads::{Task, Workers, catch_panic, event_loop, join_finished, spawn};
 
 /// The priority of a thread, with the numbers of the legacy `ThreadPriority` [API-51].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +37,39 @@ pub struct NativeThreads;
 
 impl ThreadSpawner for NativeThreads {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        std::thread::Builder::new().name(name.to_owned()).spawn(body).map(drop)
+        spawn(Builder::new().name(name.to_owned()), body)
+    }
+}
+
+/// Like [`NativeThreads`], with a stack of so many bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct ThreadsWithStack(pub usize);
+
+impl ThreadSpawner for ThreadsWithStack {
+    fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        spawn(Builder::new().name(name.to_owned()).stack_size(self.0), body)
+    }
+}
+
+/// Ends the threads that replicas share, and waits until no thread of the library is left, so that it can be unmapped [API-55].
+/// Call it after the last replica has ended. Later replicas start the threads again.
+///
+/// # Errors
+/// The names of the threads that still run after `timeout`: those of a replica, or one that waits for a disk.
+pub fn end_idle_threads(timeout: Duration) -> Result<(), Vec<String>> {
+    let begun = Instant::now();
+    loop {
+        Workers::dismiss_all();
+        event_loop::dismiss();
+        journal_thread::dismiss();
+        let left = join_finished();
+        if left.is_empty() {
+            return Ok(());
+        }
+        if begun.elapsed() >= timeout {
+            return Err(left);
+        }
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

@@ -11,7 +11,7 @@ use mio::event::Event;
 use mio::{Events, Poll, Registry, Token};
 use parking_lot::Mutex;
 
-use super::{Sleeper, catch_panic, processors, wake, wake_together};
+use super::{Sleeper, catch_panic, processors, spawn, wake, wake_together};
 
 /// The token of the loop's own waker. No client has the number 0.
 const WAKER: Token = Token(0);
@@ -60,6 +60,18 @@ pub(crate) enum Turn {
 /// The loops of this process.
 static LOOPS: Mutex<Vec<&'static EventLoop>> = Mutex::new(Vec::new());
 
+/// Ends the threads of the loops that have no client. The next client starts one again.
+pub(crate) fn dismiss() {
+    for event_loop in LOOPS.lock().iter() {
+        let unattended = event_loop.unattended.lock();
+        if unattended.is_none() {
+            event_loop.dismissed.store(true, Ordering::SeqCst);
+            // The caller tries again.
+            let _ = event_loop.waker.wake();
+        }
+    }
+}
+
 /// One thread and its clients.
 struct EventLoop {
     inbox: Mutex<Inbox>,
@@ -69,6 +81,10 @@ struct EventLoop {
     registry: Registry,
     clients: AtomicUsize,
     next: AtomicUsize,
+    /// Whether the thread should end if it has no client.
+    dismissed: AtomicBool,
+    /// What the next thread needs, while there is none.
+    unattended: Mutex<Option<Poll>>,
 }
 
 #[derive(Default)]
@@ -101,10 +117,11 @@ impl Place {
         if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
             && loops.iter().all(|one| one.clients.load(Ordering::Relaxed) > 0)
         {
-            loops.push(EventLoop::start()?);
+            loops.push(EventLoop::new()?);
         }
         let fewest = loops.iter().min_by_key(|one| one.clients.load(Ordering::Relaxed));
         let event_loop = *fewest.ok_or_else(|| io::Error::other("no event loop"))?;
+        event_loop.attend()?;
         Ok(Place::on(event_loop))
     }
 
@@ -184,27 +201,47 @@ struct Clients {
 }
 
 impl EventLoop {
-    /// Starts a loop, which runs until the process ends.
-    fn start() -> io::Result<&'static EventLoop> {
+    /// A loop without a thread. It stays until the process ends.
+    fn new() -> io::Result<&'static EventLoop> {
         let poll = Poll::new()?;
-        let event_loop = Box::leak(Box::new(EventLoop {
+        Ok(Box::leak(Box::new(EventLoop {
             inbox: Mutex::default(),
             signalled: AtomicBool::new(false),
             waker: mio::Waker::new(poll.registry(), WAKER)?,
             registry: poll.registry().try_clone()?,
             clients: AtomicUsize::new(0),
             next: AtomicUsize::new(1),
-        }));
-        let event_loop = &*event_loop;
-        std::thread::Builder::new().name("rsl loops".to_owned()).spawn(move || event_loop.run(poll))?;
-        Ok(event_loop)
+            dismissed: AtomicBool::new(false),
+            unattended: Mutex::new(Some(poll)),
+        })))
+    }
+
+    /// Starts the thread, unless it runs.
+    fn attend(&'static self) -> io::Result<()> {
+        if self.unattended.lock().is_none() {
+            return Ok(());
+        }
+        // Of two threads that start at once, the second one finds nothing.
+        spawn(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
+            let poll = self.unattended.lock().take();
+            poll.into_iter().for_each(|poll| self.run(poll));
+        })
     }
 
     fn run(&self, mut poll: Poll) {
+        super::become_loop_thread();
         let mut events = Events::with_capacity(EVENTS);
         let mut clients = Clients::default();
         loop {
             self.signalled.store(false, Ordering::SeqCst);
+            if clients.all.is_empty() && self.dismissed.swap(false, Ordering::SeqCst) {
+                // Whoever fills the inbox from now on finds the loop unattended.
+                let mut unattended = self.unattended.lock();
+                if self.inbox.lock().is_empty() {
+                    *unattended = Some(poll);
+                    return;
+                }
+            }
             let timeout = if self.inbox.lock().is_empty() { clients.timeout() } else { Some(Duration::ZERO) };
             let polled = poll.poll(&mut events, timeout);
             self.signalled.store(true, Ordering::SeqCst);
@@ -247,7 +284,7 @@ impl EventLoop {
 impl Sleeper for EventLoop {
     fn wake_now(&'static self) {
         if !self.signalled.swap(true, Ordering::SeqCst)
-            && let Err(error) = self.waker.wake()
+            && let Err(error) = self.waker.wake().and_then(|()| self.attend())
         {
             tracing::error!(%error, "cannot wake an event loop");
         }

@@ -15,14 +15,15 @@ thread_local! {
 
 /// Wakes `sleeper`, within [`wake_together`] at its end.
 pub(crate) fn wake(sleeper: &'static dyn Sleeper) {
-    let is_later = LATER.with_borrow_mut(|later| {
-        let Some(later) = later else { return false };
+    // The list is gone when a destructor of the application calls while the process exits.
+    let is_later = LATER.try_with(|later| {
+        let Some(later) = &mut *later.borrow_mut() else { return false };
         if !later.iter().any(|known| std::ptr::addr_eq(*known, sleeper)) {
             later.push(sleeper);
         }
         true
     });
-    if !is_later {
+    if is_later != Ok(true) {
         sleeper.wake_now();
     }
 }

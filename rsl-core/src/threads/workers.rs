@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{Sleeper, catch_panic, wake};
+use super::{Sleeper, catch_panic, spawn, wake};
 
-/// When no thread has taken work for this long, all of them are blocked, and another one starts. So callbacks that hang
-/// delay the others by no more than this.
+/// When no thread has taken work for this long, all of them are blocked, and more start.
 const PATIENCE: Duration = Duration::from_millis(10);
 /// Another one also starts when work has waited this long, because callbacks may wait for something. Above [`MANY`] threads
 /// this does not apply: the processors are too slow.
@@ -23,8 +22,11 @@ const MANY: usize = 16;
 const SHARED_FROM: usize = 4;
 /// A thread without work ends after this time.
 const IDLE: Duration = Duration::from_secs(10);
-/// The limit for threads, whatever hangs.
+/// The limit for threads that wait for disks and networks.
 const MAX_THREADS: usize = 1024;
+
+/// The groups that have had a thread.
+static USED: Mutex<Vec<&'static Workers>> = Mutex::new(Vec::new());
 
 /// A group of threads that starts more when all are busy.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub(crate) struct Workers {
     name: &'static str,
     /// The number of threads that start without waiting.
     usual: usize,
+    /// Whether the work calls applications.
+    is_for_callbacks: bool,
     state: Mutex<State>,
     work: Condvar,
     keeper: Condvar,
@@ -50,6 +54,8 @@ struct State {
     /// Whether the keeper runs, and until when it sleeps.
     keeps: bool,
     keeper_wakes_at: Option<Instant>,
+    /// How often the idle threads were told to end.
+    dismissals: u64,
 }
 
 /// The time of a wake-up, and a number that makes it unique.
@@ -94,6 +100,7 @@ impl Workers {
         Workers {
             name,
             usual,
+            is_for_callbacks: false,
             state: Mutex::new(State {
                 queue: VecDeque::new(),
                 taken_at: None,
@@ -103,10 +110,31 @@ impl Workers {
                 next_timer: 0,
                 keeps: false,
                 keeper_wakes_at: None,
+                dismissals: 0,
             }),
             work: Condvar::new(),
             keeper: Condvar::new(),
         }
+    }
+
+    /// Threads whose work calls applications. Many callbacks may block at once, for a lock that they share. So the threads double
+    /// while all are blocked, until every callback has one.
+    pub(crate) const fn for_callbacks(name: &'static str, usual: usize) -> Workers {
+        let mut workers = Workers::new(name, usual);
+        workers.is_for_callbacks = true;
+        workers
+    }
+
+    /// Ends the threads that have nothing to do, in all groups. New work starts new ones.
+    pub(crate) fn dismiss_all() {
+        let used = USED.lock().clone();
+        used.into_iter().for_each(Workers::dismiss);
+    }
+
+    fn dismiss(&self) {
+        self.state.lock().dismissals += 1;
+        self.work.notify_all();
+        self.keeper.notify_one();
     }
 
     /// Runs `body` once.
@@ -129,17 +157,35 @@ impl Workers {
     }
 
     fn start_thread(&'static self, state: &mut State) -> io::Result<()> {
-        Builder::new().name(self.name.to_owned()).spawn(move || self.work())?;
+        let mut used = USED.lock();
+        if !used.iter().any(|known| std::ptr::eq(*known, self)) {
+            used.push(self);
+        }
+        drop(used);
+        spawn(Builder::new().name(self.name.to_owned()), move || self.work())?;
         state.threads += 1;
         Ok(())
+    }
+
+    /// Wakes so many threads, and starts those that are missing.
+    fn add_threads(&'static self, state: &mut State, wanted: usize) {
+        (0..wanted.min(state.idle)).for_each(|_| _ = self.work.notify_one());
+        for _ in state.idle..wanted {
+            if state.threads >= MAX_THREADS && !self.is_for_callbacks {
+                return;
+            }
+            if let Err(error) = self.start_thread(state) {
+                return tracing::warn!(%error, "cannot create another thread for callbacks");
+            }
+        }
     }
 
     /// Makes the keeper look at `at`.
     fn call_keeper(&'static self, state: &mut State, at: Instant) {
         if !state.keeps {
-            let keep = Builder::new().name(format!("{} keeper", self.name)).spawn(move || self.keep());
+            let keep = spawn(Builder::new().name(format!("{} keeper", self.name)), move || self.keep());
             match keep {
-                Ok(_) => state.keeps = true,
+                Ok(()) => state.keeps = true,
                 Err(error) => tracing::error!(%error, "cannot create a thread: timers of replicas are late"),
             }
         } else if state.keeper_wakes_at.is_none_or(|wakes_at| at < wakes_at) {
@@ -165,9 +211,10 @@ impl Workers {
                 continue;
             }
             state.idle += 1;
+            let dismissals = state.dismissals;
             let timed_out = self.work.wait_for(&mut state, IDLE).timed_out();
             state.idle -= 1;
-            if timed_out && state.queue.is_empty() {
+            if (timed_out || state.dismissals > dismissals) && state.queue.is_empty() {
                 state.threads -= 1;
                 return;
             }
@@ -177,10 +224,13 @@ impl Workers {
     /// The body of the keeper: wakes tasks at their time, and wakes or starts threads when work waits for too long.
     fn keep(&'static self) {
         let mut state = self.state.lock();
+        let mut dismissals = state.dismissals;
         loop {
             let now = Instant::now();
+            // A task that is woken early sets its timer again. One that has ended does not.
+            let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
             while let Some(entry) = state.timers.first_entry()
-                && entry.key().0 <= now
+                && (entry.key().0 <= now || is_dismissed)
             {
                 if let Some(task) = entry.remove().upgrade() {
                     *task.timer.lock() = None;
@@ -193,17 +243,18 @@ impl Workers {
                 let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= PATIENCE);
                 let is_late = waited >= PATIENCE && is_blocked
                     || waited >= SLOW && state.threads < MANY.max(self.usual);
-                if is_late
-                    && !self.work.notify_one()
-                    && state.idle == 0
-                    && state.threads < MAX_THREADS
-                    && let Err(error) = self.start_thread(&mut state)
-                {
-                    tracing::warn!(%error, "cannot create another thread for callbacks");
+                if is_late {
+                    let doubles = is_blocked && self.is_for_callbacks;
+                    let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
+                    self.add_threads(&mut state, wanted);
                 }
                 next = next.into_iter().chain([now + PATIENCE]).min();
             }
             state.keeper_wakes_at = next;
+            if is_dismissed && next.is_none() {
+                state.keeps = false;
+                return;
+            }
             match next {
                 Some(at) => drop(self.keeper.wait_until(&mut state, at)),
                 None => self.keeper.wait(&mut state),
@@ -321,6 +372,28 @@ mod tests {
         WORKERS.run(Box::new(move || sender.send(()).unwrap())).unwrap();
         assert_eq!(receiver.recv_timeout(LONG), Ok(()));
         drop(hanging);
+    }
+
+    /// Threads for callbacks double, so they are enough after few looks of the keeper, and they have no limit. They end when
+    /// they are dismissed, and come back for new work.
+    #[test]
+    fn every_blocked_callback_gets_a_thread() {
+        static WORKERS: Workers = Workers::for_callbacks("test", 1);
+        let all = Arc::new(std::sync::Barrier::new(MAX_THREADS + 2));
+        for _ in 0..=MAX_THREADS {
+            let all = Arc::clone(&all);
+            WORKERS.run(Box::new(move || _ = all.wait())).unwrap();
+        }
+        all.wait();
+        let (begun, has_threads) = (Instant::now(), |state: &State| state.threads > 0 || state.keeps);
+        while has_threads(&WORKERS.state.lock()) {
+            assert!(begun.elapsed() < LONG);
+            WORKERS.dismiss();
+            std::thread::sleep(PATIENCE);
+        }
+        let (sender, receiver) = mpsc::channel();
+        WORKERS.run(Box::new(move || sender.send(()).unwrap())).unwrap();
+        assert_eq!(receiver.recv_timeout(LONG), Ok(()));
     }
 
     /// One thread is woken for several pieces of work. If the first one hangs, an idle thread takes the next.

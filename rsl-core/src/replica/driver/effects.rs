@@ -17,6 +17,8 @@ use crate::wire::Message;
 #[derive(Default)]
 struct Rest {
     applies: Vec<Apply>,
+    /// The application hears of a bootstrap or a demotion before it is asked for addresses, or whether it may become primary.
+    later: Vec<CallbackTask>,
     batch: Batch,
     /// The lowest decree of a vote in the batch.
     first_vote: Option<Decree>,
@@ -39,9 +41,12 @@ impl<C: Consensus> Driver<C> {
         if rest.batch.through.is_some() {
             rest.batch.progress = self.engine.take_progress();
         }
-        if !rest.applies.is_empty() {
-            self.shared.execution.submit(&self.shared, rest.applies);
+        if !rest.applies.is_empty()
+            && let Some(last) = self.shared.execution.submit(&self.shared, rest.applies)
+        {
+            self.callback_task(CallbackTask::Announce(last));
         }
+        rest.later.into_iter().for_each(|task| self.callback_task(task));
         if rest.clean_up {
             self.transfers.clean_up();
         }
@@ -118,7 +123,10 @@ impl<C: Consensus> Driver<C> {
                 rest.batch.records.push((record, new_log));
             }
             Effect::Disconnect(connection) => self.net.disconnect(connection),
-            Effect::Peers(configuration) => self.set_peers(configuration),
+            Effect::Peers(configuration) => {
+                self.set_peers(configuration);
+                rest.later.extend(self.legacy_main_thread.then_some(CallbackTask::Resolve));
+            }
             Effect::PersistMembers(request) => {
                 self.persisting = true;
                 rest.batch.members = Some(request);
@@ -138,7 +146,9 @@ impl<C: Consensus> Driver<C> {
                     Question::AcceptMessage { from, .. } => self.node(*from),
                     Question::CanBecomePrimary => None,
                 };
-                self.callback_task(CallbackTask::Ask { question, ask, from });
+                let is_candidacy = matches!(ask, Question::CanBecomePrimary);
+                let task = CallbackTask::Ask { question, ask, from };
+                if is_candidacy { rest.later.push(task) } else { self.callback_task(task) }
             }
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, .. } = &apply {
@@ -218,6 +228,9 @@ impl<C: Consensus> Driver<C> {
             configuration.members.nodes.iter().filter(|node| node.id != own).cloned().collect();
         tracing::info!(number = configuration.number, peers = peers.len(), "configuration");
         self.net.set_peers(configuration.number, &peers);
+        if self.legacy_main_thread {
+            self.resolver.hold_back();
+        }
         self.resolver.set_peers(&peers);
         if let Some(identity) = &mut self.identity {
             identity.enter(&configuration);

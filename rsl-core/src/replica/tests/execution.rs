@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::callback_thread::{CallbackTask, CallbackThread, Copies, ThreadGroups};
+use super::super::announcement::announce;
+use super::super::callback_thread::{CallbackTask, CallbackThread, ThreadGroups};
 use super::super::copier::Copier;
 use super::super::executor::{ExecutionDisk, Executor, Saved};
 use super::super::files::{FileSettings, Files};
@@ -22,8 +23,7 @@ use super::super::testing::{Event, Recorder, wait_for};
 use super::super::threads::{NativeThreads, Priority, ThreadGroup};
 use super::super::{ByteSize, Config, Cookie, Grouping, Refused, Setup, StateMachine};
 use crate::engine::{
-    AbortReason, Answer, Apply, ChangeToken, Input, Question, QuestionId, RequestToken, SaveOutcome,
-    SaveRequest, StopReason,
+    AbortReason, Apply, ChangeToken, Input, RequestToken, SaveOutcome, SaveRequest, StopReason,
 };
 use crate::net::learn::LearnTimeouts;
 use crate::storage::{
@@ -154,6 +154,8 @@ struct Fixture {
     machine: Arc<Recorder>,
     disk: FakeDisk,
     thread: Option<JoinHandle<()>>,
+    /// Stands in for the callback thread.
+    announcer: (mpsc::Sender<u64>, JoinHandle<()>),
 }
 
 impl Fixture {
@@ -162,12 +164,15 @@ impl Fixture {
         let config = Config::builder("unused").execution_queue_size(ByteSize::mib(1)).build().unwrap();
         let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, node())));
         shared.running();
-        Fixture {
-            shared,
-            machine: Arc::default(),
-            disk: FakeDisk { log, ..FakeDisk::default() },
-            thread: None,
-        }
+        let (machine, (sender, numbers)) = (Arc::<Recorder>::default(), mpsc::channel());
+        let (for_shared, for_machine) = (Arc::clone(&shared), Arc::clone(&machine));
+        let announcer = std::thread::spawn(move || {
+            let tell =
+                |due| announce(&for_shared, &*for_machine, |at| FakeDisk::default().checkpoint_path(at), due);
+            numbers.iter().for_each(|last| assert!(for_shared.execution.announce(last, tell)));
+        });
+        let disk = FakeDisk { log, ..FakeDisk::default() };
+        Fixture { shared, machine, disk, thread: None, announcer: (sender, announcer) }
     }
 
     fn start(mut self) -> Fixture {
@@ -178,11 +183,16 @@ impl Fixture {
     }
 
     fn submit(&self, work: impl IntoIterator<Item = Apply>) {
-        self.shared.execution.submit(&self.shared, work);
+        if let Some(last) = self.shared.execution.submit(&self.shared, work) {
+            self.announcer.0.send(last).unwrap();
+        }
     }
 
     /// Ends the thread after its queue is empty, and returns the callbacks.
     fn finish(mut self) -> Vec<Event> {
+        let (sender, announcer) = self.announcer;
+        drop(sender);
+        announcer.join().unwrap();
         self.shared.execution.stop();
         self.thread.take().unwrap().join().unwrap();
         self.machine.events()
@@ -454,36 +464,26 @@ fn the_end_has_an_order() {
     let big = vec![b'x'; 1_100_000];
     let fixture = Fixture::new(vec![]);
     let machine = Arc::clone(&fixture.machine);
-    fixture.submit([Apply::Status { is_primary: true }]);
+    let submit = |work: Vec<Apply>| fixture.shared.execution.submit(&fixture.shared, work);
+    let promotion = submit(vec![Apply::Status { is_primary: true }]).unwrap();
     fixture.shared.admission.submit(Bytes::from_static(b"late"), Cookie(30), Grouping::Batched).unwrap();
     fixture.shared.reads.submit(Decree(0), Bytes::from_static(b"r"), Cookie(40), Duration::ZERO).unwrap();
-    fixture.submit([execute(vote(1, &[&big]), &[]), abort(10)]);
-    // No thread runs yet, so the queue is unchanged when the end comes.
+    submit(vec![execute(vote(1, &[&big]), &[]), abort(10)]);
     let groups = ThreadGroups {
         execution: ThreadGroup::default(),
         readers: ThreadGroup::default(),
         resolver: ThreadGroup::default(),
         resolving: Arc::new(Resolver::default()),
         native: ThreadGroup::default(),
+        callbacks: ThreadGroup::default(),
     };
     let (sender, receiver) = mpsc::channel();
+    sender.send(CallbackTask::Announce(promotion)).unwrap();
     sender
-        .send(CallbackTask::Ask {
-            question: QuestionId(1),
-            ask: Question::AcceptMessage {
-                from: "1".parse().unwrap(),
-                cookie: Bytes::from_static(b"refuse"),
-            },
-            from: Some(node()),
-        })
+        .send(CallbackTask::Finish { reason: StopReason::Relinquished, last: None, unloader: None })
         .unwrap();
-    sender
-        .send(CallbackTask::Ask { question: QuestionId(2), ask: Question::CanBecomePrimary, from: None })
-        .unwrap();
-    sender.send(CallbackTask::Finish { reason: StopReason::Relinquished, last: None }).unwrap();
     let mut executor =
         Executor::new(Arc::clone(&fixture.shared), Arc::clone(&machine) as _, fixture.disk.clone());
-    fixture.shared.execution.stop();
     groups
         .execution
         .spawn(
@@ -494,25 +494,25 @@ fn the_end_has_an_order() {
             |text| panic!("{text}"),
         )
         .unwrap();
-    let copies = Copies {
+    let copier = Arc::new(Copier {
+        shared: Arc::clone(&fixture.shared),
+        machine: Arc::clone(&machine) as _,
+        files: empty_files(),
+        timeouts: LearnTimeouts::default(),
+        tls: Default::default(),
         spawner: Arc::new(NativeThreads),
-        copier: Arc::new(Copier {
-            shared: Arc::clone(&fixture.shared),
-            files: empty_files(),
-            timeouts: LearnTimeouts::default(),
-            tls: Default::default(),
-        }),
         group: ThreadGroup::default(),
-        cancellers: Vec::new(),
-    };
+        cancellers: Mutex::default(),
+    });
     let for_run: Arc<dyn StateMachine> = Arc::clone(&machine) as _;
     let thread = CallbackThread {
         shared: Arc::clone(&fixture.shared),
         machine: for_run,
         tasks: receiver,
         groups,
-        copies,
+        copier,
         reload: None,
+        announcing: 0,
     };
     assert!(CallbackThread::run_in(&mut Some(thread), true));
     let events = machine.events();
@@ -529,16 +529,6 @@ fn the_end_has_an_order() {
         ]
     );
     assert_eq!(fixture.shared.wait_for_end(), Some(StopReason::Relinquished));
-    // The application answered the questions before the end [API-82] [API-81].
-    let answers: Vec<Answer> = fixture
-        .inputs()
-        .into_iter()
-        .filter_map(|input| match input {
-            Input::Answered { answer, .. } => Some(answer),
-            _ => None,
-        })
-        .collect();
-    assert_eq!(answers, [Answer::Accept(false), Answer::MayLead(Some(Bytes::from_static(b"cookie")))]);
 }
 
 /// The notifications of a bootstrap are queued like all others and keep the legacy order [HARD-350] [API-98].

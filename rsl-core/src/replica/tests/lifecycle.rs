@@ -86,8 +86,9 @@ fn results_and_callbacks_from_start_to_end() {
     let (replica, recorder) = start_with(&place, recorder);
     let (not_primary, ending) = (Err(Refused::NotPrimary), Err(Refused::ShuttingDown));
     let invalid = Err(Refused::InvalidParameter);
-    // The empty set is refused first, and so is a bootstrap inside a callback [HARD-572].
-    assert_eq!(*before.lock(), [not_primary, ending, invalid, invalid, ending]);
+    // The empty set is refused first. Reads and copies wait for the end of the start.
+    assert_eq!(*before.lock(), [not_primary, Ok(()), invalid, Err(Refused::BootstrapFailed), Ok(())]);
+    wait_for(&recorder, |events| events.contains(&Event::FastRead(1)) && events.contains(&Event::Copied(0)));
 
     assert_eq!(replicate(&replica, b"a", 7), Ok(()));
     wait_for(&recorder, |events| events.contains(&Event::After));
@@ -113,7 +114,7 @@ fn results_and_callbacks_from_start_to_end() {
     assert_eq!(replica.bootstrap(other.clone(), Duration::ZERO), Err(Refused::AlreadyBootstrapped));
     assert_eq!(replica.copy_state_from_replica(Cookie(77)), Ok(()));
     // No peer has a checkpoint [API-101].
-    wait_for(&recorder, |events| events.contains(&Event::Copied(0)));
+    wait_for(&recorder, |events| events.iter().filter(|event| **event == Event::Copied(0)).count() == 2);
     // The call is ignored, because no other member can take over [HARD-564].
     replica.relinquish_primary();
     assert_eq!(replicate(&replica, b"b", 10), Ok(()));
@@ -131,7 +132,8 @@ fn results_and_callbacks_from_start_to_end() {
     assert!(replica.replicas_information().is_empty());
     assert_eq!(replica.status().unwrap().role, Role::Primary);
 
-    let events = recorder.events();
+    let mut events = recorder.events();
+    events.retain(|event| !matches!(event, Event::FastRead(_) | Event::Copied(_)));
     assert_eq!(events[..3], [Event::Loaded(None), Event::Status(true), Event::Recovered]);
     assert_eq!(executions(&events), [(b"a".to_vec(), 7), (b"b".to_vec(), 10)]);
     // NotifyStatus(false) is not called at the end [API-105].
@@ -158,10 +160,7 @@ fn unloading_completes_or_aborts_everything() {
         std::thread::spawn(move || replica.unload())
     };
     until("the refusal", || replicate(&replica, b"x", 0) == Err(Refused::ShuttingDown));
-    // Reads are refused slightly later than requests. This read is too far ahead to be accepted before.
-    let read =
-        || replica.shared().reads.submit(Decree(1 << 40), Bytes::from_static(b"r"), Cookie(0), PATIENCE);
-    until("the refusal of reads", || read() == Err(Refused::ShuttingDown));
+    assert_eq!(replica.fast_read(ahead, &b"r"[..], Cookie(0), PATIENCE), Err(Refused::ShuttingDown));
     recorder.unblock();
     unloading.join().unwrap();
     let events = recorder.events();
@@ -194,7 +193,9 @@ fn callbacks_may_call_but_not_wait() {
             counter.store(*decree, Ordering::SeqCst);
             assert_eq!(replica.wait(), None);
             replica.pause();
-            assert_eq!(replica.bootstrap(MemberSet::default(), PATIENCE), Err(Refused::InvalidParameter));
+            replica.resume();
+            let members = replica.configuration().1.as_ref().clone();
+            assert_eq!(replica.bootstrap(members, PATIENCE), Err(Refused::AlreadyBootstrapped));
         }
         Event::Executed(decree, _, 2) => {
             assert!(*decree > counter.load(Ordering::SeqCst));

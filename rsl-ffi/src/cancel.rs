@@ -1,0 +1,71 @@
+//! Calls whose callbacks run on the caller's thread, and how a callback gives such a call up.
+
+use std::cell::Cell;
+use std::ffi::c_void;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::ptr;
+
+use crate::codes::{RSL_E_CALLBACK, RSL_E_STATE, rsl_status};
+use crate::guard::Fail;
+
+/// The innermost call of this thread that runs callbacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    None,
+    Running,
+    Cancelled,
+}
+
+// These have no destructor, so they can still be used while the process exits.
+thread_local! {
+    static CALL: Cell<Call> = const { Cell::new(Call::None) };
+    static REASON: Cell<*mut c_void> = const { Cell::new(ptr::null_mut()) };
+}
+
+/// What [`leave`] unwinds with.
+struct Left;
+
+/// Runs a call that its callbacks can cancel. The result is then RSL_E_CALLBACK.
+pub(crate) fn cancellable<T>(body: impl FnOnce() -> Result<T, Fail>) -> Result<T, Fail> {
+    let outer = CALL.replace(Call::Running);
+    let result = catch_unwind(AssertUnwindSafe(body));
+    let call = CALL.replace(outer);
+    match result {
+        Ok(result) if call == Call::Running => result,
+        Err(panic) if !panic.is::<Left>() => resume_unwind(panic),
+        Ok(_) | Err(_) => Err(Fail::new(RSL_E_CALLBACK, "a callback has cancelled the call")),
+    }
+}
+
+/// Whether a callback has cancelled the call of this thread.
+pub(crate) fn is_cancelled() -> bool {
+    CALL.get() == Call::Cancelled
+}
+
+/// Ends a restore where it is. Only frames of the library are unwound, and the files stay as after a crash at this point.
+pub(crate) fn leave() -> ! {
+    resume_unwind(Box::new(Left));
+}
+
+/// For a callback that cannot go on, such as one that has caught an exception: gives up the rsl_machine_initialize,
+/// rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
+/// what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
+///
+/// RSL_E_STATE when this thread is in no such call, or that is cancelled already.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_cancel_call(reason: *mut c_void) -> rsl_status {
+    guard!(status, [] {
+        if CALL.get() != Call::Running {
+            return Err(Fail::new(RSL_E_STATE, "this thread is in no call that can be cancelled"));
+        }
+        CALL.set(Call::Cancelled);
+        REASON.set(reason);
+        Ok(())
+    })
+}
+
+/// The reason of the last rsl_cancel_call on this thread, once; else NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_take_cancel_reason() -> *mut c_void {
+    REASON.replace(ptr::null_mut())
+}

@@ -1,0 +1,193 @@
+//! The ends of a machine: it is unloaded, ends by itself, or is released.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rsl_core::replica::{NativeThreads, Priority, Replica, StopReason, ThreadSpawner as _};
+
+use crate::cancel::{cancellable, is_cancelled};
+use crate::codes::rsl_status;
+use crate::fatal::{exit_now, fatal, is_exiting, orderly_exit};
+use crate::guard::{Fail, dead, no_panic};
+use crate::machine::{Life, Machine, rsl_machine};
+
+/// The longest time that the release of a running machine waits for its end. A callback may hang, or wait for the caller.
+const ABANDONING: Duration = Duration::from_secs(1);
+
+/// Lets a machine that has started follow the end of its replica.
+pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
+    let machine = Arc::clone(machine);
+    replica.when_ended(move |reason| {
+        if is_cancelled() {
+            // The exception of a last callback is on its way to the caller.
+            machine.keep_process();
+        }
+        // What follows may end the process, which waits for other threads.
+        let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
+        if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
+            fatal(&format!("cannot create a thread for the end of a replica: {error}"));
+        }
+    });
+}
+
+/// Does what has to be done when a replica has ended.
+fn attend(machine: &Machine, reason: StopReason) {
+    let keep_process = match std::mem::replace(&mut *machine.life.lock(), Life::Ending) {
+        Life::Running { own_threads, keep_process } => {
+            keep_process || own_threads && reason == StopReason::Unloaded
+        }
+        Life::Idle | Life::Starting | Life::Ending => true,
+    };
+    match reason {
+        // Nobody is left who wants to know.
+        _ if machine.is_muted() && keep_process => {}
+        StopReason::Unloaded => {
+            tracing::info!("the replica was unloaded");
+            if !keep_process {
+                orderly_exit(machine.handle());
+            }
+        }
+        // The exit policy was asked before the replica ended [CABI-26].
+        StopReason::CheckpointCopied | StopReason::Relinquished => {
+            tracing::info!(?reason, "the replica has ended and must be started again");
+            if !keep_process {
+                exit_now();
+            }
+        }
+        StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
+            fatal(&why)
+        }
+        other => fatal(&format!("the replica ended: {other:?}")),
+    }
+    machine.replica.store(None);
+    machine.set_life(Life::Idle);
+}
+
+/// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
+/// end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
+/// the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
+/// machine, where it only begins. No-op when nothing runs. The machine may be initialised again.
+///
+/// RSL_E_CALLBACK after rsl_cancel_call.
+///
+/// # Safety
+/// `machine` is a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_unload(machine: *mut rsl_machine) -> rsl_status {
+    // shut_down may release the handle.
+    guard!(status, [machine = handle(machine)] { unload(&Arc::clone(&machine.machine)) })
+}
+
+pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
+    let Some(replica) = machine.replica.load_full() else { return Ok(()) };
+    if !matches!(machine.life(), Life::Running { .. } | Life::Ending) {
+        return Ok(());
+    }
+    if machine.is_inside_callback() {
+        replica.begin_unload();
+        return Ok(());
+    }
+    let unloaded = cancellable(|| {
+        replica.unload();
+        Ok(())
+    });
+    machine.wait_until_idle(None);
+    unloaded
+}
+
+/// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
+/// rsl_cancel_call the remaining ones go on running.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_unload_all() {
+    guard!((), [] {
+        let (begun, awaited): (Vec<_>, Vec<_>) = Machine::all().into_iter().partition(|one| one.is_inside_callback());
+        let mut exits = false;
+        for machine in awaited {
+            exits |= matches!(machine.life(), Life::Running { own_threads: false, .. }) && !machine.is_muted();
+            machine.keep_process();
+            unload(&machine)?;
+        }
+        for machine in begun {
+            // Its end comes last, and so ends the process.
+            if let Life::Running { own_threads, .. } = &mut *machine.life.lock() {
+                *own_threads &= !std::mem::take(&mut exits);
+            }
+            unload(&machine)?;
+        }
+        if exits {
+            orderly_exit(std::ptr::null_mut());
+        }
+        Ok(())
+    });
+}
+
+/// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
+/// this machine it is rsl_machine_abandon. NULL is allowed.
+///
+/// # Safety
+/// `machine` is NULL or a handle that nobody uses any more.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_destroy(machine: *mut rsl_machine) {
+    guard!((), [] {
+        // SAFETY: as the caller promises.
+        unsafe { release(machine, destroy) }
+    });
+}
+
+fn destroy(machine: &Machine) {
+    if machine.is_inside_callback() {
+        return abandon(machine);
+    }
+    machine.keep_process();
+    // It has ended even if a callback has cancelled the call.
+    drop(unload(machine));
+}
+
+/// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. One that runs
+/// is ended without ending the process; the call waits up to a second for that. NULL is allowed.
+///
+/// # Safety
+/// `machine` is NULL or a handle that nobody uses any more.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_abandon(machine: *mut rsl_machine) {
+    guard!((), [] {
+        // SAFETY: as the caller promises.
+        unsafe { release(machine, abandon) }
+    });
+}
+
+fn abandon(machine: &Machine) {
+    machine.muted.store(true, Ordering::SeqCst);
+    // A service may delete its machine in shut_down. The end that has begun takes its course.
+    if !machine.shuts_down.load(Ordering::SeqCst) {
+        machine.keep_process();
+        machine.with(Replica::begin_unload);
+    }
+    if !machine.is_inside_callback() {
+        machine.wait_until_idle(Some(ABANDONING));
+    }
+}
+
+/// # Safety
+/// `handle` is NULL or a handle that nobody uses any more.
+unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fail> {
+    if handle.is_null() {
+        return Ok(());
+    }
+    // SAFETY: the caller passes a handle; this also finds one that was released before.
+    let machine = &unsafe { crate::guard::handle(handle) }?.machine;
+    if is_exiting() {
+        // Destructors of the application: the end of the process releases everything.
+        machine.muted.store(true, Ordering::SeqCst);
+        return Ok(());
+    }
+    end(machine);
+    // A callback that has begun may still call with the handle.
+    if machine.life() == Life::Idle {
+        dead(handle);
+        // SAFETY: made by `Box::into_raw` in `rsl_machine_create`, and released once, as the caller promises.
+        drop(unsafe { Box::from_raw(handle) });
+    }
+    Ok(())
+}

@@ -1,0 +1,81 @@
+//! What the legacy library takes from the system, and the standard library does not offer.
+
+/// Threads of the standard library have this stack.
+const LEAST_STACK: usize = 2 << 20;
+
+/// The stack for threads that run callbacks: what the other threads of the process get, as in legacy [API-51].
+pub(crate) fn stack_size() -> usize {
+    default_stack_size().max(LEAST_STACK)
+}
+
+#[cfg(unix)]
+fn default_stack_size() -> usize {
+    let (mut attributes, mut size) = (std::mem::MaybeUninit::uninit(), 0);
+    // SAFETY: the attributes are used only between their initialisation and their release.
+    unsafe {
+        if libc::pthread_attr_init(attributes.as_mut_ptr()) == 0 {
+            libc::pthread_attr_getstacksize(attributes.as_ptr(), &raw mut size);
+            libc::pthread_attr_destroy(attributes.as_mut_ptr());
+        }
+    }
+    size
+}
+
+/// What the linker has written into the header of the program.
+#[cfg(windows)]
+fn default_stack_size() -> usize {
+    /// Where the DOS header has the offset of the PE header.
+    const PE_HEADER: usize = 0x3c;
+    /// Where a PE header for 64 bits has SizeOfStackReserve.
+    const STACK_RESERVE: usize = 0x60;
+    // SAFETY: the handle of the program is the address of its headers, which stay mapped; a process has one word size.
+    unsafe {
+        let image =
+            windows_sys::Win32::System::LibraryLoader::GetModuleHandleW(std::ptr::null()).cast::<u8>();
+        let header = image.add(image.add(PE_HEADER).cast::<u32>().read_unaligned() as usize);
+        header.add(STACK_RESERVE).cast::<usize>().read_unaligned()
+    }
+}
+
+/// The time since the system has started.
+#[cfg(unix)]
+pub(crate) fn uptime() -> std::time::Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the struct can be written.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut time) };
+    std::time::Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// The time since the system has started.
+#[cfg(windows)]
+pub(crate) fn uptime() -> std::time::Duration {
+    // SAFETY: the function has no conditions.
+    std::time::Duration::from_millis(unsafe {
+        windows_sys::Win32::System::SystemInformation::GetTickCount64()
+    })
+}
+
+/// Ends the process as ExitProcess does: without the program's exit handlers and static destructors, which would run beside its
+/// threads. What it has written to C streams is not lost.
+#[cfg(unix)]
+pub(crate) fn exit_process(code: i32) -> ! {
+    /// A thread that waits for input holds the lock of its stream for ever. Standard input is the last one to be flushed.
+    const FLUSHING: std::time::Duration = std::time::Duration::from_millis(500);
+    let (flushing, flushed) = std::sync::mpsc::channel::<()>();
+    let flush = move || {
+        // SAFETY: NULL means all streams.
+        unsafe { libc::fflush(std::ptr::null_mut()) };
+        drop(flushing);
+    };
+    if std::thread::Builder::new().name("rsl exit".to_owned()).spawn(flush).is_ok() {
+        let _ = flushed.recv_timeout(FLUSHING);
+    }
+    // SAFETY: the function has no conditions.
+    unsafe { libc::_exit(code) }
+}
+
+/// Ends the process with ExitProcess.
+#[cfg(windows)]
+pub(crate) fn exit_process(code: i32) -> ! {
+    std::process::exit(code)
+}
