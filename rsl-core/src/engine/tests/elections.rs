@@ -159,7 +159,7 @@ fn the_first_deadline_follows_from_the_answers() {
 }
 
 /// If the application refuses, or is busy with execution or a checkpoint, the replica tries again after a
-/// heartbeat interval [SCN-27] [SCN-46] [PROTO-62] [PROTO-121] [PROTO-120] [XFER-36].
+/// heartbeat interval [SCN-27] [SCN-46] [PROTO-62] [PROTO-121] [PROTO-120] [XFER-36] [API-81].
 #[test]
 fn a_refused_candidacy_is_retried_after_a_heartbeat() {
     for case in ["refused", "executing", "saving"] {
@@ -294,7 +294,7 @@ fn two_candidates_settle_quickly() {
 }
 
 /// If the application refuses a message, the answer is suppressed. The log record and the promise remain
-/// [SCN-31] [PROTO-85] [PROTO-89] [PROTO-81].
+/// [SCN-31] [PROTO-85] [PROTO-89] [PROTO-81] [API-82].
 #[test]
 fn the_accept_gate_silences_answers() {
     for global in [true, false] {
