@@ -793,6 +793,19 @@ rsl_status RSL_CALL rsl_cancel_call(void *reason);
 // The reason of the last rsl_cancel_call on this thread, once; else NULL.
 void *RSL_CALL rsl_take_cancel_reason(void);
 
+// Says who is asked before the library ends the process for this machine, instead of the policy of rsl_set_exit_policy;
+// NULL = that one again. A failed assertion belongs to no machine. The struct is copied.
+rsl_status RSL_CALL rsl_machine_set_exit_policy(struct rsl_machine *machine,
+                                                const struct rsl_exit_policy *policy_or_null);
+
+// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init; a NULL function =
+// to the function of rsl_init again. *notify gets what was set before.
+rsl_status RSL_CALL rsl_swap_thread_notify(rsl_notify_fn *notify);
+
+// Removes the notify function of rsl_init if it is this one; logging continues. Waits up to 2 s for notifications in
+// progress.
+void RSL_CALL rsl_remove_notify(rsl_notify_fn notify);
+
 // Submits a request. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie, any value, comes back
 // in exactly one execute_replicated or abort_request; after any other result it stays the caller's.
 //

@@ -882,6 +882,8 @@
 #undef rsl_machine_resume
 #pragma push_macro("rsl_machine_set_accept_messages")
 #undef rsl_machine_set_accept_messages
+#pragma push_macro("rsl_machine_set_exit_policy")
+#undef rsl_machine_set_exit_policy
 #pragma push_macro("rsl_machine_set_vote_payload")
 #undef rsl_machine_set_vote_payload
 #pragma push_macro("rsl_machine_stats")
@@ -930,6 +932,8 @@
 #undef rsl_reader_skip
 #pragma push_macro("rsl_reader_tell")
 #undef rsl_reader_tell
+#pragma push_macro("rsl_remove_notify")
+#undef rsl_remove_notify
 #pragma push_macro("rsl_resolve_node")
 #undef rsl_resolve_node
 #pragma push_macro("rsl_save_fn")
@@ -948,6 +952,8 @@
 #undef rsl_status
 #pragma push_macro("rsl_struct_size")
 #undef rsl_struct_size
+#pragma push_macro("rsl_swap_thread_notify")
+#undef rsl_swap_thread_notify
 #pragma push_macro("rsl_take_cancel_reason")
 #undef rsl_take_cancel_reason
 #pragma push_macro("rsl_thread_main")
@@ -1788,6 +1794,7 @@
 #pragma pop_macro("rsl_machine_replicate")
 #pragma pop_macro("rsl_machine_resume")
 #pragma pop_macro("rsl_machine_set_accept_messages")
+#pragma pop_macro("rsl_machine_set_exit_policy")
 #pragma pop_macro("rsl_machine_set_vote_payload")
 #pragma pop_macro("rsl_machine_stats")
 #pragma pop_macro("rsl_machine_unload")
@@ -1812,6 +1819,7 @@
 #pragma pop_macro("rsl_reader_size")
 #pragma pop_macro("rsl_reader_skip")
 #pragma pop_macro("rsl_reader_tell")
+#pragma pop_macro("rsl_remove_notify")
 #pragma pop_macro("rsl_resolve_node")
 #pragma pop_macro("rsl_save_fn")
 #pragma pop_macro("rsl_set_exit_policy")
@@ -1821,6 +1829,7 @@
 #pragma pop_macro("rsl_stats")
 #pragma pop_macro("rsl_status")
 #pragma pop_macro("rsl_struct_size")
+#pragma pop_macro("rsl_swap_thread_notify")
 #pragma pop_macro("rsl_take_cancel_reason")
 #pragma pop_macro("rsl_thread_main")
 #pragma pop_macro("rsl_tick_count_us")

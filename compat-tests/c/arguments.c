@@ -123,6 +123,9 @@ static void null_pointers(rsl_machine *machine)
 
     SAME(rsl_init(NULL), RSL_E_ARGUMENT);
     SAME(rsl_set_exit_policy(NULL), RSL_OK);
+    SAME(rsl_machine_set_exit_policy(NULL, NULL), RSL_E_ARGUMENT);
+    SAME(rsl_swap_thread_notify(NULL), RSL_E_ARGUMENT);
+    rsl_remove_notify(NULL);
     SAME(rsl_config_defaults(NULL), RSL_E_ARGUMENT);
     SAME(rsl_checksum(NULL, 1), 0);
     CHECK(rsl_last_error(NULL, 0) > 0);

@@ -79,6 +79,7 @@ pub fn generate() -> Result<String> {
         "lifecycle",
         "ends",
         "cancel",
+        "domains",
         "calls",
         "queries",
         "members",

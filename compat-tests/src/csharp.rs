@@ -224,7 +224,7 @@ impl Header {
             ("void", 2) => "void**".to_owned(),
             ("void", 1) | ("char", 1) if place == Place::Field || name == "void" => "IntPtr".to_owned(),
             ("char", 1) => "byte*".to_owned(),
-            _ if is_callback && *stars == 0 => "IntPtr".to_owned(),
+            _ if is_callback => format!("IntPtr{}", "*".repeat(*stars)),
             _ if self.opaque.contains(name) => match (place, class, stars) {
                 (Place::Argument { releases: false }, Some(class), 1) => class.to_owned(),
                 (Place::Argument { releases: false }, Some(class), 2) => format!("out {class}"),

@@ -185,6 +185,7 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     end(machine);
     // A callback that has begun may still call with the handle.
     if machine.life() == Life::Idle {
+        crate::domains::forget(handle);
         dead(handle);
         // SAFETY: made by `Box::into_raw` in `rsl_machine_create`, and released once, as the caller promises.
         drop(unsafe { Box::from_raw(handle) });

@@ -151,10 +151,16 @@ fn replace(sink: Sink) {
     tracing::callsite::rebuild_interest_cache();
 }
 
+/// Removes the notify function if it is the one at this address.
+pub(crate) fn remove_notify(address: usize) -> bool {
+    NOTIFY.write().0.take_if(|notify| *notify as usize == address).is_some()
+}
+
 /// Tells the application what operators must see [API-112].
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
+    let (_notifying, of_thread) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
-    if let Some(notify) = notify {
+    if let Some(notify) = of_thread.or(notify) {
         let title = lasting(&Escaped(title).to_string());
         let _inside = Inside::enter();
         // SAFETY: as `rsl_init` demands; the text lives until it returns.

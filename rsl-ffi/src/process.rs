@@ -36,7 +36,7 @@ static EXIT_POLICY: RwLock<ExitPolicy> = RwLock::new(ExitPolicy { policy: None }
 /// What is asked before the process ends.
 #[derive(Clone, Copy)]
 pub(crate) struct ExitPolicy {
-    policy: Option<rsl_exit_policy>,
+    pub(crate) policy: Option<rsl_exit_policy>,
 }
 
 // SAFETY: the function and its context may be used from any thread, as `rsl_set_exit_policy` demands.
@@ -51,7 +51,8 @@ pub(crate) fn exit_policy() -> ExitPolicy {
 impl ExitPolicy {
     /// Non-zero = the application does not want the process to end.
     pub(crate) fn ask(self, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32 {
-        let Some((policy, on_exit)) = self.policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
+        let policy = crate::domains::policy_of(machine).unwrap_or(self).policy;
+        let Some((policy, on_exit)) = policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
             return 0;
         };
         let _inside = Inside::enter();

@@ -446,6 +446,15 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern IntPtr rsl_take_cancel_reason();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_set_exit_policy(MachineHandle machine, rsl_exit_policy* policy_or_null);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_swap_thread_notify(IntPtr* notify);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern void rsl_remove_notify(IntPtr notify);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_replicate(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint flags);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]

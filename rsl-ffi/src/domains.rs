@@ -1,0 +1,85 @@
+//! For hosts with several domains in one process, whose functions die with their domain: AppDomains, plug-ins.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use crate::codes::rsl_status;
+use crate::machine::rsl_machine;
+use crate::process::ExitPolicy;
+use crate::types::{rsl_exit_policy, rsl_notify_fn};
+
+/// How long a removal waits for notifications in progress; one of them may be its caller, or wait for it.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// By the address of the machine's handle, which is all that is known where the policy is asked.
+static POLICIES: Mutex<BTreeMap<usize, ExitPolicy>> = Mutex::new(BTreeMap::new());
+
+/// Held shared during every notification.
+static NOTIFYING: RwLock<()> = RwLock::new(());
+
+thread_local! {
+    static THREAD_NOTIFY: Cell<rsl_notify_fn> = const { Cell::new(None) };
+}
+
+/// The machine's own exit policy.
+pub(crate) fn policy_of(machine: *mut rsl_machine) -> Option<ExitPolicy> {
+    POLICIES.lock().get(&machine.addr()).copied()
+}
+
+/// Drops the machine's own exit policy; another handle may get its address.
+pub(crate) fn forget(machine: *const rsl_machine) {
+    POLICIES.lock().remove(&machine.addr());
+}
+
+/// A notification begins; it lasts as long as the guard. Also gives the thread's own function.
+pub(crate) fn notifying() -> (RwLockReadGuard<'static, ()>, rsl_notify_fn) {
+    (NOTIFYING.read_recursive(), THREAD_NOTIFY.get())
+}
+
+/// Says who is asked before the library ends the process for this machine, instead of the policy of rsl_set_exit_policy;
+/// NULL = that one again. A failed assertion belongs to no machine. The struct is copied.
+///
+/// # Safety
+/// `machine` is a handle; `policy_or_null` as for rsl_set_exit_policy.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_set_exit_policy(
+    machine: *mut rsl_machine,
+    policy_or_null: *const rsl_exit_policy,
+) -> rsl_status {
+    guard!(status, [machine = handle(machine), policy = sized_or_null(policy_or_null)] {
+        forget(machine);
+        if policy.is_some() {
+            POLICIES.lock().insert(std::ptr::from_ref(machine).addr(), ExitPolicy { policy });
+        }
+        Ok(())
+    })
+}
+
+/// Notifications that this thread raises go to *notify from now on, with the notify_ctx of rsl_init; a NULL function =
+/// to the function of rsl_init again. *notify gets what was set before.
+///
+/// # Safety
+/// `notify` can be read and written; its function is callable on this thread until it is replaced.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_swap_thread_notify(notify: *mut rsl_notify_fn) -> rsl_status {
+    guard!(status, [given = borrow(notify), before = out(notify)] {
+        let given = *given;
+        before.set(THREAD_NOTIFY.replace(given));
+        Ok(())
+    })
+}
+
+/// Removes the notify function of rsl_init if it is this one; logging continues. Waits up to 2 s for notifications in
+/// progress.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_remove_notify(notify: rsl_notify_fn) {
+    guard!((), [] {
+        if notify.is_some_and(|notify| crate::log::remove_notify(notify as usize)) {
+            drop(NOTIFYING.try_write_for(PATIENCE));
+        }
+        Ok(())
+    });
+}
