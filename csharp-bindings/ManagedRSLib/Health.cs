@@ -9,10 +9,9 @@ namespace ManagedRSLib
     {
         private static readonly DateTime Epoch = new DateTime(1970, 1, 1);
 
-        /// <summary>Nothing known.</summary>
+        /// <summary>Nothing known; its MemberId is null.</summary>
         public ManagedReplicaHealth()
         {
-            MemberId = "";
         }
 
         internal unsafe ManagedReplicaHealth(rsl_health* health)

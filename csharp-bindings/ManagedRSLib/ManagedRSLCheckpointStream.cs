@@ -8,17 +8,20 @@ using ManagedRSLib.ManagedRSLInterop;
 namespace ManagedRSLib
 {
     /// <summary>
-    /// The state in a checkpoint. Readers can seek; writers append. A stream given to a callback is valid during that
-    /// callback only, and may be closed in it without harm. Not for use by several threads at once.
+    /// The state in a checkpoint. Readers can seek; writers append. A stream given to a callback can be read or written
+    /// during that callback only, and may be closed in it without harm. Not for use by several threads at once.
     /// </summary>
     public unsafe class ManagedRSLCheckpointStream : Stream
     {
-        private readonly string fileName;
         private readonly bool isOwner;
         private readonly ManagedRSLCheckpointStream source;
         private ReaderHandle reader;
         private WriterHandle writer;
+        private string fileName;
         private long position;
+        // That of a reader that is not closed, which stays known after its callback; else null.
+        private long? size;
+        private bool isExpired;
 
         /// <summary>Creates or overwrites a file that gets new state under the header of another checkpoint.</summary>
         /// <param name="fileName">The file.</param>
@@ -29,13 +32,13 @@ namespace ManagedRSLib
         /// <exception cref="ArgumentException">The file cannot be created, or <paramref name="reader"/> is true.</exception>
         public ManagedRSLCheckpointStream(string fileName, bool reader, ManagedRSLCheckpointStream readerStr)
         {
-            if (fileName == null || readerStr == null)
-            {
-                throw new ArgumentNullException(fileName == null ? "fileName" : "readerStr");
-            }
             if (reader)
             {
                 throw new ArgumentException("A stream like another one is a writer", "reader");
+            }
+            if (fileName == null || readerStr == null)
+            {
+                throw new ArgumentNullException(readerStr == null ? "readerStr" : "fileName");
             }
             if (readerStr.reader == null || !readerStr.isOwner)
             {
@@ -49,7 +52,7 @@ namespace ManagedRSLib
             if (result != Abi.RSL_WIN32_OK)
             {
                 writer.Dispose();
-                throw new ArgumentException("Can not open given file", "fileName", Status.Win32(result, fileName));
+                throw new ArgumentException("Can not open given file", Status.Win32(result, fileName));
             }
             this.fileName = fileName;
             isOwner = true;
@@ -69,7 +72,7 @@ namespace ManagedRSLib
             }
             if (fileName == null)
             {
-                throw new ArgumentException("Can not open given file", "fileName");
+                throw new ArgumentException("Can not open given file");
             }
             NativeLibrary.Load();
             var result = Open(fileName, out this.reader);
@@ -77,10 +80,11 @@ namespace ManagedRSLib
             {
                 this.reader.Dispose();
                 this.reader = null;
-                throw new ArgumentException("Can not open given file", "fileName", Status.Win32(result, fileName));
+                throw new ArgumentException("Can not open given file", Status.Win32(result, fileName));
             }
             this.fileName = fileName;
             isOwner = true;
+            size = SizeOf(this.reader);
         }
 
         /// <summary>The reader of LoadState.</summary>
@@ -88,6 +92,7 @@ namespace ManagedRSLib
         {
             reader = borrowed;
             fileName = Utf8.Get(NativeMethods.rsl_reader_path(borrowed));
+            size = SizeOf(borrowed);
         }
 
         /// <summary>The writer of SaveState.</summary>
@@ -96,7 +101,7 @@ namespace ManagedRSLib
             writer = borrowed;
         }
 
-        /// <summary>The file; null for the writer of SaveState.</summary>
+        /// <summary>The file; null for the writer of SaveState, and after Close.</summary>
         [MaybeNull]
         public virtual string FileName
         {
@@ -127,35 +132,30 @@ namespace ManagedRSLib
             get { return false; }
         }
 
-        /// <summary>Bytes of state: all of a reader, those written so far.</summary>
+        /// <summary>Bytes of state: all of a reader; for a writer, and after Close, <see cref="Position"/>.</summary>
         public override long Length
         {
-            get
-            {
-                CheckOpen();
-                return reader != null ? (long)NativeMethods.rsl_reader_size(reader) : position;
-            }
+            get { return size ?? position; }
         }
 
         /// <summary>Bytes of state read or written so far.</summary>
         public override long Position
         {
-            get
-            {
-                CheckOpen();
-                return position;
-            }
+            get { return position; }
             set { Seek(value, SeekOrigin.Begin); }
         }
 
         /// <summary>
-        /// Reads 1 to <paramref name="count"/> bytes, fewer where a block of the file ends: call it in a loop. 0 at the end.
+        /// Reads 1 to <paramref name="count"/> bytes, fewer where a block of the file or the array ends: call it in a loop.
+        /// 0 at the end.
         /// </summary>
         /// <exception cref="IOException">The checkpoint is damaged; HResult holds the Win32 number.</exception>
         public override int Read(byte[] buffer, int offset, int count)
         {
             NeedReader();
-            CheckRange(buffer, offset, count);
+            // A count beyond the array works in legacy as long as the bytes that come fit. [HARD-607]
+            CheckRange(buffer, offset, Math.Min(count, 1));
+            count = Math.Min(count, buffer.Length - offset);
             if (count == 0)
             {
                 return 0;
@@ -187,9 +187,6 @@ namespace ManagedRSLib
             long target;
             switch (origin)
             {
-                case SeekOrigin.Begin:
-                    target = offset;
-                    break;
                 case SeekOrigin.Current:
                     // The position is not negative: only the upper end can be passed.
                     target = offset > long.MaxValue - position ? long.MaxValue : position + offset;
@@ -198,7 +195,8 @@ namespace ManagedRSLib
                     target = offset == long.MinValue ? 0 : length - Math.Abs(offset);
                     break;
                 default:
-                    throw new ArgumentException("Unknown origin", "origin");
+                    target = offset;
+                    break;
             }
             target = Math.Max(0, Math.Min(length, target));
             if (target == position)
@@ -206,7 +204,7 @@ namespace ManagedRSLib
                 return position;
             }
             var result = NativeMethods.rsl_reader_seek(reader, (ulong)target);
-            if (result != Abi.RSL_WIN32_OK)
+            if (result != Abi.RSL_WIN32_OK && !(result == Abi.RSL_WIN32_HANDLE_EOF && target == length))
             {
                 throw Status.Win32(result, "The checkpoint cannot be read there");
             }
@@ -253,6 +251,7 @@ namespace ManagedRSLib
         /// Ends the use of the stream. For a writer like another stream this completes the file; it fails, and the file goes,
         /// when that stream was closed first.
         /// </summary>
+        /// <exception cref="ArgumentException">That stream was closed first.</exception>
         /// <exception cref="IOException">The file cannot be completed; it is gone.</exception>
         public override void Close()
         {
@@ -271,13 +270,22 @@ namespace ManagedRSLib
             }
             finally
             {
-                Detach();
+                Release();
+                fileName = null;
+                size = null;
+                isExpired = false;
                 base.Dispose(disposing);
             }
         }
 
-        /// <summary>Releases the native stream.</summary>
+        /// <summary>Its callback has ended. What it knows without the native stream stays.</summary>
         internal void Detach()
+        {
+            isExpired = reader != null || writer != null;
+            Release();
+        }
+
+        private void Release()
         {
             // Releasing a borrowed handle has no effect on what it names.
             if (reader != null)
@@ -301,7 +309,7 @@ namespace ManagedRSLib
             if (source.reader == null)
             {
                 // Released without being finished, the file is deleted.
-                throw new IOException("The stream that " + fileName + " is made like was closed first; the file is gone");
+                throw new ArgumentException("The stream that " + fileName + " is made like was closed first; the file is gone");
             }
             fixed (byte* path = Utf8.Bytes(fileName))
             {
@@ -320,6 +328,12 @@ namespace ManagedRSLib
             {
                 return NativeMethods.rsl_reader_open(path, out opened);
             }
+        }
+
+        [MethodImpl(MethodImplOptions.NoInlining)]
+        private static long SizeOf(ReaderHandle reader)
+        {
+            return (long)NativeMethods.rsl_reader_size(reader);
         }
 
         private int ReadInto(byte* bytes, int count)
@@ -348,29 +362,29 @@ namespace ManagedRSLib
             position += count;
         }
 
-        private void CheckOpen()
+        private void CheckNotExpired()
         {
-            if (reader == null && writer == null)
+            if (isExpired)
             {
-                throw new ObjectDisposedException("ManagedRSLCheckpointStream");
+                throw new ObjectDisposedException("ManagedRSLCheckpointStream", "The callback that got this stream has ended");
             }
         }
 
         private void NeedReader()
         {
-            CheckOpen();
+            CheckNotExpired();
             if (reader == null)
             {
-                throw new NotSupportedException("The stream is a writer");
+                throw new NotSupportedException("The stream is no open reader");
             }
         }
 
         private void NeedWriter()
         {
-            CheckOpen();
+            CheckNotExpired();
             if (writer == null)
             {
-                throw new NotSupportedException("The stream is a reader");
+                throw new NotSupportedException("The stream is no open writer");
             }
         }
 

@@ -131,7 +131,7 @@ namespace ManagedRSLib
         [MethodImpl(MethodImplOptions.NoInlining)]
         private static void Save(string directoryName, int version, ulong sequenceNumber, uint configurationNumber, ManagedRSLMemberSet set, IManagedRSLCheckpointCreator creator)
         {
-            Exception failure = null;
+            Call call = null;
             // Rooted by GC.KeepAlive below for as long as native code has its pointer.
             rsl_save_fn save = (context, writer) =>
             {
@@ -149,24 +149,29 @@ namespace ManagedRSLib
                 }
                 catch (Exception exception)
                 {
-                    failure = exception;
+                    call.Fail(exception);
+                    // A state that is cut short must not be found. [HARD-613]
+                    NativeMethods.rsl_writer_abandon(new WriterHandle(writer));
                 }
             };
             var pointer = Thunks.Pointer(save);
             int status;
-            fixed (byte* directory = Utf8.Bytes(directoryName))
+            call = Call.Begin(false);
+            try
             {
-                var path = directory;
-                // Members come into files from version 3 on.
-                status = version < 3
-                    ? NativeMethods.rsl_checkpoint_save(path, version, sequenceNumber, configurationNumber, null, pointer, IntPtr.Zero)
-                    : set.Lend(members => NativeMethods.rsl_checkpoint_save(path, version, sequenceNumber, configurationNumber, members, pointer, IntPtr.Zero));
+                fixed (byte* directory = Utf8.Bytes(directoryName))
+                {
+                    var path = directory;
+                    // Members come into files from version 3 on.
+                    status = version < 3
+                        ? NativeMethods.rsl_checkpoint_save(path, version, sequenceNumber, configurationNumber, null, pointer, IntPtr.Zero)
+                        : set.Lend(members => NativeMethods.rsl_checkpoint_save(path, version, sequenceNumber, configurationNumber, members, pointer, IntPtr.Zero));
+                }
             }
-            GC.KeepAlive(save);
-            if (failure != null)
+            finally
             {
-                Remove(directoryName, sequenceNumber, status);
-                throw failure;
+                GC.KeepAlive(save);
+                call.End();
             }
             if (status == Abi.RSL_E_IO)
             {
@@ -175,15 +180,6 @@ namespace ManagedRSLib
             if (status != Abi.RSL_OK)
             {
                 throw new ArgumentException(status < 0 ? Status.LastError() : ((RSLResponse)status).ToString());
-            }
-        }
-
-        /// <summary>What a creator that has thrown left behind is a state cut short: it must not be found.</summary>
-        private static void Remove(string directory, ulong sequenceNumber, int status)
-        {
-            if (status == Abi.RSL_OK)
-            {
-                File.Delete(Path.Combine(directory, sequenceNumber + ".codex"));
             }
         }
 

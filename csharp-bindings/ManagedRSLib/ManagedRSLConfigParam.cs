@@ -33,7 +33,7 @@ namespace ManagedRSLib
 
         /// <summary>The working directory; its parent has to exist.</summary>
         /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It has more than 260 bytes in UTF-8, or a NUL.</exception>
+        /// <exception cref="ArgumentException">It has more than 260 bytes in UTF-8; what fits is set.</exception>
         public string WorkingDir
         {
             get
@@ -44,15 +44,7 @@ namespace ManagedRSLib
             set
             {
                 Check();
-                if (value == null)
-                {
-                    throw new ArgumentNullException("WorkingDir");
-                }
-                if (Utf8.Length(value) > LongestWorkingDir || value.IndexOf('\0') >= 0)
-                {
-                    throw new ArgumentException("It may have at most 260 bytes, and no NUL", "WorkingDir");
-                }
-                workingDir = value;
+                Utf8.Set(ref workingDir, value, LongestWorkingDir + 1, "WorkingDir");
             }
         }
 

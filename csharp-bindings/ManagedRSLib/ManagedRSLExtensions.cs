@@ -17,8 +17,8 @@ namespace ManagedRSLib
 
         /// <summary>
         /// Asked before the library ends the process in an orderly way, with exit code 0: a replica has copied a checkpoint, or
-        /// relinquished, and has to be started again; or a machine was unloaded inside a callback. False keeps the process: a
-        /// machine that has to be started again restarts in place, as with <see cref="ReloadInPlace"/>. Null = the process ends.
+        /// relinquished, and has to be started again. False keeps the process: the machine restarts in place, as with
+        /// <see cref="ReloadInPlace"/>. Null = the process ends. Each AppDomain is asked about its own machines.
         /// </summary>
         [AllowNull, MaybeNull]
         public static Func<int, bool> EndingProcess { get; set; }
@@ -55,6 +55,13 @@ namespace ManagedRSLib
         /// log.
         /// </summary>
         public static bool Pipelining { get; set; }
+
+        /// <summary>
+        /// Machines that are initialised from now on run their callbacks on native threads that they share, for processes with
+        /// hundreds of machines. Order and exclusion stay, and a callback that blocks delays no other machine. ThreadStatic state
+        /// does not work.
+        /// </summary>
+        public static bool SharedCallbacks { get; set; }
 
         /// <summary>
         /// MiB per second that machines which are initialised from now on save or copy a checkpoint with at most, so that the
@@ -167,7 +174,8 @@ namespace ManagedRSLib
                 return (ReloadInPlace ? (uint)Abi.RSL_CFG_RELOAD_IN_PLACE : 0) | (AcceptAllMessages ? (uint)Abi.RSL_CFG_ACCEPT_ALL_MESSAGES : 0) |
                        (ZeroedLog ? (uint)Abi.RSL_CFG_ZEROED_LOG : 0) |
                        (RepairDamage ? (uint)Abi.RSL_CFG_REPAIR_DAMAGE : 0) |
-                       (Pipelining ? (uint)Abi.RSL_CFG_PIPELINING : 0);
+                       (Pipelining ? (uint)Abi.RSL_CFG_PIPELINING : 0) |
+                       (SharedCallbacks ? (uint)Abi.RSL_CFG_SHARED_CALLBACKS : 0);
             }
         }
 

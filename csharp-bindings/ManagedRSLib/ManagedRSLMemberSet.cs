@@ -84,7 +84,8 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException("gc_memberId");
             }
-            var found = Array.Find(members, member => string.Equals(member.MemberId, gc_memberId, StringComparison.Ordinal));
+            var id = Utf8.UpToNul(gc_memberId);
+            var found = Array.Find(members, member => string.Equals(member.MemberId, id, StringComparison.Ordinal));
             return found == null ? null : new ManagedRSLNode(found);
         }
 

@@ -20,6 +20,9 @@ namespace ManagedRSLib
         private byte[] ip = new byte[4];
         private ushort rslPort;
         private ushort rslLearnPort;
+        // This API does not show them, but they return to the library with a node that came from it.
+        private ushort appPort;
+        private uint priority;
         private bool disposed;
 
         /// <summary>An empty node.</summary>
@@ -36,6 +39,8 @@ namespace ManagedRSLib
             ip = (byte[])other.ip.Clone();
             rslPort = other.rslPort;
             rslLearnPort = other.rslLearnPort;
+            appPort = other.appPort;
+            priority = other.priority;
         }
 
         /// <summary>Releases nothing: a node is managed memory.</summary>
@@ -46,20 +51,20 @@ namespace ManagedRSLib
 
         /// <summary>The member's id.</summary>
         /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It has 64 bytes or more in UTF-8, or a NUL.</exception>
+        /// <exception cref="ArgumentException">It has 64 bytes or more in UTF-8; what fits is set.</exception>
         public string MemberId
         {
             get { return Checked(memberId); }
-            set { memberId = Fitting(value, Abi.RSL_MEMBER_ID_SIZE, "MemberId"); }
+            set { Utf8.Set(ref memberId, Checked(value), Abi.RSL_MEMBER_ID_SIZE, "MemberId"); }
         }
 
         /// <summary>Its host name, looked up when there is no address.</summary>
         /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It has 256 bytes or more in UTF-8, or a NUL.</exception>
+        /// <exception cref="ArgumentException">It has 256 bytes or more in UTF-8; what fits is set.</exception>
         public string HostName
         {
             get { return Checked(hostName); }
-            set { hostName = Fitting(value, Abi.RSL_HOST_NAME_SIZE, "HostName"); }
+            set { Utf8.Set(ref hostName, Checked(value), Abi.RSL_HOST_NAME_SIZE, "HostName"); }
         }
 
         /// <summary>Its IPv4 address; 0.0.0.0 = by host name.</summary>
@@ -135,6 +140,8 @@ namespace ManagedRSLib
             node->ip = BitConverter.ToUInt32(ip, 0);
             node->rsl_port = rslPort;
             node->learn_port = rslLearnPort;
+            node->app_port = appPort;
+            node->priority = priority;
         }
 
         internal unsafe void Take(rsl_node* node)
@@ -145,25 +152,13 @@ namespace ManagedRSLib
             ip = BitConverter.GetBytes(node->ip);
             rslPort = node->rsl_port;
             rslLearnPort = node->learn_port;
+            appPort = node->app_port;
+            priority = node->priority;
         }
 
         private T Checked<T>(T value)
         {
             Check();
-            return value;
-        }
-
-        private string Fitting(string value, int size, string name)
-        {
-            Check();
-            if (value == null)
-            {
-                throw new ArgumentNullException(name);
-            }
-            if (Utf8.Length(value) >= size || value.IndexOf('\0') >= 0)
-            {
-                throw new ArgumentException("It may have at most " + (size - 1) + " bytes, and no NUL", name);
-            }
             return value;
         }
     }

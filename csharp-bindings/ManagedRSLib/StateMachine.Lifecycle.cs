@@ -1,9 +1,6 @@
 // The life of a machine: created with Initialize, ended with UnloadThisOne, possibly more than once.
 using System;
-using System.Collections.Generic;
 using System.Runtime.CompilerServices;
-using System.Runtime.InteropServices;
-using System.Threading;
 using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
@@ -12,20 +9,11 @@ namespace ManagedRSLib
     {
         private const string NotInitialized = "Initialize must be called first";
 
-        // Machines that run: rooted here, so that one without references keeps running, and one that has ended can be collected.
-        private static readonly List<ManagedRSLStateMachine> Running = new List<ManagedRSLStateMachine>();
-
+        // Held while the machine starts and while it ends.
         private readonly object lifeGate = new object();
-        private volatile MachineHandle native;
-        private volatile bool initialized;
-        private volatile bool disposed;
 
-        // Threads made for the native machine that have not ended yet, counted from their creation on.
-        private int threads;
-
-        // What LoadState threw during Initialize, and the thread that runs it.
-        private volatile Exception loadFailure;
-        private volatile Thread initializing;
+        // That of the last Initialize or Replay; null before the first, and after Dispose.
+        private volatile Life life;
 
         /// <summary>A machine that does nothing yet.</summary>
         public ManagedRSLStateMachine()
@@ -38,7 +26,10 @@ namespace ManagedRSLib
             Dispose(false);
         }
 
-        /// <summary>Unloads the machine if it runs, and releases it. Not inside a callback.</summary>
+        /// <summary>
+        /// Unloads the machine if it runs, as <see cref="UnloadThisOne"/> does, and waits also for an unload by another thread.
+        /// Initialize may follow.
+        /// </summary>
         public void Dispose()
         {
             Dispose(true);
@@ -48,23 +39,30 @@ namespace ManagedRSLib
         /// <summary>As <see cref="Dispose()"/>.</summary>
         protected virtual void Dispose(bool disposing)
         {
-            if (!disposing || disposed)
+            var current = life;
+            if (!disposing || current == null)
             {
                 // The native machine has a finalizer of its own.
                 return;
             }
-            if (Thunks.InsideCallback)
+            if (current.IsInsideCallback)
             {
-                throw new InvalidOperationException("A machine cannot be disposed inside a callback");
+                // The callbacks that still come may call the machine.
+                current.End();
+                return;
             }
             lock (lifeGate)
             {
-                disposed = true;
-                if (native != null)
+                try
                 {
-                    UnloadNative(native);
-                    native.Dispose();
-                    native = null;
+                    if (life != null)
+                    {
+                        life.End();
+                    }
+                }
+                finally
+                {
+                    life = null;
                 }
             }
         }
@@ -75,7 +73,7 @@ namespace ManagedRSLib
         /// </summary>
         /// <returns>False when it cannot start; the library's log and notifications say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
-        /// <exception cref="Exception">What LoadState threw.</exception>
+        /// <exception cref="Exception">What a callback threw on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode[] nodes, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
         {
             if (nodes == null)
@@ -93,7 +91,7 @@ namespace ManagedRSLib
         /// </summary>
         /// <returns>False when it cannot start; the library's log and notifications say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
-        /// <exception cref="Exception">What LoadState threw.</exception>
+        /// <exception cref="Exception">What a callback threw on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
         {
             return Start(cfg, null, selfNode, version, serializeFastReadsWithReplicates);
@@ -105,76 +103,55 @@ namespace ManagedRSLib
         /// </summary>
         /// <returns>False when the files do not allow it, or the machine runs.</returns>
         /// <exception cref="ArgumentException">The directory is null or empty.</exception>
-        /// <exception cref="Exception">What LoadState threw.</exception>
+        /// <exception cref="Exception">What a callback threw on this thread.</exception>
         public bool Replay(string directory, ulong maxSeqNo)
         {
             if (string.IsNullOrEmpty(directory))
             {
                 throw new ArgumentException("A directory is needed", "directory");
             }
-            CheckMayStart();
-            lock (lifeGate)
-            {
-                if (native == null)
-                {
-                    native = Create();
-                }
-                var machine = native;
-                return Run(machine, () =>
-                {
-                    fixed (byte* path = Utf8.Bytes(directory))
-                    {
-                        return NativeMethods.rsl_machine_replay(machine, path, maxSeqNo);
-                    }
-                });
-            }
+            NativeLibrary.Load();
+            return ReplayLoaded(directory, maxSeqNo);
         }
 
         /// <summary>
         /// Ends the machine: chosen decrees finish, what waits is aborted, ShutDown is called, threads end and ports close.
-        /// Waits for all that, except inside a callback, where it only begins. Initialize may follow.
+        /// Waits for all that, except inside a callback of this machine, where it only begins. Without effect when the machine
+        /// does not run, or another thread unloads it. Initialize may follow.
         /// </summary>
-        /// <exception cref="ApplicationException">It was never initialised, or is unloaded already.</exception>
+        /// <exception cref="ApplicationException">It was never initialised, or is disposed.</exception>
+        /// <exception cref="Exception">What a callback threw on this thread; the machine has ended all the same.</exception>
         public void UnloadThisOne()
         {
-            var machine = Native();
-            if (Thunks.InsideCallback)
-            {
-                NativeMethods.rsl_machine_unload(machine);
-                return;
-            }
-            lock (lifeGate)
-            {
-                UnloadNative(machine);
-            }
-        }
-
-        internal static ManagedRSLStateMachine[] RunningMachines()
-        {
-            lock (Running)
-            {
-                return Running.ToArray();
-            }
-        }
-
-        /// <summary>The native machine, if it was initialised and not unloaded.</summary>
-        internal MachineHandle Native()
-        {
-            var machine = native;
-            if (!initialized || machine == null)
+            var current = life;
+            if (current == null)
             {
                 throw new ApplicationException(NotInitialized);
             }
-            return machine;
+            current.Unload();
         }
 
-        /// <summary>The machine has ended: ShutDown was its last callback.</summary>
-        internal void Ended()
+        /// <summary>The native machine, from the start of Initialize or Replay, whatever their result, until an unload.</summary>
+        internal MachineHandle Native()
         {
-            lock (Running)
+            var current = life;
+            if (current == null || current.HasEnded)
             {
-                Running.Remove(this);
+                throw new ApplicationException(NotInitialized);
             }
+            return current.Handle;
+        }
+
+        [MethodImpl(MethodImplOptions.NoInlining)]
+        private bool ReplayLoaded(string directory, ulong maxSeqNo)
+        {
+            return Begin(false, machine =>
+            {
+                fixed (byte* path = Utf8.Bytes(directory))
+                {
+                    return NativeMethods.rsl_machine_replay(machine, path, maxSeqNo);
+                }
+            });
         }
 
         private bool Start(ManagedRSLConfigParam cfg, ManagedRSLMemberSet members, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serialize)
@@ -183,37 +160,20 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException(cfg == null ? "cfg" : "selfNode");
             }
-            CheckMayStart();
-            lock (lifeGate)
-            {
-                if (native == null)
-                {
-                    native = Create();
-                }
-                if (NativeMethods.rsl_machine_is_running(native) != 0)
-                {
-                    return false;
-                }
-                return StartNative(native, cfg, members, selfNode, version, serialize);
-            }
-        }
-
-        private bool StartNative(MachineHandle machine, ManagedRSLConfigParam cfg, ManagedRSLMemberSet members, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serialize)
-        {
+            // A configuration exists, so the library is loaded.
             byte[] directory;
             var config = cfg.Copy(out directory);
             config.flags |= ManagedRSLExtensions.ConfigFlags;
             config.checkpoint_rate_mb = ManagedRSLExtensions.CheckpointRateMB;
             config.majority_timeout_sec = ManagedRSLExtensions.MajorityTimeoutSec;
             config.disk_hang_limit_sec = ManagedRSLExtensions.DiskHangLimitSec;
-            Thunks.InstallExitPolicy();
             // An array, because a lambda cannot take the address of a variable that it shares.
             var self = new rsl_node[1];
             fixed (rsl_node* node = self)
             {
                 selfNode.Fill(node);
             }
-            return Run(machine, () =>
+            return Begin(true, machine =>
             {
                 fixed (byte* path = directory)
                 fixed (rsl_node* node = self)
@@ -231,146 +191,27 @@ namespace ManagedRSLib
             });
         }
 
-        private void CheckMayStart()
+        /// <summary>Begins a new life, unless the last one still runs.</summary>
+        private bool Begin(bool keepsRunning, Func<MachineHandle, int> restore)
         {
-            NativeLibrary.Load();
-            if (disposed)
-            {
-                throw new ObjectDisposedException(GetType().Name);
-            }
-            if (Thunks.InsideCallback)
-            {
-                throw new InvalidOperationException("A machine cannot be initialised inside a callback");
-            }
-        }
-
-        /// <summary>Runs what restores the state on this thread; what LoadState throws goes to the caller.</summary>
-        private bool Run(MachineHandle machine, Func<int> restore)
-        {
-            loadFailure = null;
-            initializing = Thread.CurrentThread;
-            initialized = true;
-            lock (Running)
-            {
-                Running.Add(this);
-            }
-            var status = Abi.RSL_E_STATE;
-            try
-            {
-                status = restore();
-            }
-            finally
-            {
-                initializing = null;
-                if (status != Abi.RSL_OK)
-                {
-                    initialized = false;
-                    Ended();
-                }
-            }
-            var failure = loadFailure;
-            if (failure != null)
-            {
-                // A first start continues without a state [HARD-573]; only the exception is reported here.
-                UnloadNative(machine);
-                loadFailure = null;
-                throw failure;
-            }
-            return status == Abi.RSL_OK;
-        }
-
-        [MethodImpl(MethodImplOptions.NoInlining)]
-        private MachineHandle Create()
-        {
-            // Weak: the list of running machines is what keeps one alive.
-            var context = GCHandle.Alloc(this, GCHandleType.WeakTrackResurrection);
-            var callbacks = Thunks.Table();
-            MachineHandle machine;
-            var status = NativeMethods.rsl_machine_create(&callbacks, GCHandle.ToIntPtr(context), out machine);
-            machine.Own(context);
-            Status.Check(status);
-            return machine;
-        }
-
-        private void UnloadNative(MachineHandle machine)
-        {
-            Status.Check(NativeMethods.rsl_machine_unload(machine));
-            initialized = false;
-            Ended();
-            // Native code waits for its part of the threads; this is for the managed rest of them.
-            while (Thread.VolatileRead(ref threads) != 0)
-            {
-                Thread.Sleep(1);
-            }
-        }
-
-        /// <summary>Runs a native thread body on a managed thread of this AppDomain.</summary>
-        internal bool Spawn(IntPtr start, int priority, IntPtr argument)
-        {
-#if NETSTANDARD2_0
-            var body = Marshal.GetDelegateForFunctionPointer<rsl_thread_main>(start);
-#else
-            var body = (rsl_thread_main)Marshal.GetDelegateForFunctionPointer(start, typeof(rsl_thread_main));
-#endif
-            var thread = new Thread(() =>
-            {
-                try
-                {
-                    body(argument);
-                }
-                finally
-                {
-                    Interlocked.Decrement(ref threads);
-                }
-            })
-            {
-                IsBackground = true,
-                Priority = PriorityOf(priority)
-            };
-            Interlocked.Increment(ref threads);
-            try
-            {
-                thread.Start();
-                return true;
-            }
-            catch (Exception)
-            {
-                Interlocked.Decrement(ref threads);
-                return false;
-            }
-        }
-
-        /// <summary>Whether a failure of LoadState belongs to the caller of Initialize, who then gets it.</summary>
-        internal bool KeepLoadFailure(Exception exception)
-        {
-            if (initializing != Thread.CurrentThread)
+            var last = life;
+            if (last != null && last.IsInsideCallback)
             {
                 return false;
             }
-            loadFailure = exception;
-            return true;
-        }
-
-        /// <summary>LoadState has thrown: no callback is delivered any more.</summary>
-        internal bool IsMuted
-        {
-            get { return loadFailure != null; }
-        }
-
-        private static ThreadPriority PriorityOf(int priority)
-        {
-            switch (priority)
+            lock (lifeGate)
             {
-                case 1:
-                    return ThreadPriority.BelowNormal;
-                case 2:
-                    return ThreadPriority.AboveNormal;
-                case 3:
-                    return ThreadPriority.Highest;
-                case 4:
-                    return ThreadPriority.Lowest;
-                default:
-                    return ThreadPriority.Normal;
+                if (life != null)
+                {
+                    if (life.IsRunning)
+                    {
+                        return false;
+                    }
+                    // An unload that a callback began may still hold the ports.
+                    life.End();
+                }
+                var next = life = new Life(this, lifeGate);
+                return next.Restore(() => restore(next.Handle), keepsRunning);
             }
         }
     }

@@ -73,7 +73,7 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException("memberId");
             }
-            if (Utf8.Length(memberId) >= Abi.RSL_MEMBER_ID_SIZE)
+            if (Utf8.Length(Utf8.UpToNul(memberId)) >= Abi.RSL_MEMBER_ID_SIZE)
             {
                 throw new ArgumentException("It may have at most 63 bytes", "memberId");
             }
@@ -98,8 +98,8 @@ namespace ManagedRSLib
             get
             {
                 var machine = Native();
-                // The set may grow between two calls, but not for ever.
-                for (var attempt = 0; attempt < 10; attempt++)
+                // Up to more than a set can have.
+                for (var attempt = 0; attempt < 12; attempt++)
                 {
                     UIntPtr count;
                     var known = new rsl_health[32 << attempt];
@@ -147,7 +147,7 @@ namespace ManagedRSLib
                 {
                     throw new InvalidDataException("The configuration cannot be read");
                 }
-                return Array.ConvertAll(members.MemberArray, member => new ManagedReplicaHealth());
+                return Array.ConvertAll(members.MemberArray, member => new ManagedReplicaHealth { MemberId = "" });
             }
         }
     }

@@ -8,22 +8,17 @@ namespace ManagedRSLib
     public abstract unsafe partial class ManagedRSLStateMachine
     {
         /// <summary>
-        /// Adopts a first member set, sends it to the members and waits for the first primary. Not inside a callback. After a
-        /// timeout, in seconds, the set stays adopted.
+        /// Adopts a first member set, sends it to the members and waits for the first primary. After a timeout, in seconds,
+        /// the set stays adopted; a negative one never ends.
         /// </summary>
-        /// <exception cref="ArgumentOutOfRangeException">The timeout is negative.</exception>
         public RSLResponse Bootstrap(ManagedRSLMemberSet gc_memberSet, int timeout)
         {
             if (gc_memberSet == null)
             {
                 throw new ArgumentNullException("gc_memberSet");
             }
-            if (timeout < 0)
-            {
-                throw new ArgumentOutOfRangeException("timeout");
-            }
             var machine = Native();
-            return Response(gc_memberSet.Lend(view => NativeMethods.rsl_machine_bootstrap(machine, view, (uint)timeout)));
+            return Response(gc_memberSet.Lend(view => NativeMethods.rsl_machine_bootstrap(machine, view, unchecked((uint)timeout))));
         }
 
         /// <summary>
@@ -136,7 +131,7 @@ namespace ManagedRSLib
             {
                 DropUnlessAccepted(status, cookie);
             }
-            return Response(status);
+            return ProposalResponse(status);
         }
 
         /// <summary>
@@ -158,7 +153,7 @@ namespace ManagedRSLib
             return Response(status);
         }
 
-        /// <summary>Another election delay from the next deadline on, in seconds; ignored outside 1..3600.</summary>
+        /// <summary>Another election delay from the next deadline on, in seconds.</summary>
         public void ChangeElectionDelay(uint delayInSecs)
         {
             Tell(NativeMethods.rsl_machine_change_election_delay(Native(), delayInSecs));
@@ -197,13 +192,13 @@ namespace ManagedRSLib
             Tell(NativeMethods.rsl_machine_relinquish_primary(Native()));
         }
 
-        /// <summary>Waits until the machine handles no more messages and timers. For tests; not inside a callback.</summary>
+        /// <summary>Waits until the machine handles no more messages and timers. For tests.</summary>
         public void Pause()
         {
             Tell(NativeMethods.rsl_machine_pause(Native()));
         }
 
-        /// <summary>Ends a pause. Not inside a callback.</summary>
+        /// <summary>Ends a pause.</summary>
         public void Resume()
         {
             Tell(NativeMethods.rsl_machine_resume(Native()));
@@ -230,7 +225,7 @@ namespace ManagedRSLib
             {
                 DropUnlessAccepted(status, given);
             }
-            return Response(status);
+            return ProposalResponse(status);
         }
 
         private static void DropUnlessAccepted(int status, IntPtr cookie)
@@ -249,6 +244,14 @@ namespace ManagedRSLib
                 Native();
             }
             return Status.Response(status);
+        }
+
+        /// <summary>A machine that was replayed, or could not start, does not shut down: it is just no primary.</summary>
+        private RSLResponse ProposalResponse(int status)
+        {
+            var response = Response(status);
+            var current = life;
+            return response == RSLResponse.RSLShuttingDown && current != null && !current.HasStarted ? RSLResponse.RSLNotPrimary : response;
         }
 
         /// <summary>A result without a response: a machine that has ended by itself is told nothing.</summary>

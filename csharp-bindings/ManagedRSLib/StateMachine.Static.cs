@@ -1,28 +1,26 @@
 // The process-wide part of the state machine: starting and ending the library, TLS, notifications.
 using System;
-using System.Collections.Generic;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
-using System.Threading;
 using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
 {
     /// <summary>
     /// A replicated state machine: the application derives from it and implements the callbacks. Callbacks run on managed
-    /// threads, or on the thread that calls Initialize; an exception that leaves one ends the process, except from LoadState.
+    /// threads, or on the thread that calls Initialize, Replay or an unload. An exception that leaves a callback there reaches
+    /// that caller; on any other thread it is unhandled and ends the process.
     /// Unless said otherwise, members may be called from any thread.
     /// </summary>
     public abstract unsafe partial class ManagedRSLStateMachine : IDisposable, IManagedRSLCheckpointCreator
     {
-        /// <summary>Gets what operators must see, on the thread concerned. Must not call the library.</summary>
+        /// <summary>Gets what operators must see, on the thread concerned.</summary>
         public delegate void NotificationsCallbackDelegate(NotificationLevel level, NotificationLogID logID, string title, string message);
 
         private static readonly object ProcessGate = new object();
-        private static Claim claim;
         private static volatile NotificationsCallbackDelegate notifications;
 
-        /// <summary>Who gets notifications; null = nobody. May be set at any time.</summary>
+        /// <summary>Who gets the notifications of this AppDomain; null = nobody. May be set at any time.</summary>
         [AllowNull, MaybeNull]
         public static NotificationsCallbackDelegate NotificationsCallback
         {
@@ -60,7 +58,7 @@ namespace ManagedRSLib
             Start(logPath, thumbPrintA, thumbPrintB, null, null, null, null, false, listen, validateCAChain, checkCertificateRevocation, minidumpEnabled);
             if (listen && !listenOnAllIPs)
             {
-                Notify(NotificationLevel.Warning, "Listening on all addresses, although listenOnAllIPs is false: this form of Init has always done so. ManagedRSLExtensions.HonorListenOnAllIPs makes it count.");
+                LogWarning("Listening on all addresses, although listenOnAllIPs is false: this form of Init has always done so. ManagedRSLExtensions.HonorListenOnAllIPs makes it count.");
             }
         }
 
@@ -99,12 +97,15 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Replaces the subject names and the switch; null, null clears them.</summary>
+        /// <summary>Replaces the subject names and the switch. Two null subjects change nothing; two empty ones clear them.</summary>
         /// <exception cref="InvalidOperationException">They cannot be used; earlier valid settings stay.</exception>
         public static void ReplaceSubjects([AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist)
         {
-            NativeLibrary.Load();
-            SetSubjects(subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist);
+            if (subjectA != null || subjectB != null)
+            {
+                NativeLibrary.Load();
+                SetSubjects(subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist);
+            }
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
@@ -120,18 +121,24 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Replaces the thumbprints, then the subject names.</summary>
+        /// <summary>Replaces the thumbprints, then the subject names. Without any of either it turns TLS off.</summary>
         /// <exception cref="InvalidOperationException">They cannot be used; earlier valid settings stay.</exception>
         public static void ReplaceThumbprintsAndSubjects([AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, [AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist, bool validateCAChain, bool checkCertificateRevocation)
         {
             ReplaceThumbprints(thumbPrintA, thumbPrintB, validateCAChain, checkCertificateRevocation);
+            if (!AsksForTls(thumbPrintA, thumbPrintB, subjectA, subjectB))
+            {
+                // Earlier subjects would keep it on.
+                SetSubjects(null, null, null, null, true);
+            }
             ReplaceSubjects(subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist);
         }
 
         /// <summary>
         /// Unloads every machine of the process and stops the library; Init may follow, also in another AppDomain. Waits until
-        /// no thread of a machine runs managed code any more. Not inside a callback.
+        /// no thread of a machine runs managed code any more; inside a callback, not for that callback's machine.
         /// </summary>
+        /// <exception cref="Exception">What a callback threw on this thread. Its machine has ended; another call ends the rest.</exception>
         public static void Unload()
         {
             NativeLibrary.Load();
@@ -141,17 +148,16 @@ namespace ManagedRSLib
         [MethodImpl(MethodImplOptions.NoInlining)]
         private static void UnloadAll()
         {
-            foreach (var machine in RunningMachines())
+            foreach (var running in Life.Running())
             {
-                machine.UnloadThisOne();
+                running.Unload();
             }
+            // Those of other AppDomains.
             NativeMethods.rsl_unload_all();
-            // What the policy calls may go with this AppDomain.
-            Status.Check(NativeMethods.rsl_set_exit_policy(null));
             NativeMethods.rsl_shutdown();
             lock (ProcessGate)
             {
-                ReleaseClaim();
+                Claim.Release();
             }
         }
 
@@ -166,8 +172,15 @@ namespace ManagedRSLib
         {
             lock (ProcessGate)
             {
-                // Before TLS is touched, so that a refused call changes nothing.
-                TakeClaim();
+                if (!Claim.Take())
+                {
+                    // Legacy sets TLS before it refuses, so a second Init can rotate certificates. It never turns TLS off here. [HARD-616]
+                    if (AsksForTls(thumbPrintA, thumbPrintB, subjectA, subjectB))
+                    {
+                        ReplaceThumbprintsAndSubjects(thumbPrintA, thumbPrintB, subjectA, parentsA, subjectB, parentsB, whitelist, validate, revocation);
+                    }
+                    throw new InvalidOperationException("Another AppDomain has initialized RSL already");
+                }
                 try
                 {
                     ReplaceThumbprintsAndSubjects(thumbPrintA, thumbPrintB, subjectA, parentsA, subjectB, parentsB, whitelist, validate, revocation);
@@ -176,14 +189,13 @@ namespace ManagedRSLib
                         NativeMethods.rsl_enable_listen_on_all_ips();
                     }
                     NativeMethods.rsl_set_minidump_enabled(minidump ? 1 : 0);
-                    Thunks.InstallExitPolicy();
                     fixed (byte* path = Utf8.Bytes(NullIfEmpty(logPath)))
                     {
                         var parameters = new rsl_init_params
                         {
                             struct_size = (uint)sizeof(rsl_init_params),
                             log_path = (IntPtr)path,
-                            notify = Thunks.NotifyPointer
+                            notify = Domain.Notify
                         };
                         if (NativeMethods.rsl_init(&parameters) != Abi.RSL_OK)
                         {
@@ -193,37 +205,23 @@ namespace ManagedRSLib
                 }
                 catch
                 {
-                    ReleaseClaim();
+                    Claim.Release();
                     throw;
                 }
             }
         }
 
-        private static void TakeClaim()
+        private static bool AsksForTls(string thumbPrintA, string thumbPrintB, string subjectA, string subjectB)
         {
-            var mine = claim == null ? Claim.Take() : null;
-            if (mine == null)
-            {
-                throw new InvalidOperationException("Another AppDomain has initialized RSL already");
-            }
-            claim = mine;
+            return (NullIfEmpty(thumbPrintA) ?? NullIfEmpty(thumbPrintB) ?? subjectA ?? subjectB) != null;
         }
 
-        private static void ReleaseClaim()
+        [MethodImpl(MethodImplOptions.NoInlining)]
+        private static void LogWarning(string title)
         {
-            if (claim != null)
+            fixed (byte* text = Utf8.Bytes(title))
             {
-                claim.Release();
-                claim = null;
-            }
-        }
-
-        private static void Notify(NotificationLevel level, string title)
-        {
-            var callback = notifications;
-            if (callback != null)
-            {
-                callback(level, NotificationLogID.RSLLib, title, null);
+                NativeMethods.rsl_log((int)NotificationLevel.Warning, text);
             }
         }
 

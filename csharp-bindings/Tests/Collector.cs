@@ -18,6 +18,8 @@ namespace ManagedRSLib.Tests
         }
 
         private static Link heap;
+        // Keeps the machine that was started through the C ABI.
+        private static Life life;
 
         private static void Fill(int count)
         {
@@ -184,10 +186,8 @@ namespace ManagedRSLib.Tests
 
         private static unsafe void StartWithoutSpawn(TestMachine machine, out MachineHandle native)
         {
-            var context = GCHandle.Alloc(machine);
-            var callbacks = Thunks.Table();
-            Expect.Same(Abi.RSL_OK, NativeMethods.rsl_machine_create(&callbacks, GCHandle.ToIntPtr(context), out native), "create");
-            native.Own(context);
+            life = new Life(machine, new object());
+            native = life.Handle;
             byte[] directory;
             var config = TestMachine.Config(machine.Dir).Copy(out directory);
             var handle = native;

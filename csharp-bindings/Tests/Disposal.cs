@@ -9,7 +9,7 @@ namespace ManagedRSLib.Tests
     {
         private static readonly byte[] Request = { 1 };
 
-        /// <summary>Disposes within a limit, twice; then the machine refuses to work and to start.</summary>
+        /// <summary>Disposes within a limit, twice; then the machine refuses to work.</summary>
         private static void Dispose(TestMachine machine, string state)
         {
             Exception failure = null;
@@ -29,8 +29,6 @@ namespace ManagedRSLib.Tests
             Expect.True(thread.Join(TimeSpan.FromSeconds(30)), state + ": Dispose does not return");
             Expect.True(failure == null, state + ": " + failure);
             Expect.Throws<ApplicationException>(() => machine.GetCurrentSequenceNumber(), state);
-            Expect.Throws<ObjectDisposedException>(() => machine.Start(), state);
-            Expect.Throws<ObjectDisposedException>(() => machine.Replay(machine.Dir, 1), state);
         }
 
         private static void EndsWithShutDown(TestMachine machine, string state)
@@ -52,6 +50,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-4] [HARD-621] A machine that was never started, could not start, was replayed, was unloaded.
         [Test]
+        [SideBySide]
         public static void OfAMachineThatDoesNotRun()
         {
             Dispose(new TestMachine(), "new");
@@ -74,6 +73,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-4] [NET-40] [HARD-621] A machine that waits to be bootstrapped, for a majority, leads, is paused, works, saves.
         [Test]
+        [SideBySide]
         public static void OfAMachineThatRuns()
         {
             var empty = new TestMachine();
@@ -114,8 +114,9 @@ namespace ManagedRSLib.Tests
             EndsWithShutDown(saving, "saves");
         }
 
-        // [NET-40] From two threads at once; while Initialize loads the state; inside a callback it is refused.
+        // [NET-40] From two threads at once; while Initialize loads the state; inside its own callback it only begins.
         [Test]
+        [SideBySide]
         public static void AtOddMoments()
         {
             var machine = new TestMachine().Lead();
@@ -141,23 +142,23 @@ namespace ManagedRSLib.Tests
             Expect.True(starter.Join(30000) && started, "Initialize");
 
             var inside = new TestMachine().Lead();
-            Exception refused = null;
             inside.OnExecute = (request, cookie) =>
             {
-                try
-                {
-                    inside.Dispose();
-                }
-                catch (InvalidOperationException error)
-                {
-                    refused = error;
-                }
+                inside.Dispose();
+                inside.GetCurrentSequenceNumber();
             };
             inside.Execute(Request, new object());
-            Expect.True(refused != null, "Dispose inside a callback");
-            inside.OnExecute = null;
-            inside.Execute(Request, new object());
-            EndsWithShutDown(inside, "after a refused Dispose");
+            Expect.Soon(() => TestMachine.Count(inside.Events, "shut down RSLShuttingDown") == 1, "ShutDown");
+            EndsWithShutDown(inside, "disposed inside its callback");
+
+            var early = new TestMachine();
+            early.OnLoad = stream =>
+            {
+                early.Dispose();
+                return true;
+            };
+            early.Start();
+            Expect.True(early.Events.Last().StartsWith("shut down"), "disposed in LoadState");
         }
     }
 }

@@ -18,6 +18,7 @@ namespace ManagedRSLib.Tests
             using (var machine = new TestMachine())
             {
                 RefusesEverything(machine);
+                Expect.Throws<ApplicationException>(machine.UnloadThisOne, "an unload before Initialize");
                 machine.Lead();
                 machine.UnloadThisOne();
                 RefusesEverything(machine);
@@ -39,7 +40,7 @@ namespace ManagedRSLib.Tests
                 () => machine.GetCurrentSequenceNumber(), () => machine.GetHighestPassedSequenceNumber(),
                 () => machine.GetCurrentPrimary(new ManagedRSLNode()), () => machine.IsAnyRequestPendingExecution(),
                 () => machine.AllowSaveState(true), () => machine.SetVotePayload(1), () => machine.ChangeElectionDelay(1),
-                machine.Pause, machine.Resume, machine.UnloadThisOne, () => machine.GetStatisticsSnapshot(),
+                machine.Pause, machine.Resume, () => machine.GetStatisticsSnapshot(),
                 () => machine.SetAcceptMessages(true), machine.AttemptPromotion, machine.RelinquishPrimaryStatus
             };
             for (var index = 0; index < calls.Length; index++)
@@ -49,7 +50,7 @@ namespace ManagedRSLib.Tests
             }
         }
 
-        // [NET-24] [NET-29] [HARD-623] [HARD-624] Arguments are checked before anything else.
+        // [NET-24] [NET-29] [HARD-624] Arguments are checked before anything else.
         [Test]
         public static void ArgumentsAreChecked()
         {
@@ -67,7 +68,6 @@ namespace ManagedRSLib.Tests
                 Expect.Throws<ArgumentException>(() => machine.GetReplicaHealth(new string('x', 64)), "a long id");
                 Expect.Throws<InvalidDataException>(() => machine.GetReplicaHealth("nobody"), "an unknown member");
                 Expect.Throws<ArgumentNullException>(() => machine.Bootstrap(null, 1), "no set");
-                Expect.Throws<ArgumentOutOfRangeException>(() => machine.Bootstrap(new ManagedRSLMemberSet(), -1), "a negative timeout");
                 Expect.Throws<ArgumentNullException>(() => machine.ChangeConfiguration(null, null), "no set");
 
                 Expect.Throws<ArgumentNullException>(() => machine.ReplicateRequest(null, null), "no request");
@@ -310,6 +310,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-37] With the global flag nobody is asked about messages, and the flag decides.
         [Test]
+        [SideBySide]
         public static void TheGlobalFlagAcceptsWithoutAsking()
         {
             foreach (var global in new[] { false, true })
@@ -454,7 +455,6 @@ namespace ManagedRSLib.Tests
             machine.Dispose();
             Expect.True(machine.Events.Last().StartsWith("shut down"), "ShutDown");
             Expect.Throws<ApplicationException>(() => machine.GetCurrentSequenceNumber(), "after Dispose");
-            Expect.Throws<ObjectDisposedException>(() => machine.Start(), "a start after Dispose");
             machine.Dispose();
             var references = new List<WeakReference>();
             var makers = Enumerable.Range(0, 4).Select(index => new Thread(() => references.Add(StartAndUnload()))).ToList();

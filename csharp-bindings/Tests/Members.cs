@@ -108,9 +108,10 @@ namespace ManagedRSLib.Tests
             }
         }
 
-        // [NET-24] [HARD-623] Bootstrap: three machines in one process with one configuration object, asked on each of them;
+        // [NET-24] Bootstrap: three machines in one process with one configuration object, asked on each of them;
         // and alone among members that are not there.
         [Test]
+        [SideBySide]
         public static void SetsAreBootstrapped()
         {
             var machines = new[] { "one", "two", "three" }.Select(id =>

@@ -47,6 +47,7 @@ namespace ManagedRSLib.Tests
             start.EnvironmentVariables["MONO_DEBUG"] = "no-gdb-backtrace";
             // A child that fails fast cleans nothing up.
             start.EnvironmentVariables["TMPDIR"] = TestMachine.NewDirectory();
+            TestMachine.GivePorts(start);
             Process child;
             lock (Starting)
             {
@@ -87,52 +88,41 @@ namespace ManagedRSLib.Tests
             return printed;
         }
 
-        // [NET-19] [NET-20] [NET-21] [NET-22] [NET-23] [HARD-615] [HARD-616] [HARD-617] [HARD-618]
+        // [NET-19] [NET-20] [NET-21] [NET-22] [NET-23] [HARD-615] [HARD-616] [HARD-618]
         // Every form of Init and Replace, refused and accepted; the claim; notifications.
         [Test]
+        [SideBySide]
         public static void InitClaimsTheProcess()
         {
             Child("init", 0);
         }
 
-        // [NET-34] [HARD-627] An exception in any callback is notified at level Assert with type, message and stack; the
-        // process ends by FailFast. From LoadState it is only one outside of Initialize, which cannot be had here.
+        // [NET-34] [HARD-627] An exception in a callback on a thread of the machine is notified at level Assert with type, message
+        // and stack. Then it is an unhandled exception, and ends the process.
         [Test]
+        [SideBySide]
         public static void ExceptionsEndTheProcess()
         {
             var failures = new List<string>();
-            var left = new Queue<string>(Children.Throwing);
-            ThreadStart next = null;
-            next = () =>
+            Runner.InLanes(2, Children.Throwing, callback =>
             {
-                string callback, printed;
-                lock (left)
-                {
-                    if (left.Count == 0)
-                    {
-                        return;
-                    }
-                    callback = left.Dequeue();
-                }
+                string printed;
                 var code = Run(Assembly.GetExecutingAssembly().Location, "throw " + callback, out printed);
-                var expected = "notified Assert Exception in " + callback + ": System.FormatException: on purpose";
-                if (code == 0 || code == 1 || code == 99 || !(callback == "NotificationsCallback" || printed.Contains(expected)) || !printed.Contains("at ManagedRSLib.Tests."))
+                var expected = new[] { "notified Assert Exception in " + callback + ": System.FormatException: on purpose", "at ManagedRSLib.Tests.", "unhandled FormatException" };
+                if (code == 0 || code == 99 || !expected.All(printed.Contains))
                 {
                     lock (failures)
                     {
                         failures.Add(callback + " ended with " + code + ": " + printed);
                     }
                 }
-                next();
-            };
-            var threads = Enumerable.Range(0, 4).Select(number => new Thread(next) { IsBackground = true }).ToList();
-            threads.ForEach(thread => thread.Start());
-            threads.ForEach(thread => thread.Join());
+            });
             Expect.Same("", string.Join("\n", failures.ToArray()), "callbacks");
         }
 
         // [HARD-626] A cookie that comes back twice, or was never given, takes the fatal path.
         [Test]
+        [SideBySide]
         public static void UnknownCookiesAreFatal()
         {
             var handle = ManagedRSLInterop.Cookie.Give(new object());
@@ -152,6 +142,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-39] [HARD-631] Init, use and Unload in one AppDomain after the other; notifications come to the one that asked.
         [Test]
+        [SideBySide]
         public static void AppDomainsFollowEachOther()
         {
             Child("domains", 0);
@@ -161,6 +152,7 @@ namespace ManagedRSLib.Tests
         // [NET-1] A host that runs shadow copies, as web servers and test runners do, copies assemblies and leaves the native library
         // where it is.
         [Test]
+        [SideBySide]
         public static void ShadowCopiesFindTheLibrary()
         {
             Child("shadow", 0);
@@ -169,6 +161,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-25] Relinquishing ends the process with 0.
         [Test]
+        [SideBySide]
         public static void RelinquishingEndsTheProcess()
         {
             Child("relinquish ends", 0);
@@ -176,6 +169,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-25] A switch, or who is asked, keeps the process: the machine restarts in place.
         [Test]
+        [SideBySide]
         public static void AMachineMayGoOnInPlace()
         {
             Child("relinquish asked", 0);
@@ -185,6 +179,7 @@ namespace ManagedRSLib.Tests
         // [NET-35] The threads of a machine keep no process: neither one whose Main returns nor one that calls Environment.Exit,
         // also inside a callback, or while a callback waits for a lock of the thread that ends the process.
         [Test]
+        [SideBySide]
         public static void AProcessEndsAlthoughAMachineRuns()
         {
             foreach (var way in new[] { "return", "exit", "callback", "locked" })
@@ -196,6 +191,7 @@ namespace ManagedRSLib.Tests
 
         // [NET-1] A native library that is missing, or has another interface, is named.
         [Test]
+        [SideBySide]
         public static void ALibraryThatDoesNotFitIsRefused()
         {
             var directory = TestMachine.NewDirectory();
@@ -253,6 +249,7 @@ namespace ManagedRSLib.Tests
 #endif
                 case "relinquish": return Relinquish(words[1]);
                 case "end": return End(words[1]);
+                case "ends": return Ends.Child.Run(words[1]);
                 case "library": return Library();
                 default: throw new AssertionException(words[0]);
             }
@@ -270,10 +267,10 @@ namespace ManagedRSLib.Tests
             };
             var tls = Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.Init(null, "no thumbprint", null, false, true, true), "bad thumbprints");
             Expect.Same("Couldn't set up thumbprints", tls.Message, "its message");
-            var subject = Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.Init(null, null, null, "a", null, null, null, false, false, true, true), "bad subjects");
+            var subject = Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.Init(null, null, null, "a", "no thumbprint", null, null, false, false, true, true), "bad subjects");
             Expect.Same("Couldn't set up subjects", subject.Message, "its message");
             Expect.Same("Couldn't set up thumbprints", Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.ReplaceThumbprints("x", null, true, true), "thumbprints").Message, "its message");
-            Expect.Same("Couldn't set up subjects", Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.ReplaceSubjects("x", null, null, null, true), "subjects").Message, "its message");
+            Expect.Same("Couldn't set up subjects", Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.ReplaceSubjects("x", "no thumbprint", null, null, true), "subjects").Message, "its message");
             Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.ReplaceThumbprintsAndSubjects("x", null, null, null, null, null, false, true, true), "both");
 
             // Refused settings leave no claim, but no machine starts in plaintext either.
@@ -283,8 +280,12 @@ namespace ManagedRSLib.Tests
             }
             ManagedRSLStateMachine.ReplaceThumbprintsAndSubjects(null, "", null, null, null, null, false, true, true);
 
-            ManagedRSLStateMachine.Init("", "", null, false, true, true, false);
-            Expect.True(notes.Any(note => note.StartsWith("Warning") && note.Contains("listenOnAllIPs is false")), "no warning: " + string.Join("; ", notes.ToArray()));
+            const string Warning = "listenOnAllIPs is false";
+            Func<string, string> logged = directory => string.Concat(Directory.GetFiles(Path.Combine(directory, "Logs")).Select(File.ReadAllText));
+            var warned = TestMachine.NewDirectory();
+            notes.Clear();
+            ManagedRSLStateMachine.Init(warned, "", null, false, true, true, false);
+            Expect.Same("", string.Join("; ", notes), "notifications of Init");
             var second = Expect.Throws<InvalidOperationException>(() => ManagedRSLStateMachine.Init(null), "a second Init");
             Expect.Same("Another AppDomain has initialized RSL already", second.Message, "its message");
             var started = new TestMachine().Lead();
@@ -292,11 +293,10 @@ namespace ManagedRSLib.Tests
             Expect.True(started.Events.Last().StartsWith("shut down"), "Unload unloads every machine");
             ManagedRSLStateMachine.Unload();
 
+            Expect.True(logged(warned).Contains(Warning), "no warning");
             ManagedRSLExtensions.HonorListenOnAllIPs = true;
-            notes.Clear();
             var logs = TestMachine.NewDirectory();
             ManagedRSLStateMachine.Init(logs, null, null, false, true, true);
-            Expect.Same(0, notes.Count, "warnings with the switch");
             using (var machine = new TestMachine())
             {
                 var config = TestMachine.Config(machine.Dir);
@@ -308,6 +308,7 @@ namespace ManagedRSLib.Tests
             }
             Expect.True(Directory.GetFiles(Path.Combine(logs, "Logs"), "*.log").Length > 0, "no log file");
             ManagedRSLStateMachine.Unload();
+            Expect.True(!logged(logs).Contains(Warning), "a warning with the switch");
             ManagedRSLStateMachine.Init(null, true);
             ManagedRSLStateMachine.Unload();
             Expect.Throws<Exception>(() => ManagedRSLStateMachine.Init("/dev/null"), "a log path that cannot be");
@@ -320,22 +321,17 @@ namespace ManagedRSLib.Tests
         {
             "ExecuteReplicatedRequest", "ExecuteFastReadRequest", "AbortRequest", "TrySaveState", "StateSaved", "StateCopied",
             "NotifyStatus", "NotifyPrimaryRecovered", "NotifyConfigurationChanged", "CanBecomePrimary",
-            "AcceptMessageFromReplica", "ShutDown", "NotificationsCallback"
+            "AcceptMessageFromReplica"
         };
 
         private static int Throw(string callback)
         {
             ManagedRSLStateMachine.NotificationsCallback = (level, log, title, message) => Console.WriteLine("notified " + level + " " + title);
             ManagedRSLStateMachine.Init(null);
+            AppDomain.CurrentDomain.UnhandledException += (sender, arguments) => Console.WriteLine("unhandled " + arguments.ExceptionObject.GetType().Name);
             var machine = new TestMachine { ThrowsIn = callback };
             var second = new TestMachine();
             second.Node.MemberId = "two";
-            if (callback == "NotificationsCallback")
-            {
-                ManagedRSLStateMachine.NotificationsCallback = (level, log, title, message) => { throw new FormatException("on purpose"); };
-                machine.Initialize(new ManagedRSLConfigParam { MaxLogs = 0 }, machine.Node, TestMachine.Newest, false);
-                return 99;
-            }
             if (callback == "AcceptMessageFromReplica")
             {
                 // Either may become primary; the other one is asked.
@@ -347,20 +343,17 @@ namespace ManagedRSLib.Tests
                 Thread.Sleep(60000);
                 return 99;
             }
-            machine.Start();
+            var config = TestMachine.Config(machine.Dir);
+            config.FastReadSeqThreshold = 1000;
+            machine.Initialize(config, new[] { machine.Node }, machine.Node, TestMachine.Newest, false);
             Expect.Soon(() => machine.IsRecovered, "primary");
+            // A read of the future expires, and is aborted.
+            machine.FastReadRequest(1000, new byte[] { 1 }, 0, 1, null, 1);
             machine.FastReadRequest(0, new byte[] { 1 }, null);
             machine.ReplicateRequest(new[] { (byte)'S' }, null);
             machine.ChangeConfiguration(new ManagedRSLMemberSet(new[] { machine.Node }, null, 0, 0), null);
             machine.CopyStateFromReplica(null);
-            // All other callbacks come by themselves, and end it.
-            Thread.Sleep(callback == "AbortRequest" || callback == "ShutDown" ? 3000 : 60000);
-            machine.OnExecute = (request, cookie) => Thread.Sleep(500);
-            for (var count = 0; count < 20; count++)
-            {
-                machine.ReplicateRequestExclusiveVote(new byte[] { 1 }, null);
-            }
-            machine.UnloadThisOne();
+            Thread.Sleep(60000);
             return 99;
         }
 

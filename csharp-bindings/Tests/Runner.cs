@@ -14,6 +14,12 @@ namespace ManagedRSLib.Tests
     {
     }
 
+    /// <summary>The case changes no switch of the process and measures nothing, so it runs beside others of its kind.</summary>
+    [AttributeUsage(AttributeTargets.Method)]
+    internal sealed class SideBySideAttribute : Attribute
+    {
+    }
+
     internal sealed class AssertionException : Exception
     {
         public AssertionException(string message)
@@ -26,6 +32,9 @@ namespace ManagedRSLib.Tests
     {
         /// <summary>Longest time of a case; then the whole run fails.</summary>
         private static readonly TimeSpan Patience = TimeSpan.FromSeconds(240);
+
+        /// <summary>Cases that run at once; they mostly wait.</summary>
+        private const int Lanes = 8;
 
         private static int Main(string[] words)
         {
@@ -41,21 +50,27 @@ namespace ManagedRSLib.Tests
                 .SelectMany(type => type.GetMethods(BindingFlags.Static | BindingFlags.Public | BindingFlags.NonPublic))
                 .Where(method => method.IsDefined(typeof(TestAttribute), false))
                 .Where(method => words.Length == 0 || words.Any(word => Name(method).Contains(word)));
-            var watch = Stopwatch.StartNew();
-            foreach (var test in cases)
+            var kinds = cases.ToLookup(test => test.IsDefined(typeof(SideBySideAttribute), false));
+            foreach (var sideBySide in new[] { false, true })
             {
-                var start = watch.Elapsed;
-                var why = Run(test);
-                Console.WriteLine("test {0} ... {1} ({2:0.0} s)", Name(test), why == null ? "ok" : "FAILED", (watch.Elapsed - start).TotalSeconds);
-                if (why == null)
+                InLanes(sideBySide ? Lanes : 1, kinds[sideBySide], test =>
                 {
-                    passed++;
-                }
-                else
-                {
-                    failed.Add(Name(test));
-                    Console.WriteLine(why);
-                }
+                    var watch = Stopwatch.StartNew();
+                    var why = Run(test);
+                    lock (failed)
+                    {
+                        Console.WriteLine("test {0} ... {1} ({2:0.0} s)", Name(test), why == null ? "ok" : "FAILED", watch.Elapsed.TotalSeconds);
+                        if (why == null)
+                        {
+                            passed++;
+                        }
+                        else
+                        {
+                            failed.Add(Name(test));
+                            Console.WriteLine(why);
+                        }
+                    }
+                });
             }
             foreach (var name in failed)
             {
@@ -68,6 +83,22 @@ namespace ManagedRSLib.Tests
             // A case that hangs must not keep the process.
             Environment.Exit(failed.Count == 0 && passed > 0 ? 0 : 1);
             return 0;
+        }
+
+        /// <summary>Does the work for every item, on so many threads.</summary>
+        internal static void InLanes<T>(int lanes, IEnumerable<T> items, Action<T> work)
+        {
+            var all = items.ToArray();
+            var taken = -1;
+            var threads = Enumerable.Range(0, lanes).Select(lane => new Thread(() =>
+            {
+                for (int next; (next = Interlocked.Increment(ref taken)) < all.Length;)
+                {
+                    work(all[next]);
+                }
+            }) { IsBackground = true }).ToList();
+            threads.ForEach(thread => thread.Start());
+            threads.ForEach(thread => thread.Join());
         }
 
         private static string Name(MethodInfo test)
@@ -139,10 +170,20 @@ namespace ManagedRSLib.Tests
         /// <summary>Waits for a condition that has to come.</summary>
         public static void Soon(Func<bool> condition, string what)
         {
+            True(Within(condition), "waited in vain: " + what);
+        }
+
+        /// <summary>As <see cref="Soon"/>, for where nothing may be thrown: whether it has come.</summary>
+        public static bool Within(Func<bool> condition)
+        {
             for (var watch = Stopwatch.StartNew(); !condition(); Thread.Sleep(5))
             {
-                True(watch.Elapsed < TimeSpan.FromSeconds(90), "waited in vain: " + what);
+                if (watch.Elapsed > TimeSpan.FromSeconds(90))
+                {
+                    return false;
+                }
             }
+            return true;
         }
     }
 }

@@ -79,7 +79,10 @@ namespace ManagedRSLib.Tests
                     Expect.Throws<ArgumentOutOfRangeException>(() => stream.Read(buffer, -1, 1), "a negative offset");
                     Expect.Throws<ArgumentOutOfRangeException>(() => stream.Read(buffer, 0, -1), "a negative count");
                     Expect.Throws<ArgumentException>(() => stream.Read(buffer, buffer.Length, 1), "past the array");
-                    Expect.Throws<ArgumentException>(() => stream.Read(buffer, 2, int.MaxValue), "a sum that overflows");
+                    stream.Position = length - 10;
+                    Expect.Same(4, stream.Read(new byte[6], 2, int.MaxValue), "more than the array takes");
+                    Expect.Same(6, stream.Read(new byte[10], 4, 10), "a count beyond the array, of which the rest fits");
+                    Expect.Same(5L, stream.Seek(5, (SeekOrigin)9), "an unknown origin");
                     Expect.Throws<NotSupportedException>(() => stream.Write(buffer, 0, 1), "Write");
                     Expect.Throws<NotSupportedException>(() => stream.WriteByte(1), "WriteByte");
                     Expect.Throws<NotSupportedException>(() => stream.SetLength(1), "SetLength");
@@ -88,7 +91,7 @@ namespace ManagedRSLib.Tests
             });
         }
 
-        // [NET-14] [HARD-611] [HARD-613] What cannot be opened, damaged blocks, closed streams.
+        // [NET-14] [HARD-611] [NET-17] What cannot be opened, damaged blocks, closed streams.
         [Test]
         public static void FailuresAreExceptions()
         {
@@ -97,7 +100,7 @@ namespace ManagedRSLib.Tests
                 Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(file, false), "a writer with two parameters");
                 Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(null, true), "no name");
                 var error = Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(file + "x", true), "no such file");
-                Expect.True(error.Message.StartsWith("Can not open given file"), error.Message);
+                Expect.True(error.Message == "Can not open given file", error.Message);
                 Expect.Same(unchecked((int)0x80070017), System.Runtime.InteropServices.Marshal.GetHRForException(error.InnerException), "HResult");
 
                 var copy = file + ".damaged";
@@ -124,13 +127,14 @@ namespace ManagedRSLib.Tests
                 }
 
                 var closed = new ManagedRSLCheckpointStream(file, true);
+                closed.Position = 7;
                 closed.Close();
                 closed.Close();
                 Expect.True(!closed.CanRead && !closed.CanWrite && !closed.CanSeek, "abilities after Close");
-                Expect.Throws<ObjectDisposedException>(() => closed.ReadByte(), "ReadByte after Close");
-                Expect.Throws<ObjectDisposedException>(() => closed.Length.ToString(), "Length after Close");
-                Expect.Throws<ObjectDisposedException>(() => closed.Position = 0, "Position after Close");
-                Expect.Throws<ObjectDisposedException>(() => closed.Write(new byte[1], 0, 1), "Write after Close");
+                Expect.Throws<NotSupportedException>(() => closed.ReadByte(), "ReadByte after Close");
+                Expect.True(closed.Position == 7 && closed.Length == 7 && closed.FileName == null, "properties after Close");
+                Expect.Throws<NotSupportedException>(() => closed.Position = 0, "Position after Close");
+                Expect.Throws<NotSupportedException>(() => closed.Write(new byte[1], 0, 1), "Write after Close");
             });
         }
 
@@ -172,7 +176,7 @@ namespace ManagedRSLib.Tests
                 var late = new ManagedRSLCheckpointStream(file + ".late", false, early);
                 late.WriteByte(1);
                 early.Close();
-                Expect.Throws<IOException>(() => late.Close(), "a source that was closed first");
+                Expect.Throws<ArgumentException>(() => late.Close(), "a source that was closed first");
                 Expect.True(!File.Exists(file + ".late"), "the incomplete file is still there");
                 Expect.Throws<ArgumentException>(() => new ManagedRSLCheckpointStream(copy, false, early), "a closed source");
             });
@@ -195,11 +199,11 @@ namespace ManagedRSLib.Tests
                     {
                         text.Write("written through a closed StreamWriter");
                     }
-                    Expect.Throws<ObjectDisposedException>(() => stream.WriteByte(1), "a write after Close");
+                    Expect.Throws<NotSupportedException>(() => stream.WriteByte(1), "a write after Close");
                 };
                 var file = machine.Lead().Checkpoint();
                 Expect.True(!writer.CanWrite, "the writer after its callback");
-                Expect.Throws<ObjectDisposedException>(() => writer.Write(new byte[1], 0, 1), "a kept writer");
+                Expect.Throws<NotSupportedException>(() => writer.Write(new byte[1], 0, 1), "a closed writer");
                 machine.UnloadThisOne();
 
                 string loaded = null;

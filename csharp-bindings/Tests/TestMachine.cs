@@ -51,7 +51,15 @@ namespace ManagedRSLib.Tests
         // Pairs of ports below those that the system hands out, which a connection may take at any time; a place of its own
         // for each process, and never the same pair again soon.
         private const int FirstPort = 30002, PortPairs = 1380;
-        private static int usedPairs = Process.GetCurrentProcess().Id * 41;
+        private const string PairsVariable = "RSL_TEST_USED_PAIRS";
+        private static int usedPairs = int.Parse(Environment.GetEnvironmentVariable(PairsVariable) ?? (Process.GetCurrentProcess().Id * 41).ToString());
+
+        /// <summary>Sets ports aside for a child, which runs beside other tests.</summary>
+        public static void GivePorts(ProcessStartInfo child)
+        {
+            const int Pairs = 12;
+            child.EnvironmentVariables[PairsVariable] = (Interlocked.Add(ref usedPairs, Pairs) - Pairs).ToString();
+        }
 
         public static ManagedRSLNode NewNode()
         {
@@ -279,7 +287,6 @@ namespace ManagedRSLib.Tests
 
         public override void ShutDown(RSLResponse status)
         {
-            MayThrow("ShutDown");
             Note("shut down " + status);
         }
 

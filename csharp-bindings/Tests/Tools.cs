@@ -36,7 +36,7 @@ namespace ManagedRSLib.Tests
             return string.Join(",", set.MemberArray.Select(node => node.MemberId).ToArray());
         }
 
-        // [NET-18] Checkpoints are written, found, given other members, brought to other versions; null is refused everywhere.
+        // [NET-18] [HARD-613] Checkpoints are written, found, given other members, brought to other versions; null is refused everywhere.
         [Test]
         public static void CheckpointsAreWrittenAndChanged()
         {

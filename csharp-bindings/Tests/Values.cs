@@ -12,7 +12,7 @@ namespace ManagedRSLib.Tests
             return new ManagedRSLNode { MemberId = id, HostName = "host", Ip = IPAddress.Parse("10.0.0.7"), RslPort = 7, RslLearnPort = 9 };
         }
 
-        // [NET-6] [HARD-601] [HARD-602] A new node is empty; text is UTF-8 and has to fit; what is refused changes nothing.
+        // [NET-6] [HARD-601] [HARD-602] A new node is empty; text is UTF-8 and has to fit; what does not is cut.
         [Test]
         public static unsafe void NodesTakeWhatFits()
         {
@@ -32,9 +32,12 @@ namespace ManagedRSLib.Tests
 
             node.MemberId = new string('a', 63);
             Expect.Throws<ArgumentException>(() => node.MemberId = new string('b', 64), "64 bytes");
-            Expect.Throws<ArgumentException>(() => node.MemberId = new string('\u00e9', 32), "64 bytes of 32 letters");
+            Expect.Same(new string('b', 63), node.MemberId, "what fits");
+            Expect.Throws<ArgumentException>(() => node.MemberId = new string('\u00e9', 30) + "\U0001F600", "64 bytes of 31 characters");
+            Expect.Same(new string('\u00e9', 30), node.MemberId, "whole characters");
+            node.MemberId = "padded".PadRight(100, '\0');
             Expect.Throws<ArgumentNullException>(() => node.MemberId = null, "no id");
-            Expect.Same(new string('a', 63), node.MemberId, "the id after refusals");
+            Expect.Same("padded", node.MemberId, "the id up to its NUL");
             node.HostName = new string('h', 255);
             Expect.Throws<ArgumentException>(() => node.HostName = new string('h', 256), "256 bytes");
             Expect.Throws<ArgumentNullException>(() => node.HostName = null, "no host name");

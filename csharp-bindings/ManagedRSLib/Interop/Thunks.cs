@@ -1,6 +1,7 @@
 // What native code calls: one static delegate per callback, rooted for the life of the AppDomain. No exception leaves here.
 using System;
 using System.Runtime.InteropServices;
+using System.Threading;
 
 namespace ManagedRSLib.ManagedRSLInterop
 {
@@ -25,18 +26,9 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static readonly rsl_notify_fn NotifyThunk = Notify;
         private static readonly rsl_exit_policy_on_exit ExitThunk = Exit;
 
-        [ThreadStatic]
-        private static int depth;
-
         // What a callback threw, on its way through the library's fatal path.
         [ThreadStatic]
         private static Exception fatal;
-
-        /// <summary>Whether this thread runs a callback.</summary>
-        internal static bool InsideCallback
-        {
-            get { return depth > 0; }
-        }
 
         internal static IntPtr NotifyPointer
         {
@@ -76,30 +68,58 @@ namespace ManagedRSLib.ManagedRSLInterop
             };
         }
 
-        /// <summary>Asks to be asked before the library ends the process.</summary>
-        internal static void InstallExitPolicy()
+        internal static rsl_exit_policy ExitPolicy(IntPtr context)
         {
-            var policy = new rsl_exit_policy
+            return new rsl_exit_policy
             {
                 struct_size = (uint)sizeof(rsl_exit_policy),
+                ctx = context,
                 on_exit = Pointer(ExitThunk)
             };
-            ManagedRSLInterop.Status.Check(NativeMethods.rsl_set_exit_policy(&policy));
         }
 
-        /// <summary>
-        /// Reports an exception that left a callback - log entry at level Assert, notification - and ends the process.
-        /// </summary>
-        internal static void Fatal(string callback, Exception exception)
+        /// <summary>An exception has left a callback: it goes to the caller on this thread, or ends the process. [NET-34]</summary>
+        private static void Failed(Life life, string callback, Exception exception)
+        {
+            if (!life.KeepForCaller(exception))
+            {
+                Fatal(callback, exception);
+            }
+        }
+
+        /// <summary>Reports an exception - log entry at level Assert, notification - and ends the process.</summary>
+        private static void Fatal(string callback, Exception exception)
         {
             var text = "Exception in " + callback + ": " + exception;
             fatal = exception;
+            // Only now, because the policy of the process would outlive this AppDomain.
+            var policy = ExitPolicy(IntPtr.Zero);
+            NativeMethods.rsl_set_exit_policy(&policy);
             fixed (byte* what = Utf8.Bytes(text.Replace('\0', ' ')))
             {
                 NativeMethods.rsl_fatal(what);
             }
             // Not reached: the exit policy below ends the process.
             Environment.FailFast(text, exception);
+        }
+
+        /// <summary>
+        /// Makes it an unhandled exception, as in legacy, so that AppDomain.UnhandledException is raised. That takes a thread
+        /// without native frames.
+        /// </summary>
+        private static void EndWith(Exception exception)
+        {
+            try
+            {
+                var thread = new Thread(() => Call.Rethrow(exception)) { IsBackground = true };
+                thread.Start();
+                thread.Join();
+            }
+            finally
+            {
+                // A host may ignore unhandled exceptions, but the state of the machine is unknown.
+                Environment.FailFast("Exception in a callback of RSL: " + exception, exception);
+            }
         }
 
         /// <summary>What native code calls to run a delegate, which has to stay rooted.</summary>
@@ -113,49 +133,62 @@ namespace ManagedRSLib.ManagedRSLInterop
 #endif
         }
 
-        /// <summary>The machine; null when nothing is delivered to it any more: its LoadState has thrown, or the process ends.</summary>
-        private static ManagedRSLStateMachine Listening(IntPtr context)
+        /// <summary>Runs a callback's body, unless the application gets no more callbacks.</summary>
+        private static int Run(IntPtr context, string callback, Func<ManagedRSLStateMachine, int> body)
         {
-            var machine = (ManagedRSLStateMachine)GCHandle.FromIntPtr(context).Target;
-            return machine == null || machine.IsMuted || ProcessEnd.HasBegun ? null : machine;
-        }
-
-        /// <summary>Runs a callback's body.</summary>
-        private static T Run<T>(IntPtr context, string callback, T otherwise, Func<ManagedRSLStateMachine, T> body)
-        {
-            depth++;
+            var life = Life.Enter(context);
             try
             {
-                var machine = Listening(context);
-                return machine == null ? otherwise : body(machine);
+                return life.IsMuted ? 0 : body(life.Machine);
             }
             catch (Exception exception)
             {
-                Fatal(callback, exception);
-                return otherwise;
+                Failed(life, callback, exception);
+                return 0;
             }
             finally
             {
-                depth--;
+                Life.Leave();
+            }
+        }
+
+        /// <summary>As <see cref="Run"/>, for a callback that returns a cookie: that is released in any case.</summary>
+        private static void Return(IntPtr context, string callback, IntPtr cookie, int why, Action<ManagedRSLStateMachine, object> body)
+        {
+            var life = Life.Enter(context);
+            try
+            {
+                using (var given = new Cookie(cookie))
+                {
+                    var call = given.Value as IAwaitedCall;
+                    if (call != null)
+                    {
+                        call.Aborted((RSLResponse)why);
+                    }
+                    else if (!life.IsMuted)
+                    {
+                        body(life.Machine, given.Value);
+                    }
+                }
+            }
+            catch (Exception exception)
+            {
+                Failed(life, callback, exception);
+            }
+            finally
+            {
+                Life.Leave();
             }
         }
 
         private static int LoadState(IntPtr context, IntPtr reader)
         {
-            return Run(context, "LoadState", 0, machine =>
+            return Run(context, "LoadState", machine =>
             {
                 var stream = reader == IntPtr.Zero ? null : new ManagedRSLCheckpointStream(new ReaderHandle(reader));
                 try
                 {
                     return machine.LoadState(stream) ? 1 : 0;
-                }
-                catch (Exception exception)
-                {
-                    if (!machine.KeepLoadFailure(exception))
-                    {
-                        throw;
-                    }
-                    return 0;
                 }
                 finally
                 {
@@ -171,85 +204,80 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static void Execute(IntPtr context, void* request, UIntPtr length, IntPtr cookie, int* saveState)
         {
             var save = false;
-            depth++;
+            var life = Life.Enter(context);
             try
             {
-                var machine = Listening(context);
-                if (machine != null)
+                using (var given = new Cookie(cookie))
                 {
-                    using (var given = new Cookie(cookie))
+                    var call = given.Value as IAwaitedCall;
+                    if (!life.IsMuted)
                     {
-                        machine.ExecuteReplicatedRequest(Copy(request, (ulong)length), given.Value, ref save);
-                        var call = given.Value as IAwaitedCall;
+                        life.Machine.ExecuteReplicatedRequest(Copy(request, (ulong)length), given.Value, ref save);
                         if (call != null)
                         {
                             call.Executed();
                         }
                     }
+                    else if (call != null)
+                    {
+                        call.Aborted(RSLResponse.RSLShuttingDown);
+                    }
                 }
             }
             catch (Exception exception)
             {
-                Fatal("ExecuteReplicatedRequest", exception);
+                Failed(life, "ExecuteReplicatedRequest", exception);
             }
             finally
             {
-                depth--;
+                Life.Leave();
             }
             *saveState = save ? 1 : 0;
         }
 
         private static void Read(IntPtr context, void* request, UIntPtr length, IntPtr cookie)
         {
-            depth++;
+            var life = Life.Enter(context);
             try
             {
-                var machine = Listening(context);
-                if (machine != null)
+                using (var given = new Cookie(cookie))
                 {
-                    using (var given = new Cookie(cookie))
+                    var call = given.Value as IAwaitedCall;
+                    if (life.IsMuted)
                     {
-                        var call = given.Value as IAwaitedCall;
                         if (call != null)
                         {
-                            call.Executed();
-                            return;
+                            call.Aborted(RSLResponse.RSLShuttingDown);
                         }
-                        machine.ExecuteFastReadRequest(Copy(request, (ulong)length), given.Value);
+                    }
+                    else if (call != null)
+                    {
+                        call.Executed();
+                    }
+                    else
+                    {
+                        life.Machine.ExecuteFastReadRequest(Copy(request, (ulong)length), given.Value);
                     }
                 }
             }
             catch (Exception exception)
             {
-                Fatal("ExecuteFastReadRequest", exception);
+                Failed(life, "ExecuteFastReadRequest", exception);
             }
             finally
             {
-                depth--;
+                Life.Leave();
             }
         }
 
         private static void Abort(IntPtr context, int why, IntPtr cookie)
         {
-            Run(context, "AbortRequest", 0, machine =>
-            {
-                using (var given = new Cookie(cookie))
-                {
-                    var call = given.Value as IAwaitedCall;
-                    if (call != null)
-                    {
-                        call.Aborted((RSLResponse)why);
-                        return 0;
-                    }
-                    machine.AbortRequest((RSLResponse)why, given.Value);
-                }
-                return 0;
-            });
+            Return(context, "AbortRequest", cookie, why, (machine, given) => machine.AbortRequest((RSLResponse)why, given));
         }
 
         private static int Save(IntPtr context, IntPtr writer)
         {
-            return Run(context, "TrySaveState", 0, machine =>
+            return Run(context, "TrySaveState", machine =>
             {
                 var stream = new ManagedRSLCheckpointStream(new WriterHandle(writer));
                 try
@@ -266,7 +294,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static void Saved(IntPtr context, ulong seq, byte* file)
         {
             var name = Utf8.Get(file);
-            Run(context, "StateSaved", 0, machine =>
+            Run(context, "StateSaved", machine =>
             {
                 machine.StateSaved(seq, name);
                 return 0;
@@ -276,19 +304,12 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static void Copied(IntPtr context, ulong seq, byte* file, IntPtr cookie)
         {
             var name = Utf8.Get(file) ?? "";
-            Run(context, "StateCopied", 0, machine =>
-            {
-                using (var given = new Cookie(cookie))
-                {
-                    machine.StateCopied(seq, name, given.Value);
-                }
-                return 0;
-            });
+            Return(context, "StateCopied", cookie, Abi.RSL_OK, (machine, given) => machine.StateCopied(seq, name, given));
         }
 
         private static void StatusChanged(IntPtr context, int isPrimary)
         {
-            Run(context, "NotifyStatus", 0, machine =>
+            Run(context, "NotifyStatus", machine =>
             {
                 machine.NotifyStatus(isPrimary != 0);
                 return 0;
@@ -297,7 +318,7 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void Recovered(IntPtr context)
         {
-            Run(context, "NotifyPrimaryRecovered", 0, machine =>
+            Run(context, "NotifyPrimaryRecovered", machine =>
             {
                 machine.NotifyPrimaryRecovered();
                 return 0;
@@ -306,31 +327,17 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void Changed(IntPtr context, IntPtr cookie)
         {
-            Run(context, "NotifyConfigurationChanged", 0, machine =>
-            {
-                using (var given = new Cookie(cookie))
-                {
-                    machine.NotifyConfigurationChanged(given.Value);
-                }
-                return 0;
-            });
+            Return(context, "NotifyConfigurationChanged", cookie, Abi.RSL_OK, (machine, given) => machine.NotifyConfigurationChanged(given));
         }
 
         private static void AbortChange(IntPtr context, int why, IntPtr cookie)
         {
-            Run(context, "AbortChangeConfiguration", 0, machine =>
-            {
-                using (var given = new Cookie(cookie))
-                {
-                    machine.AbortChangeConfiguration((RSLResponse)why, given.Value);
-                }
-                return 0;
-            });
+            Return(context, "AbortChangeConfiguration", cookie, why, (machine, given) => machine.AbortChangeConfiguration((RSLResponse)why, given));
         }
 
         private static int CanBecome(IntPtr context, IntPtr sink)
         {
-            return Run(context, "CanBecomePrimary", 0, machine =>
+            return Run(context, "CanBecomePrimary", machine =>
             {
                 byte[] data = null;
                 if (!machine.CanBecomePrimary(ref data))
@@ -353,25 +360,24 @@ namespace ManagedRSLib.ManagedRSLInterop
             var bytes = data == null ? null : Copy(data, length);
             var node = new ManagedRSLNode();
             node.Take(from);
-            return Run(context, "AcceptMessageFromReplica", 0, machine => machine.AcceptMessageFromReplica(node, bytes) ? 1 : 0);
+            return Run(context, "AcceptMessageFromReplica", machine => machine.AcceptMessageFromReplica(node, bytes) ? 1 : 0);
         }
 
         private static void ShutDown(IntPtr context, int why)
         {
-            Run(context, "ShutDown", 0, machine =>
+            Run(context, "ShutDown", machine =>
             {
                 machine.ShutDown((RSLResponse)why);
-                machine.Ended();
                 return 0;
             });
+            Life.Of(context).Unroot();
         }
 
         private static int SpawnThread(IntPtr context, IntPtr start, int priority, IntPtr argument)
         {
             try
             {
-                var machine = (ManagedRSLStateMachine)GCHandle.FromIntPtr(context).Target;
-                return machine != null && machine.Spawn(start, priority, argument) ? 0 : 1;
+                return Life.Of(context).Spawn(start, priority, argument) ? 0 : 1;
             }
             catch (Exception exception)
             {
@@ -393,34 +399,34 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (Exception exception)
             {
-                // The fatal path notifies: it must not come back here.
-                ManagedRSLStateMachine.NotificationsCallback = null;
-                if (fatal == null)
+                if (fatal != null)
+                {
+                    // This was the report of another exception, which ends the process.
+                    return;
+                }
+                var call = Call.Innermost;
+                if (call == null)
                 {
                     Fatal("NotificationsCallback", exception);
+                }
+                else
+                {
+                    call.Fail(exception);
                 }
             }
         }
 
         private static int Exit(IntPtr context, IntPtr machine, int reason, int code)
         {
-            if (reason == Abi.RSL_EXIT_REASON_FATAL)
+            if (reason == Abi.RSL_EXIT_REASON_FATAL && fatal != null)
             {
-                if (fatal != null)
-                {
-                    Environment.FailFast("Exception in a callback of RSL: " + fatal, fatal);
-                }
+                EndWith(fatal);
+            }
+            if (reason == Abi.RSL_EXIT_REASON_FATAL || context == IntPtr.Zero)
+            {
                 return 0;
             }
-            try
-            {
-                return ManagedRSLExtensions.MayEndProcess(code) ? 0 : 1;
-            }
-            catch (Exception exception)
-            {
-                Fatal("EndingProcess", exception);
-                return 0;
-            }
+            return Run(context, "EndingProcess", ending => ManagedRSLExtensions.MayEndProcess(code) ? 0 : 1);
         }
 
         /// <summary>A fresh array, which the application may keep.</summary>

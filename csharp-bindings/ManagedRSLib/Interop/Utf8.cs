@@ -13,6 +13,37 @@ namespace ManagedRSLib.ManagedRSLInterop
             return Encoding.UTF8.GetByteCount(text);
         }
 
+        /// <summary>What native code would see of a string.</summary>
+        internal static string UpToNul(string text)
+        {
+            var end = text.IndexOf('\0');
+            return end < 0 ? text : text.Substring(0, end);
+        }
+
+        /// <summary>
+        /// Sets a text as legacy does in a field of <paramref name="size"/> bytes: up to its first NUL, and as much as fits.
+        /// </summary>
+        /// <exception cref="ArgumentNullException">It is null; nothing is set.</exception>
+        /// <exception cref="ArgumentException">Only its beginning fits, and is set.</exception>
+        internal static void Set(ref string field, string value, int size, string name)
+        {
+            if (value == null)
+            {
+                throw new ArgumentNullException(name);
+            }
+            value = UpToNul(value);
+            var fitting = value.Substring(0, Math.Min(value.Length, size - 1));
+            while (Length(fitting) >= size || (fitting.Length < value.Length && char.IsSurrogatePair(value, fitting.Length - 1)))
+            {
+                fitting = fitting.Substring(0, fitting.Length - 1);
+            }
+            field = fitting;
+            if (fitting.Length < value.Length)
+            {
+                throw new ArgumentException("It may have at most " + (size - 1) + " bytes", name);
+            }
+        }
+
         /// <summary>A string as NUL-terminated bytes, to be pinned for a call; null stays null.</summary>
         internal static byte[] Bytes(string text)
         {
