@@ -35,10 +35,13 @@ pub(crate) struct Test {
     pub(crate) name: String,
 }
 
+/// The ids in the tests of this file are input for the parser, and prove no clause.
+const THIS_FILE: &str = "compat-tests/src/xtask/citations.rs";
+
 /// Collects the citations in all test functions of the given Rust and C# files.
 pub(crate) fn collect(sources: &[Source]) -> Result<Citations> {
     let mut citations = Citations::new();
-    for source in sources {
+    for source in sources.iter().filter(|source| source.path != THIS_FILE) {
         let found = if source.path.ends_with(".cs") { in_csharp(source) } else { in_file(source)? };
         for (line, id) in found {
             citations.entry(id).or_default().push(format!("{}:{line}", source.path));
