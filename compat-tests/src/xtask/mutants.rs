@@ -3,19 +3,14 @@
 mod bench;
 mod patch;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use bench::{Bench, Finding, Verdict};
 use patch::{Catcher, Mutant};
 use serde_json::json;
 
 use super::sources::root;
-
-const DOCUMENT: &str = "docs/TESTING.md";
-const BEGIN: &str = "<!-- written by cargo xtask mutants --record -->";
-const END: &str = "<!-- end -->";
 
 /// Clusters simulated for a mutant that no seed finds before.
 const SEEDS: u64 = 1000;
@@ -35,15 +30,12 @@ pub(crate) struct Options {
     /// Most simulated clusters per mutant; three times as many in the profile `swarm`.
     #[arg(long, default_value_t = SEEDS, value_name = "COUNT")]
     seeds: u64,
-    /// Write the row of each mutant that was run into the table of docs/TESTING.md.
-    #[arg(long)]
-    record: bool,
 }
 
 impl Options {
     /// All mutants, for the nightly run.
     pub(crate) const fn all() -> Options {
-        Options { only: Vec::new(), list: false, json: false, seeds: SEEDS, record: false }
+        Options { only: Vec::new(), list: false, json: false, seeds: SEEDS }
     }
 }
 
@@ -70,9 +62,7 @@ impl Outcome {
 
 /// Runs the mutants. True when all were caught, none of them by failing to build.
 pub(crate) fn run(options: &Options) -> Result<bool> {
-    let all = patch::read_all(root())?;
-    let names: Vec<String> = all.iter().map(|mutant| mutant.name.clone()).collect();
-    let mut mutants = all;
+    let mut mutants = patch::read_all(root())?;
     if !options.only.is_empty() {
         mutants.retain(|mutant| options.only.iter().any(|name| mutant.name.contains(name)));
     }
@@ -95,9 +85,6 @@ pub(crate) fn run(options: &Options) -> Result<bool> {
         let expected = if other { format!(" (expected: {})", mutant.expected.name()) } else { String::new() };
         let took = outcome.took.as_secs_f64();
         say(&format!("{} ({took:.0} s): {}{expected}", mutant.name, outcome.words()));
-        if options.record {
-            record(&names, mutant, &outcome)?;
-        }
         outcomes.push(outcome);
     }
     let caught = outcomes.iter().filter(|outcome| outcome.catcher.is_some()).count();
@@ -137,9 +124,8 @@ fn try_one(bench: &Bench, mutant: &Mutant, seeds: u64) -> Result<Outcome> {
     let mut order = vec![mutant.expected];
     order.extend(Catcher::ALL.into_iter().filter(|catcher| *catcher != mutant.expected));
     let tried = (|| {
-        if mutant.expected == Catcher::Tests
-            && let Some(test) = recorded_test(mutant)?
-            && let Verdict::Caught(found) = bench.check_one(&test)?
+        if let Some(test) = &mutant.test
+            && let Verdict::Caught(found) = bench.check_one(test)?
         {
             return Ok(Some((Catcher::Tests, found)));
         }
@@ -158,14 +144,6 @@ fn try_one(bench: &Bench, mutant: &Mutant, seeds: u64) -> Result<Outcome> {
         Err(error) => (None, Some(format!("{error:#}"))),
     };
     Ok(Outcome { catcher, error, took: started.elapsed() })
-}
-
-/// The test that the table names for this mutant. Trying it first saves building and running all others.
-fn recorded_test(mutant: &Mutant) -> Result<Option<String>> {
-    let document =
-        std::fs::read_to_string(root().join(DOCUMENT)).with_context(|| format!("reading {DOCUMENT}"))?;
-    let row = split(&document)?.1.lines().find(|row| row_name(row) == Some(&mutant.name));
-    Ok(row.and_then(|row| row.rsplit('|').nth(2)?.split('`').nth(1)).map(str::to_owned))
 }
 
 fn clauses(mutant: &Mutant) -> String {
@@ -208,64 +186,12 @@ impl Catcher {
     }
 }
 
-/// Writes the row of a mutant into the table of the document, or takes it out. Rows of others stay while they exist.
-fn record(names: &[String], mutant: &Mutant, outcome: &Outcome) -> Result<()> {
-    let path = root().join(DOCUMENT);
-    let old = std::fs::read_to_string(&path).with_context(|| format!("reading {DOCUMENT}"))?;
-    let (before, table, after) = split(&old)?;
-    let named = |row: &str| Some((row_name(row)?.to_owned(), row.to_owned()));
-    let mut rows: BTreeMap<String, String> = table.lines().filter_map(named).collect();
-    match &outcome.catcher {
-        Some((catcher, found)) => rows.insert(mutant.name.clone(), row(mutant, *catcher, found)),
-        None => rows.remove(&mutant.name),
-    };
-    rows.retain(|name, _| names.contains(name));
-    let rows: Vec<String> = rows.into_values().collect();
-    let head = "| mutant | what it breaks | clauses | caught by | seeds |\n|---|---|---|---|---|";
-    let new = format!("{before}{BEGIN}\n\n{head}\n{}\n\n{END}{after}", rows.join("\n"));
-    std::fs::write(&path, new).with_context(|| format!("writing {DOCUMENT}"))
-}
-
-fn row(mutant: &Mutant, catcher: Catcher, found: &Finding) -> String {
-    let by = match catcher {
-        Catcher::Simulator | Catcher::Swarm => format!("{}: {}", catcher.name(), found.by),
-        Catcher::Tests => short(&found.by),
-        Catcher::Model => format!("model check: {}", short(&found.by)),
-    };
-    let seeds = found.seeds.map(|seeds| seeds.to_string()).unwrap_or_default();
-    format!("| `{}` | {} | {} | {by} | {seeds} |", mutant.name, mutant.breaks, clauses(mutant))
-}
-
-/// The mutant of a row of the table.
-fn row_name(row: &str) -> Option<&str> {
-    Some(row.strip_prefix("| `")?.split_once('`')?.0)
-}
-
-/// The first of the failing tests, and how many more there are.
-fn short(names: &str) -> String {
-    let mut names = names.split(' ');
-    let first = names.next().unwrap_or_default();
-    match names.count() {
-        0 => format!("`{first}`"),
-        more => format!("`{first}`, {more} more"),
-    }
-}
-
-/// The document before, in and after the table.
-fn split(document: &str) -> Result<(&str, &str, &str)> {
-    let (before, rest) =
-        document.split_once(BEGIN).with_context(|| format!("{DOCUMENT} has no line {BEGIN}"))?;
-    let (table, after) = rest.split_once(END).with_context(|| format!("{DOCUMENT} has no line {END}"))?;
-    Ok((before, table, after))
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::spec::read_clauses;
     use super::*;
 
-    /// There are at least forty; each fits the sources in one place, breaks clauses that exist, and has its row in the
-    /// table.
+    /// There are at least forty; each fits the sources in one place and breaks clauses that exist.
     #[test]
     fn every_patch_applies() {
         let mutants = patch::read_all(root()).unwrap();
@@ -280,21 +206,18 @@ mod tests {
             misfits.extend(mutant.apply(root()).err().map(|error| format!("{error:#}")));
         }
         assert!(misfits.is_empty(), "{}", misfits.join("\n"));
-        let document = std::fs::read_to_string(root().join(DOCUMENT)).unwrap();
-        let named: Vec<_> = split(&document).unwrap().1.lines().filter_map(row_name).collect();
-        let names: Vec<_> = mutants.iter().map(|mutant| mutant.name.as_str()).collect();
-        assert_eq!(named, names, "run cargo xtask mutants --record");
     }
 
     #[test]
     fn a_patch_must_fit_in_one_place() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("x"), "one\ntwo\none\n").unwrap();
-        let header = "Breaks: x\nClauses: PROTO-1 WIRE-2\nCaught by: tests\n\n--- a/x\n+++ b/x\n";
+        let header = "Breaks: x\nClauses: PROTO-1 WIRE-2\nCaught by: tests\nTest: a::b\n\n--- a/x\n+++ b/x\n";
         let mutant = |hunk: &str| Mutant::parse("m", format!("{header}{hunk}")).unwrap();
         let fits = mutant("@@ -2 +2 @@\n-two\n+three\n");
         assert_eq!(fits.apply(directory.path()).unwrap()["x"], "one\nthree\none\n");
         assert_eq!((fits.breaks.as_str(), fits.clauses.len(), fits.expected), ("x", 2, Catcher::Tests));
+        assert_eq!(fits.test.as_deref(), Some("a::b"));
         for hunk in ["@@ -1 +1 @@\n-one\n+three\n", "@@ -1 +1 @@\n-four\n+three\n", ""] {
             assert!(mutant(hunk).apply(directory.path()).is_err(), "{hunk}");
         }

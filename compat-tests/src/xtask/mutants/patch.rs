@@ -40,13 +40,15 @@ pub(super) struct Mutant {
     /// The clauses that are broken then.
     pub(super) clauses: Vec<ClauseId>,
     pub(super) expected: Catcher,
+    /// A unit test that notices it. Trying it first saves building and running all others.
+    pub(super) test: Option<String>,
     /// The whole file.
     text: String,
 }
 
 impl Mutant {
-    /// Takes a patch file apart: `Breaks:`, `Clauses:` and `Caught by:`, a line each, then a unified diff with paths from
-    /// the top of the repository.
+    /// Takes a patch file apart: `Breaks:`, `Clauses:`, `Caught by:` and optionally `Test:`, a line each, then a unified diff
+    /// with paths from the top of the repository.
     pub(super) fn parse(name: &str, text: String) -> Result<Mutant> {
         let header = |key: &str| {
             let lines = text.lines().take_while(|line| !line.starts_with("--- "));
@@ -64,7 +66,8 @@ impl Mutant {
             other => bail!("{name}: caught by {other}? simulator, swarm, tests or model"),
         };
         let breaks = required("Breaks")?.to_owned();
-        Ok(Mutant { name: name.to_owned(), breaks, clauses: clauses?, expected, text })
+        let test = header("Test").map(str::to_owned);
+        Ok(Mutant { name: name.to_owned(), breaks, clauses: clauses?, expected, test, text })
     }
 
     /// The files it changes, by path, with their new content. Every hunk must fit in exactly one place.
