@@ -42,7 +42,7 @@ namespace ManagedRSLib.Tests
                 var nodes = new[] { first.Node, second.Node };
                 foreach (var machine in new[] { first, second })
                 {
-                    var config = TestMachine.Config(machine.Dir);
+                    var config = TestMachine.RivalConfig(machine.Dir);
                     config.UseGlobalAcceptMessagesFlag = true;
                     Expect.True(machine.Initialize(config, nodes, machine.Node, TestMachine.Newest, false), "start");
                     machine.SetAcceptMessages(true);

@@ -322,7 +322,7 @@ namespace ManagedRSLib.Tests
                     var nodes = new[] { first.Node, second.Node };
                     foreach (var machine in new[] { first, second })
                     {
-                        var config = TestMachine.Config(machine.Dir);
+                        var config = TestMachine.RivalConfig(machine.Dir);
                         config.UseGlobalAcceptMessagesFlag = global;
                         Expect.True(machine.Initialize(config, nodes, machine.Node, TestMachine.Newest, false), "start");
                         machine.SetAcceptMessages(true);
@@ -357,7 +357,7 @@ namespace ManagedRSLib.Tests
                     var nodes = new[] { first.Node, second.Node };
                     foreach (var machine in new[] { first, second })
                     {
-                        Expect.True(machine.Initialize(TestMachine.Config(machine.Dir), nodes, machine.Node, TestMachine.Newest, false), "start");
+                        Expect.True(machine.Initialize(TestMachine.RivalConfig(machine.Dir), nodes, machine.Node, TestMachine.Newest, false), "start");
                     }
                     TestMachine.Leader(first, second).Execute(Request, new object());
                     Expect.Same(0, first.Asked + second.Asked, "questions");

@@ -442,7 +442,7 @@ namespace ManagedRSLib.Tests
             var nodes = new[] { first.Node, second.Node };
             foreach (var machine in new[] { first, second })
             {
-                Expect.True(machine.Initialize(TestMachine.Config(machine.Dir), nodes, machine.Node, TestMachine.Newest, false), "start");
+                Expect.True(machine.Initialize(TestMachine.RivalConfig(machine.Dir), nodes, machine.Node, TestMachine.Newest, false), "start");
             }
             var leader = TestMachine.Leader(first, second);
             var follower = leader == first ? second : first;

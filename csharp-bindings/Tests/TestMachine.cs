@@ -105,6 +105,14 @@ namespace ManagedRSLib.Tests
             };
         }
 
+        /// <summary>For a member that has rivals: it waits for several heartbeats, so that a busy machine does not change the lead.</summary>
+        public static ManagedRSLConfigParam RivalConfig(string dir)
+        {
+            var config = Config(dir);
+            config.ElectionDelaySec = config.NewLeaderGracePeriodSec = 5;
+            return config;
+        }
+
         /// <summary>Starts as the sole member.</summary>
         public bool Start()
         {
@@ -120,28 +128,18 @@ namespace ManagedRSLib.Tests
             return this;
         }
 
-        /// <summary>
-        /// Waits until one of these leads. From its next vote on the others wait longer before they stand against it, so that a
-        /// busy machine does not change the lead.
-        /// </summary>
+        /// <summary>Waits until one of these leads, and all have accepted a vote of it.</summary>
         public static TestMachine Leader(params TestMachine[] machines)
         {
             TestMachine leader = null;
-            Predicate<TestMachine> leads = machine => machine.IsRecovered && machine.GetEngineStatus().Role == ManagedRSLRole.Primary;
             Expect.Soon(() =>
             {
-                leader = Array.Find(machines, leads);
-                if (leader == null)
+                leader = Array.Find(machines, machine => machine.IsRecovered && machine.GetEngineStatus().Role == ManagedRSLRole.Primary);
+                return leader != null && Array.TrueForAll(machines, machine =>
                 {
-                    return false;
-                }
-                Array.ForEach(machines, machine => machine.ChangeElectionDelay(5));
-                // An election that the short delay has scheduled may depose it until everyone has accepted a later vote. The
-                // next one may have been on its way already.
-                var later = leader.GetEngineStatus().AcceptedDecree + 2;
-                Predicate<TestMachine> follows = machine => machine.GetEngineStatus().AcceptedDecree >= later;
-                Expect.Soon(() => !leads(leader) || Array.TrueForAll(machines, follows), "two heartbeats");
-                return leads(leader);
+                    var status = machine.GetEngineStatus();
+                    return status.AcceptedDecree > 0 && status.AcceptedMember == leader.Node.MemberId && status.PromisedMember == leader.Node.MemberId;
+                });
             }, "a primary");
             return leader;
         }
