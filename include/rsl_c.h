@@ -766,7 +766,7 @@ rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
 // Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
 // end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
 // the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
-// machine, where it only begins. No-op when nothing runs. The machine may be initialised again.
+// machine, or of one that this machine is unloading: there it only begins. No-op when nothing runs. The machine may be initialised again.
 //
 // RSL_E_CALLBACK after rsl_cancel_call.
 rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);

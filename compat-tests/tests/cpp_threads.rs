@@ -43,7 +43,13 @@ fn callbacks_run_on_the_threads_of_legacy() {
 /// [API-107] [CABI-20] [HARD-572] [HARD-546] [API-99] A callback may do everything with another machine, and with its own one all but start it.
 #[test]
 fn callbacks_may_call_what_they_may_in_legacy() {
-    holds(&["ring manages rings", "calls in callbacks", "queries in log entries", "saving forbidden"]);
+    holds(&[
+        "ring manages rings",
+        "rings unload each other",
+        "calls in callbacks",
+        "queries in log entries",
+        "saving forbidden",
+    ]);
 }
 
 /// [API-52] A primary that hangs in NotifyStatus(true) sends no heartbeat, so another member takes over.

@@ -11,6 +11,7 @@ use crate::codes::rsl_status;
 use crate::fatal::{exit_now, fatal, is_exiting, orderly_exit};
 use crate::guard::{Fail, dead, no_panic};
 use crate::machine::{Life, Machine, rsl_machine};
+use crate::waiting::Waiting;
 
 /// The longest time that the release of a running machine waits for its end. A callback may hang, or wait for the caller.
 const ABANDONING: Duration = Duration::from_secs(1);
@@ -67,7 +68,7 @@ fn attend(machine: &Machine, reason: StopReason) {
 /// Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
 /// end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
 /// the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
-/// machine, where it only begins. No-op when nothing runs. The machine may be initialised again.
+/// machine, or of one that this machine is unloading: there it only begins. No-op when nothing runs. The machine may be initialised again.
 ///
 /// RSL_E_CALLBACK after rsl_cancel_call.
 ///
@@ -84,10 +85,10 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
     if !matches!(machine.life(), Life::Running { .. } | Life::Ending) {
         return Ok(());
     }
-    if machine.is_inside_callback() {
+    let Some(_waiting) = Waiting::for_end_of(machine) else {
         replica.begin_unload();
         return Ok(());
-    }
+    };
     let unloaded = cancellable(|| {
         replica.unload();
         Ok(())
@@ -110,8 +111,10 @@ pub extern "C" fn rsl_unload_all() {
         }
         for machine in begun {
             // Its end comes last, and so ends the process.
-            if let Life::Running { own_threads, .. } = &mut *machine.life.lock() {
-                *own_threads &= !std::mem::take(&mut exits);
+            if let life @ Life::Running { .. } = &mut *machine.life.lock()
+                && std::mem::take(&mut exits)
+            {
+                *life = Life::Running { own_threads: false, keep_process: false };
             }
             unload(&machine)?;
         }
@@ -142,6 +145,9 @@ fn destroy(machine: &Machine) {
     machine.keep_process();
     // It has ended even if a callback has cancelled the call.
     drop(unload(machine));
+    if machine.life() != Life::Idle {
+        abandon(machine);
+    }
 }
 
 /// Releases a machine whose ctx goes away, as in a destructor: no callback begins any more, not even shut_down. One that runs

@@ -11,6 +11,7 @@
 //! | `fatal.rs` | the one path that ends the process after a failed assertion |
 //! | `callbacks.rs` | the application's table as a state machine; threads of its own |
 //! | `machine.rs`, `lifecycle.rs`, `ends.rs` | a machine: its handle; its start; unload and release |
+//! | `waiting.rs` | keeps two machines from waiting for each other's end |
 //! | `cancel.rs` | how a callback gives up the call that it runs in |
 //! | `system.rs` | stack size, uptime and exit, as legacy has them from the system |
 //! | `environment.rs` | settings in environment variables |
@@ -66,6 +67,7 @@ mod standard;
 mod streams;
 mod system;
 mod types;
+mod waiting;
 
 pub use callbacks::*;
 pub use calls::*;

@@ -243,6 +243,22 @@ static void RingManagesRings() {
     RSLStateMachine::Unload();
 }
 
+static void RingsUnloadEachOther() {
+    Ring rings[2];
+    std::atomic<int> inside(0);
+    for (int i = 0; i < 2; i++) {
+        rings[i].on["execute"] = [&] {
+            inside++;
+            CHECK(Eventually([&] { return inside == 2; }));
+            RSLStateMachine::Unload();
+        };
+        rings[i].Run(i);
+        CHECK(rings[i].Send('a') == RSLSuccess);
+    }
+    CHECK(Eventually([&] { return EndsWith(rings[0].Order(), "[shut down]") && EndsWith(rings[1].Order(), "[shut down]"); }));
+    RSLStateMachine::Unload();
+}
+
 static void CallsInCallbacks() {
     Ring ring;
     ring.on["load"] = [&] {
@@ -447,6 +463,7 @@ int main(int argc, char** argv) {
         {"bootstrap", BootstrapOrder},
         {"unloading thread", UnloadingThread},
         {"ring manages rings", RingManagesRings},
+        {"rings unload each other", RingsUnloadEachOther},
         {"calls in callbacks", CallsInCallbacks},
         {"queries in log entries", QueriesInLogEntries},
         {"saving forbidden", SavingForbiddenAtOnce},

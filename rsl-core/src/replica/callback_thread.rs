@@ -124,7 +124,14 @@ impl CallbackThread {
     /// Makes the announcements that come before the next task. A task of the workers returns false when it has to wait.
     fn announce(&mut self) -> bool {
         let path = |decree| self.copier.files.checkpoint_path(decree);
-        let tell = |due| announce(&self.shared, &*self.machine, path, due);
+        // After a panic this thread is still needed to end the replica.
+        let tell = |due| {
+            if let Err(text) =
+                catch_panic("rsl callbacks", || announce(&self.shared, &*self.machine, path, due))
+            {
+                self.shared.stop(StopReason::Panicked(text));
+            }
+        };
         if self.announcing > 0 && self.shared.execution.announce(self.announcing, tell) {
             self.announcing = 0;
         }

@@ -41,12 +41,14 @@ struct Queue {
     bytes: u64,
     /// Checkpoints to save. Each is saved directly after its decree, before other jobs.
     saves: Vec<SaveRequest>,
-    /// The executed decree that asked for a checkpoint. The thread waits until `Save` or `Release` names it.
+    /// The executed decree that asked for a checkpoint. The next one waits until `Save` or `Release` names it.
     asked: Option<Decree>,
     /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
     hold: bool,
     /// Whether this replica is primary after all queued jobs.
     primary: bool,
+    /// Whether the loop has ended. Nothing waits for the engine's word then.
+    is_engine_gone: bool,
     /// Whether the thread ends after the queued jobs.
     stopping: bool,
     /// Whether it has ended. That is early after a panic.
@@ -191,6 +193,12 @@ impl ExecutionQueue {
         }
     }
 
+    /// The loop has ended. Execution goes on to the announcements that come before the end of the replica.
+    pub(super) fn engine_gone(&self) {
+        self.queue.lock().is_engine_gone = true;
+        self.changed.notify_one();
+    }
+
     /// Ends the thread after the queued jobs.
     pub(super) fn stop(&self) {
         self.queue.lock().stopping = true;
@@ -212,7 +220,7 @@ impl ExecutionQueue {
     pub(super) fn next(&self, executed: Decree) -> Next<Step> {
         let mut queue = self.queue.lock();
         loop {
-            if queue.stopping {
+            if queue.stopping || queue.is_engine_gone {
                 queue.hold = false;
                 queue.asked = None;
                 queue.saves.clear();
@@ -226,15 +234,15 @@ impl ExecutionQueue {
                 });
                 return Next::Work(Step::Save(save, next));
             }
-            // They do not wait for the engine's word on a checkpoint, which may need a question that follows them.
             if queue.reach() {
                 self.due.notify_one();
                 continue;
             }
-            let held = queue.hold && queue.jobs.front().is_some_and(Job::is_decree);
+            // Only decrees wait for the engine. Its word on a checkpoint may need a question that follows an announcement.
+            let waits = queue.hold || queue.asked.is_some();
+            let held = waits && queue.jobs.front().is_some_and(Job::is_decree);
             if !held
                 && !is_announcing
-                && queue.asked.is_none()
                 && let Some(job) = queue.jobs.pop_front()
             {
                 if let Job::Execute { vote, .. } = &job {

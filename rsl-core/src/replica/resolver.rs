@@ -26,6 +26,8 @@ const NAME_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Resolver {
     state: Mutex<State>,
     pub(super) changed: Signal,
+    /// Two threads look peers up. The application gets one call at a time.
+    turn: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -168,6 +170,7 @@ impl Resolver {
 
     /// Resolves a peer, and tells the loop.
     fn look_up(&self, machine: &dyn StateMachine, mailbox: &Mailbox, node: &Node, cause: Cause) {
+        let _turn = self.turn.lock();
         let Some((mut resolved, named_at)) = self.resolve(machine, node, cause) else { return };
         let mut state = self.state.lock();
         // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of

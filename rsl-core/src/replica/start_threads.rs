@@ -318,6 +318,7 @@ pub(super) fn finish(
     unloader: Option<mpsc::Sender<Ending>>,
 ) {
     shared.mailbox.close();
+    shared.execution.engine_gone();
     if let Some(CallbackTask::Finish { reason, last, .. }) =
         callback_tasks.send(CallbackTask::Finish { reason, last, unloader })
     {

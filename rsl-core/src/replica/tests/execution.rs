@@ -366,6 +366,30 @@ fn a_requested_checkpoint_is_taken_at_its_decree() {
     assert!(at(&Event::Save) < at(&Event::Saved(2)) && at(&Event::Saved(2)) < at(&executed(3, b"b", 0)));
 }
 
+/// The engine may have to ask the application before it can order a save, and its questions follow the demotion.
+#[test]
+fn a_demotion_does_not_wait_for_a_checkpoint() {
+    let fixture = Fixture::new(vec![]).start();
+    fixture.submit([
+        execute(vote(1, &[b"save"]), &[]),
+        Apply::PrimaryRecovered,
+        Apply::Status { is_primary: false },
+    ]);
+    wait_for(&fixture.machine, |events| events.last() == Some(&Event::Status(false)));
+    fixture.finish();
+}
+
+/// The loop can end before it hears that a decree has asked for a checkpoint.
+#[test]
+fn nothing_waits_for_an_engine_that_is_gone() {
+    let fixture = Fixture::new(vec![]).start();
+    fixture.submit([execute(vote(1, &[b"save"]), &[]), execute(vote(2, &[b"b"]), &[]), abort(7)]);
+    while !fixture.inputs().iter().any(|i| matches!(i, Input::Executed { save_state: true, .. })) {}
+    fixture.shared.execution.engine_gone();
+    wait_for(&fixture.machine, |events| events.last() == Some(&Event::Aborted(NOT_PRIMARY, 7)));
+    assert!(fixture.finish().contains(&executed(2, b"b", 0)));
+}
+
 /// A save for a later decree waits for that decree. A release lets execution continue without a checkpoint [XFER-33].
 #[test]
 fn a_save_waits_for_its_decree() {

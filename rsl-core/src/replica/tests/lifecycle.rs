@@ -223,6 +223,18 @@ fn a_panic_in_a_callback_ends_the_replica() {
     assert_eq!(replicate(&replica, b"x", 1), Err(Refused::NotPrimary));
 }
 
+/// The callback thread ends the replica in order after a panic in one of its own announcements.
+#[test]
+fn a_panic_in_an_announcement_releases_the_directory() {
+    let place = TestDirectory::new();
+    let recorder = Recorder::with_hook(|event, _| assert_ne!(*event, Event::Status(true), "asked to panic"));
+    let recorder = Arc::new(recorder);
+    let replica = Replica::start(setup(&place), Arc::clone(&recorder) as _).unwrap();
+    assert!(matches!(replica.wait(), Some(StopReason::Panicked(_))));
+    assert_eq!(recorder.events().last(), Some(&Event::ShutDown));
+    start(&place).0.unload();
+}
+
 /// A requested checkpoint is saved at its decree. If the application declines, it is saved after saving is allowed
 /// again. A restart loads the checkpoint and replays the rest without cookies [API-70] [API-95] [API-96] [API-97]
 /// [API-98] [API-99] [API-72] [XFER-38] [HARD-574].

@@ -14,7 +14,7 @@ use crate::types::{Ballot, Decree, MemberId};
 impl Replay<'_> {
     pub(super) fn choose_checkpoint(&mut self, target: &mut dyn RestoreTarget) -> Result<(), RestoreError> {
         let (listing, limit) = (self.listing, self.limit);
-        // The application believes that it has loaded a checkpoint, but a read failed.
+        // A read has failed, so the application may hold a part of a checkpoint.
         let mut holds_damage = false;
         // A checkpoint that the device or the application rejects may be intact and usable at the next start.
         let mut may_be_sound = false;
@@ -39,7 +39,7 @@ impl Replay<'_> {
             };
             // The application may have ignored a read error. Its state must not be used then [STOR-46].
             if !loaded || reader.has_failed() {
-                holds_damage |= loaded;
+                holds_damage |= reader.has_failed();
                 may_be_sound |= !reader.has_failed();
                 self.skip_checkpoint(decree, promised, "the application could not load it".to_owned(), None);
                 continue;

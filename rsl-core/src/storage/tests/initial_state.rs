@@ -43,13 +43,15 @@ fn refusing_the_initial_state() {
     let (restored, app) = start_refusing(&logged, 1);
     assert_eq!((restored.is_ok(), app.executed), (true, vec![1, 2, 3]));
 
-    // The log is not executed on top of a damaged state that the application has accepted.
+    // The log is not executed on top of what the application has read of a damaged state, whatever it says to that.
     let mut damaged = state.clone();
     *damaged.last_mut().unwrap() ^= 1;
     logged.put(&path("3.codex"), &damaged);
-    let app = App { refuse_nothing: true, ignore_errors: true, ..App::default() };
-    let error = start_with(&logged, &settings(), app).0.unwrap_err();
-    assert!(matches!(*error.reason, RestoreReason::LoadRefused), "{error}");
+    for ignore_errors in [true, false] {
+        let app = App { refuse_nothing: true, ignore_errors, ..App::default() };
+        let error = start_with(&logged, &settings(), app).0.unwrap_err();
+        assert!(matches!(*error.reason, RestoreReason::LoadRefused), "{error}");
+    }
 }
 
 /// A bootstrapped replica whose application rejects the only checkpoint executes its log from the first decree on. The

@@ -1,0 +1,51 @@
+//! Which callbacks wait for the end of which machine, so that no two wait for each other.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
+use crate::machine::Machine;
+
+/// A callback of the first machine waits for the end of the second one. The numbers are their addresses.
+type Wait = (usize, usize);
+
+static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
+
+/// The waits of this thread, until it is dropped.
+pub(crate) struct Waiting(Vec<Wait>);
+
+fn address(machine: &Machine) -> usize {
+    std::ptr::from_ref(machine).addr()
+}
+
+impl Waiting {
+    /// `None` if the end of the machine waits for a callback that this thread runs, directly or through other machines.
+    pub(crate) fn for_end_of(machine: &Machine) -> Option<Waiting> {
+        let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
+        let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
+        let mut waits = WAITS.lock();
+        let (mut awaited, mut next) = (BTreeSet::new(), vec![address(machine)]);
+        while let Some(one) = next.pop() {
+            if awaited.insert(one) {
+                next.extend(waits.iter().filter(|(waiter, _)| *waiter == one).map(|(_, other)| other));
+            }
+        }
+        if own.iter().any(|(waiter, _)| awaited.contains(waiter)) {
+            return None;
+        }
+        waits.extend(&own);
+        Some(Waiting(own))
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let mut waits = WAITS.lock();
+        for wait in &self.0 {
+            // Another callback of the same machine may wait for the same end.
+            if let Some(place) = waits.iter().position(|known| known == wait) {
+                waits.swap_remove(place);
+            }
+        }
+    }
+}
