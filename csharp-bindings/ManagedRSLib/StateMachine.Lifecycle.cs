@@ -62,7 +62,10 @@ namespace ManagedRSLib
                 }
                 finally
                 {
-                    life = null;
+                    if (life != null && life.HasEnded)
+                    {
+                        life = null;
+                    }
                 }
             }
         }
@@ -209,6 +212,10 @@ namespace ManagedRSLib
                     }
                     // An unload that a callback began may still hold the ports.
                     life.End();
+                    if (!life.HasEnded)
+                    {
+                        return false;
+                    }
                 }
                 var next = life = new Life(this, lifeGate);
                 return next.Restore(() => restore(next.Handle), keepsRunning);

@@ -202,6 +202,27 @@ namespace ManagedRSLib.Tests
             }
         }
 
+        // [NET-40] Callbacks of two machines dispose each other's machine at once; both calls return.
+        [Test]
+        [SideBySide]
+        public static void TwoMachinesDisposeEachOther()
+        {
+            var rings = new[] { new Ring().Run(), new Ring().Run() };
+            var both = new Barrier(2);
+            foreach (var ring in rings)
+            {
+                ring.On("ShutDown", name => ring.GetCurrentSequenceNumber());
+                ring.Once("Execute", name =>
+                {
+                    both.SignalAndWait();
+                    rings.Single(other => other != ring).Dispose();
+                });
+                ring.Submit("a");
+            }
+            Array.ForEach(rings, ring => ring.Await("ShutDown", 1));
+            Array.ForEach(rings, ring => ring.Dispose());
+        }
+
         // [HARD-621] A callback calls machines while another thread disposes them, and the collector releases them.
         [Test]
         [SideBySide]

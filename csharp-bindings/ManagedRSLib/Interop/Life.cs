@@ -250,6 +250,12 @@ namespace ManagedRSLib.ManagedRSLInterop
         {
             mustEnd = true;
             Status.Check(NativeMethods.rsl_machine_unload(Handle));
+            if (NativeMethods.rsl_machine_is_running(Handle) != 0)
+            {
+                // It has only begun, because a callback of this machine waits for the end of the caller's. A later unload waits.
+                unloaders = 0;
+                return;
+            }
             hasEnded = true;
             Unroot();
             // Native code waits for its part of the threads; this is for the managed rest of them. [HARD-630]
