@@ -1,4 +1,4 @@
-//! Asks replicas, old or new, for their status.
+//! Queries replicas, legacy or new, for their status.
 //!
 //! The query is a StatusQuery in version 1, which every replica can read. It changes nothing.
 
@@ -9,13 +9,13 @@ use rsl_core::net::learn::{LearnTimeouts, status_announced};
 use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
 use rsl_core::wire::{Announcement, Header, Message, StatusResponse};
 
-/// Most replicas asked at a time.
+/// The maximum number of replicas queried concurrently.
 const AT_A_TIME: usize = 16;
 
-/// What a replica said; a legacy one announces nothing.
+/// A replica's response. A legacy replica sends no announcement.
 pub(crate) type Answer = (StatusResponse, Option<Announcement>);
 
-/// Asks all of them, and returns the answers in their order.
+/// Queries every replica and returns the answers in the order of `names`.
 pub(crate) fn ask_all(names: &[String], timeout: Duration) -> Vec<Result<Answer, String>> {
     let mut answers = Vec::with_capacity(names.len());
     for some in names.chunks(AT_A_TIME) {
@@ -44,7 +44,7 @@ fn ask(name: &str, timeout: Duration) -> Result<Answer, String> {
     status_announced(address, &query, timeouts).map_err(|error| error.to_string())
 }
 
-/// The IPv4 address of a `HOST:PORT`; replicas have no other.
+/// Resolves `HOST:PORT` to an IPv4 address. Replicas use IPv4 only.
 fn resolve(name: &str) -> Result<SocketAddrV4, String> {
     let addresses = name.to_socket_addrs().map_err(|error| format!("{name}: {error}"))?;
     let v4 = addresses.filter_map(|address| match address {

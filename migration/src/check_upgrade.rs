@@ -1,5 +1,5 @@
-//! `rsl check-upgrade`: whether this library can take over the directory of a legacy replica, and whether there is a way
-//! back. Reads only.
+//! `rsl check-upgrade`: checks whether this library can take over a legacy replica's directory, and
+//! whether a rollback is possible. Read-only.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -20,9 +20,9 @@ use crate::output;
 
 /// Bytes in a mebibyte.
 const MIB: u64 = 1 << 20;
-/// Batches of a legacy primary grow to this length whatever the message limit is [HARD-559].
+/// A legacy primary builds batches up to this size, regardless of the message limit [HARD-559].
 const LEGACY_BATCH: u64 = 10 * MIB;
-/// What a PrepareAccepted adds to the vote it carries, packet header included, at most.
+/// The maximum overhead of a PrepareAccepted around its vote, including the packet header.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 16;
 
 /// Check whether this library can take over a legacy replica's working directory, and whether a way back exists.
@@ -44,7 +44,7 @@ pub struct Args {
     json: bool,
 }
 
-/// What was found.
+/// The results of the check.
 #[derive(Debug, Default)]
 struct Report {
     /// The state in which this library would start; `None` if it would not.
@@ -53,17 +53,18 @@ struct Report {
     legacy: String,
     /// The changes to the files when this library starts.
     changes: Vec<String>,
-    /// Why a legacy replica could not continue after this library has run. If empty, a way back exists.
+    /// Why a legacy replica could not continue after this library has run. Empty if a rollback is
+    /// possible.
     no_way_back: Vec<String>,
     /// Problems to solve before the upgrade.
     dangers: Vec<String>,
-    /// Useful remarks.
+    /// Informational findings that need no action.
     notes: Vec<String>,
     /// The highest protocol version in the files.
     version: u16,
 }
 
-/// Where a replica starts.
+/// The state in which a replica starts.
 #[derive(Debug)]
 struct Start {
     executed: u64,
@@ -74,7 +75,7 @@ struct Start {
 }
 
 impl Args {
-    /// Checks. The exit code says whether the directory can be taken over.
+    /// Runs the check. The exit code says whether the directory can be taken over.
     #[must_use]
     pub fn run(self) -> ExitCode {
         let result = self.check().and_then(|report| {
@@ -117,7 +118,7 @@ impl Args {
         }
         report.no_way_back.splice(0..0, guard(&dir));
         if let Some(problem) = journal_problem(&self.dir) {
-            // The logs alone do not tell where a start ends.
+            // The logs alone do not determine the state after a start.
             report.start = None;
             report.notes.retain(|note| *note != problem);
             report.dangers.push(problem);
@@ -128,8 +129,8 @@ impl Args {
                 Some(clause) => format!("{note} [{clause}]"),
                 None => note.to_string(),
             };
-            // What was acknowledged may be lost in these, or a legacy replica believes a damaged checkpoint header; the others
-            // lose nothing.
+            // These notes mean that acknowledged data may be lost, or that a legacy replica would
+            // trust a damaged checkpoint header. The other notes mean no loss.
             if matches!(
                 note,
                 Note::DamagedTail { .. }
@@ -159,7 +160,7 @@ impl Start {
     }
 }
 
-/// What happens to the files when our replica starts on them.
+/// Lists the changes that this library makes to the files when it starts.
 fn changes(dir: &WorkingDir, start: &PlannedStart) -> Vec<String> {
     let mut changes =
         vec![format!("{LOCK_FILE} and {OWNER_FILE} are written; a legacy replica ignores them")];
@@ -184,12 +185,13 @@ fn changes(dir: &WorkingDir, start: &PlannedStart) -> Vec<String> {
     changes
 }
 
-/// Why a legacy replica could not go on from here. Ours writes the same formats, so what holds for the directory now
-/// holds when it comes back, as long as the protocol version stays.
+/// Lists the reasons why a legacy replica could not continue from this directory. This library
+/// writes the same formats, so the answer still holds at a later rollback unless the protocol
+/// version changes.
 fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> Vec<String> {
     let mut reasons = Vec::new();
     if dir.is_guarded() {
-        // That is all that a legacy replica finds, and `guard` explains it.
+        // A legacy replica stops at the guard file, and `guard` already reports that.
         return reasons;
     }
     if legacy.outcome != Outcome::Started {
@@ -218,7 +220,7 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
     reasons
 }
 
-/// Why the guard file is there, or should be.
+/// Explains why the guard file exists, or why it should.
 fn guard(dir: &WorkingDir) -> Option<String> {
     match (LegacyBarrier::find(&OsDisk, &dir.path), dir.is_guarded()) {
         (Ok(Some(why)), true) => {
@@ -236,7 +238,8 @@ fn guard(dir: &WorkingDir) -> Option<String> {
     }
 }
 
-/// No log follows a checkpoint that was just copied, or one whose logs were lost.
+/// Returns a note if no log follows the checkpoint. Either it was just copied, or its logs were
+/// lost.
 fn ends_at_checkpoint(start: &PlannedStart) -> Option<String> {
     let checkpoint = start.checkpoint.as_ref()?.decree.0;
     (checkpoint > 0 && start.accepted.decree().0 <= checkpoint + 1).then(|| {
@@ -247,7 +250,7 @@ fn ends_at_checkpoint(start: &PlannedStart) -> Option<String> {
     })
 }
 
-/// What the message limit makes dangerous [HARD-558] [HARD-559].
+/// Lists the dangers of a message limit that is too small [HARD-558] [HARD-559].
 fn message_limit(limit_mib: u64, largest_vote: u64) -> Vec<String> {
     let limit = limit_mib * MIB;
     let mut dangers = Vec::new();
@@ -338,7 +341,7 @@ impl Report {
     }
 }
 
-/// What a pass over the files notices.
+/// The maximum vote size and protocol version found in the files.
 #[derive(Debug, Default)]
 struct Seen {
     largest_vote: u64,
@@ -377,7 +380,7 @@ impl Show for Seen {
 mod tests {
     use super::*;
 
-    /// [HARD-558] [HARD-559] What a message limit makes dangerous is said before the upgrade.
+    /// A message limit that is too small is reported before the upgrade [HARD-558] [HARD-559].
     #[test]
     fn a_limit_below_a_vote_or_a_legacy_batch_is_dangerous() {
         assert!(message_limit(100, 5000).is_empty());

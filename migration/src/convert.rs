@@ -1,5 +1,6 @@
-//! `rsl convert`: changes the files of a stopped replica into what another one needs: logs without a tail for a roll-back,
-//! checkpoints of another version or with other members, other members in logged reconfigurations.
+//! `rsl convert`: rewrites the files of a stopped replica. It truncates log tails for a rollback,
+//! changes the version or members of checkpoints, and changes the members in logged
+//! reconfigurations.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -93,7 +94,7 @@ impl FromStr for Reconfiguration {
 }
 
 impl Args {
-    /// Converts. The exit code says whether everything could be.
+    /// Runs the conversion. The exit code says whether everything could be converted.
     #[must_use]
     pub fn run(self) -> ExitCode {
         match self.convert() {
@@ -108,7 +109,8 @@ impl Args {
 
     fn convert(&self) -> io::Result<bool> {
         require_directory(&self.dir)?;
-        // Held until everything is written; a dry run leaves no trace.
+        // The lock is held until everything is written. A dry run skips it, so that it writes
+        // nothing.
         let _lock = if self.dry_run { None } else { Some(OsDisk.lock(&self.dir).map_err(io::Error::other)?) };
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let mut conversion = Conversion::new(&disk, &self.dir);
@@ -129,7 +131,7 @@ impl Args {
         Ok(ok)
     }
 
-    /// Why nothing in the directory may be changed.
+    /// Returns the reason why the directory must not be changed, if there is one.
     fn refusal(&self) -> io::Result<Option<String>> {
         if self.leave_journal && missing_from_logs(&OsDisk, &self.dir).is_ok() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! `rsl decode`: bytes of messages in, their fields out, one JSON value per line.
+//! `rsl decode`: decodes message bytes into their fields, one JSON value per line.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::process::ExitCode;
@@ -32,7 +32,8 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Answers every line of stdin, until nobody reads the answers. Fails when stdin cannot be read.
+    /// Answers each line of stdin, and stops early if stdout is closed. Fails if stdin cannot be
+    /// read.
     pub(crate) fn run(self) -> ExitCode {
         let input = text_input::stream(BufReader::new(io::stdin().lock()));
         let answered =
@@ -47,7 +48,7 @@ impl Args {
     }
 }
 
-/// Where the bytes of a line come from.
+/// How the message on an input line is framed.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Kind {
@@ -66,7 +67,7 @@ struct Request {
     kind: Kind,
 }
 
-/// Why a line has no fields.
+/// Why a line could not be decoded.
 #[derive(Debug, thiserror::Error)]
 enum LineError {
     #[error("the line is longer than {MAX_LINE} bytes")]
@@ -100,7 +101,7 @@ fn answer_lines(
         {
             serde_json::to_writer(&mut output, &answer)?;
             output.write_all(b"\n")?;
-            // A line for a line, at once: the other end may wait for it.
+            // Flush each answer, because the caller may wait for it before sending the next line.
             output.flush()?;
         }
         if !is_read() {
@@ -110,8 +111,8 @@ fn answer_lines(
     Ok(())
 }
 
-/// Reads a line without its end into `line`; `None` at the end of the input, `false` when the line has more than
-/// `limit` bytes, of which only the start is kept.
+/// Reads one line into `line`, without its terminator. Returns `None` at the end of the input.
+/// Returns `Some(false)` if the line is longer than `limit` bytes, and keeps only its start.
 fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>, limit: u64) -> io::Result<Option<bool>> {
     line.clear();
     if input.by_ref().take(limit + 1).read_until(b'\n', line)? == 0 {
@@ -123,10 +124,10 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>, limit: u64) -> io::Re
     Ok(Some(line.len() as u64 <= limit))
 }
 
-/// One answer for a line, none for a blank one or a bracket around all, and several where lines end with CR alone. `number` is
-/// that of the line.
+/// Returns the answers for input line `number`. Usually there is one. A blank line or a lone `[` or
+/// `]` has none, and input with CR line endings can have several.
 fn answers(line: &[u8], number: usize) -> Vec<Value> {
-    // Each line is a text of its own for who finds an error in it.
+    // Each line is parsed separately, so errors say "line 1". Substitute the real line number.
     let here = |mut answer: Value| {
         if let Some(Value::String(error)) = answer.get_mut("error") {
             *error = error.replacen("line 1 ", &format!("line {number} "), 1);
@@ -163,7 +164,7 @@ fn refusal(name: Value, error: &impl ToString) -> Value {
     json!({ "name": name, "ok": false, "error": error.to_string() })
 }
 
-/// The message of a line, and the bytes that we would write for it.
+/// Decodes the message on a line. Also returns the bytes that this library encodes it as.
 fn decode(input: Value) -> Result<(Message, Bytes), LineError> {
     let Request { hex, kind } = serde_json::from_value(input)?;
     let bytes = Bytes::from(text_input::parse_hex(&hex)?);
@@ -210,7 +211,7 @@ mod tests {
     const PREPARE: &str = "0300380000000000000000000000cefa0df00300020000000000000064000000000000000100000007\
                            000000020000000000000000000000";
 
-    /// Bytes in many spellings, in every encoding, with blank lines: the same fields.
+    /// Different hex notations, text encodings and blank lines all decode to the same fields.
     #[test]
     fn input_may_be_typed_and_saved_by_any_program() {
         let spaced: Vec<&str> = (0..PREPARE.len()).step_by(2).map(|at| &PREPARE[at..at + 2]).collect();
@@ -237,7 +238,7 @@ mod tests {
         assert_eq!(answers(array.as_bytes()).len(), 2);
     }
 
-    /// [WIRE-74] [WIRE-18]: one answer for a line, whatever the line is; the name comes back. A blank line is none.
+    /// Every non-blank line gets exactly one answer, which echoes its name [WIRE-74] [WIRE-18].
     #[test]
     fn every_line_has_its_answer() {
         let lines = [
@@ -290,7 +291,8 @@ mod tests {
         }
     }
 
-    /// [WIRE-45] [WIRE-49]: a packet is one whole packet, and comes back as one.
+    /// Input of kind `packet` must be exactly one whole packet, and is re-encoded as one [WIRE-45]
+    /// [WIRE-49].
     #[test]
     fn packets_are_taken_whole() {
         let packet = hex::encode(encode_packet(&hex::decode(PREPARE).unwrap()).unwrap());
@@ -313,7 +315,7 @@ mod tests {
         assert_eq!(answers(line.as_bytes())[0]["reencoded"], padded);
     }
 
-    /// Long lines are skipped to their end, not kept.
+    /// Only the start of an overlong line is kept. The rest is skipped.
     #[test]
     fn long_lines_are_cut() {
         let mut input = &b"12345\n123456\n1234567890\n\n12"[..];

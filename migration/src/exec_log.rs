@@ -1,7 +1,8 @@
-//! Reads the exec logs of all replicas and judges them: one history, every request at most once.
+//! Checks that the replicas' exec logs form one history, and counts the executions of each request.
 //!
-//! A host appends one line per executed request: `seq index length hash cookie first16byteshex`. After a
-//! restart it executes again from its checkpoint, so rows repeat; a repeated row must say the same.
+//! A host appends one line per executed request: `seq index length hash cookie first16byteshex`.
+//! After a restart it re-executes from its checkpoint, so rows can repeat. A repeated row must
+//! match the original.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,13 +12,13 @@ use std::str::FromStr;
 pub struct Row {
     /// The decree it was part of.
     pub seq: u64,
-    /// Its place among the requests of that decree.
+    /// Its index among the requests of that decree.
     pub index: u32,
     /// Length of the request in bytes.
     pub length: u64,
     /// State hash after it.
     pub hash: u64,
-    /// Whether this replica had to tell a client.
+    /// Whether the request had a cookie, that is, this replica had a client to answer.
     pub cookie: bool,
     /// The first 16 bytes of the request (fewer for a shorter one), hexadecimal.
     pub head: String,
@@ -53,7 +54,8 @@ impl FromStr for Row {
     }
 }
 
-/// Parses a whole exec log. A last line without its end is dropped: the host died while writing it.
+/// Parses a whole exec log. Drops an unterminated last line, which a host leaves if it dies while
+/// writing.
 pub fn parse(text: &str) -> Result<Vec<Row>, String> {
     let complete = text.rfind('\n').map_or("", |end| &text[..end]);
     let numbered = complete.lines().enumerate();
@@ -64,13 +66,13 @@ pub fn parse(text: &str) -> Result<Vec<Row>, String> {
 #[derive(Debug, Default)]
 pub struct History {
     rows: BTreeMap<(u64, u32), (Row, String)>,
-    /// Head of a request -> where it was executed.
+    /// Maps the head of a request to the positions (decree, index) at which it was executed.
     places: BTreeMap<String, Vec<(u64, u32)>>,
 }
 
 impl History {
-    /// Adds the log of one replica. Fails when it contradicts what another replica, or this one before its
-    /// restart, executed at the same place.
+    /// Adds one replica's log. Fails if it contradicts what another replica, or this one before a
+    /// restart, executed at the same position.
     pub fn add(&mut self, replica: &str, rows: &[Row]) -> Result<(), String> {
         for row in rows {
             let at = (row.seq, row.index);

@@ -1,7 +1,9 @@
-//! Messages as JSON, in the names and number formats of the message vectors: 64-bit values as hex strings of 16
-//! digits, smaller ones as numbers, byte strings as hex, flags as 0 or 1.
+//! Converts messages to JSON, using the field names and number formats of the message test vectors:
+//! 64-bit values as 16-digit hex strings, smaller ones as numbers, byte strings as hex, flags as 0
+//! or 1.
 //!
-//! What a version does not carry has the value that its reader takes [WIRE-111].
+//! A field that the message's version lacks is shown with the value that a reader assumes
+//! [WIRE-111].
 
 use rsl_core::types::{Ballot, MemberSet, Node};
 use rsl_core::wire::{Header, LogRange, MAGIC, Message, MessageId, RawHeader, Vote};
@@ -56,7 +58,7 @@ pub(crate) fn message_fields(message: &Message) -> Fields {
 
 /// The fields of a vote.
 pub(crate) fn vote_fields(vote: &Vote) -> Fields {
-    // Readers do not look at the id of a vote inside a promise, so it may be any.
+    // Readers ignore the message id of a vote inside a promise, so it can have any value.
     let id = RawHeader::decode(vote.encoded()).map_or(MessageId::Vote as u16, |raw| raw.id);
     let mut fields = header_fields(vote.header(), id);
     fields.insert("version".into(), Vote::version_number(vote.encoded(), vote.header()).into());
@@ -100,7 +102,7 @@ fn insert_log_range(fields: &mut Fields, log: &LogRange) {
     fields.insert("checkpointSize".into(), hex64(log.checkpoint_size));
 }
 
-/// `members` and `configCookie`.
+/// Inserts the fields `members` and `configCookie`.
 pub(crate) fn insert_member_set(fields: &mut Fields, set: &MemberSet) {
     fields.insert("members".into(), set.nodes.iter().map(node_fields).collect());
     fields.insert("configCookie".into(), hex::encode(&set.cookie).into());

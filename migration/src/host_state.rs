@@ -1,7 +1,8 @@
-//! The state machine of every test host: a count, a hash over all requests, and a little more.
+//! The state machine of every test host: chiefly a request count and a hash over all requests.
 //!
-//! `rsl replica` runs it, the tests of files restart it, and the checks of hosts in other languages compare with it. Hashes
-//! that hosts of the legacy library recorded are in the tests below.
+//! `rsl replica` runs it, the storage tests restore it from files, and the conformance checks
+//! compare hosts in other languages against it. The tests below use hashes recorded by legacy
+//! hosts.
 
 use std::io::{self, Read, Write};
 
@@ -13,11 +14,11 @@ use rsl_core::wire::Vote;
 const OFFSET: u64 = 14_695_981_039_346_656_037;
 const PRIME: u64 = 1_099_511_628_211;
 const MAGIC: &[u8; 8] = b"RSLORCL1";
-/// Magic, four numbers and a length.
+/// The size of the fixed header: the magic, four numbers and a length.
 const FIXED: usize = 44;
-/// Longest `last` that is kept, in bytes.
+/// The maximum length of `last`, in bytes.
 const LONGEST_LAST: usize = 4096;
-/// How a request begins that sets the padding.
+/// The prefix of a request that sets the padding.
 pub const PAD: &[u8; 4] = b"\0PAD";
 /// The request that asks for a checkpoint.
 pub const SAVE: &[u8; 4] = b"\0SAV";
@@ -33,9 +34,9 @@ pub fn pad_request(pad: u64) -> Vec<u8> {
 pub struct HostState {
     /// Requests executed.
     pub count: u64,
-    /// Hash over all of them.
+    /// The hash of all executed requests.
     pub hash: u64,
-    /// Sequence number of the last one.
+    /// The sequence number of the last request.
     pub last_seq: u64,
     /// Bytes of padding in a checkpoint.
     pub pad: u64,
@@ -74,7 +75,7 @@ impl HostState {
     /// Writes the checkpoint payload.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// If writing to `out` fails.
     pub fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut fixed = MAGIC.to_vec();
         for number in [self.count, self.hash, self.last_seq, self.pad] {
@@ -103,11 +104,11 @@ impl HostState {
         payload
     }
 
-    /// Reads a checkpoint payload: magic, every length and every byte of padding are checked. With a `size`, nothing may
-    /// follow it.
+    /// Reads a checkpoint payload, checking the magic, every length and every padding byte. If
+    /// `size` is given, the payload must have exactly that size.
     ///
     /// # Errors
-    /// A few words on what is wrong.
+    /// A short description of what is wrong with the payload.
     pub fn read_from(input: &mut dyn Read, size: Option<u64>) -> Result<HostState, &'static str> {
         let mut fixed = [0; FIXED];
         input.read_exact(&mut fixed).map_err(|_| "short header")?;
@@ -137,7 +138,7 @@ impl RestoreTarget for HostState {
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
         *self = HostState::default();
         let Some(reader) = state else { return true };
-        // The legacy host loads a payload that more bytes follow.
+        // Pass no size, because the legacy host accepts trailing bytes after the payload.
         match HostState::read_from(&mut io::BufReader::new(reader), None) {
             Ok(state) => {
                 *self = state;
@@ -165,7 +166,7 @@ impl RestoreTarget for HostState {
 /// Reads and checks the padding.
 ///
 /// # Errors
-/// `InvalidData` for a wrong byte, `UnexpectedEof` for missing ones, and those of `input`.
+/// `InvalidData` for a wrong byte, `UnexpectedEof` for missing bytes, and any error from `input`.
 pub(crate) fn check_padding(input: &mut dyn Read, pad: u64) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
     let mut at = 0;
@@ -186,7 +187,7 @@ pub(crate) fn check_padding(input: &mut dyn Read, pad: u64) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// The hashes of a legacy host after the same requests.
+    /// The expected hashes come from a legacy host that executed the same requests.
     #[test]
     fn the_hash_is_that_of_the_legacy_host() {
         let mut state = HostState::default();

@@ -1,5 +1,5 @@
-//! The parts of the `rsl` binary that tests also call: the inspection of files, and the driver that runs replica hosts
-//! as processes and judges what they did.
+//! The parts of the `rsl` binary that tests also use: file inspection, and the driver that runs
+//! replica hosts as processes and checks their results.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads; see `output`.

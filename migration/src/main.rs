@@ -1,5 +1,5 @@
-//! The `rsl` binary: the operators' toolbox. One module per subcommand; each has its arguments and a `run` that
-//! gives the exit code.
+//! The `rsl` binary: the operators' toolbox. Each subcommand has a module with its arguments and a
+//! `run` that returns the exit code.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads; see `migration::output`.
 

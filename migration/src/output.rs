@@ -1,7 +1,8 @@
-//! Standard output and standard error of the tools. A reader that leaves early, or a full disk, is no reason to panic.
+//! Standard output and standard error of the tools. A closed pipe or a full disk does not panic.
 //!
-//! `rsl inspect DIR | head -1` closes the pipe early: the rest of the output is discarded and the command keeps its exit
-//! code. Where output cannot be written for another reason, `end` names the reason and no exit code is 0.
+//! `rsl inspect DIR | head -1` closes the pipe early. The rest of the output is then discarded, and
+//! the command keeps its exit code. After any other write error, `end` reports the error and
+//! returns a non-zero exit code.
 //!
 //! Each call prints one line, with its control characters [escaped](Escaped): ids, names and paths cannot forge lines.
 
@@ -15,12 +16,12 @@ use rsl_core::types::Escaped;
 
 use crate::text_input;
 
-/// Exit code of a command that did its work and could not say so.
+/// The exit code of a command that succeeded but could not write its output.
 const NOT_WRITTEN: u8 = 2;
-/// Between two attempts on a pipe that is full and does not block.
+/// The delay between attempts to write to a full non-blocking pipe.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What has become of standard output.
+/// Whether standard output is still writable.
 enum State {
     Open,
     ReaderGone,
@@ -55,7 +56,8 @@ pub(crate) fn escape_line(line: &str) -> String {
     }
 }
 
-/// Standard output. Writing to it never fails; `end` reports what was lost. It escapes all control characters but line breaks.
+/// Standard output, with all control characters except line breaks escaped. Writes never return an
+/// error; `end` reports lost output.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stdout;
 
@@ -90,7 +92,7 @@ impl State {
     }
 }
 
-/// As `Write::write_all`, also where another program has made the pipe non-blocking.
+/// Like `Write::write_all`, but also works if another program has made the pipe non-blocking.
 fn write_all(out: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match patiently(|| out.write(bytes))? {
@@ -111,7 +113,8 @@ fn patiently<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Prints several lines, such as a table, to standard output. The caller escapes the line breaks in what it puts there.
+/// Prints several lines, such as a table, to standard output. The caller must escape line breaks in
+/// the values that it embeds.
 pub fn print(text: impl Display) {
     text.to_string().lines().for_each(print_line);
 }
@@ -124,23 +127,24 @@ pub fn print_line(text: impl Display) {
 
 /// Prints a line to standard error, if it can be written.
 pub fn print_error(text: impl Display) {
-    // One call, so that lines of several processes do not mix. There is nobody else to tell.
+    // Use one call, so that lines of several processes do not interleave. There is nowhere to
+    // report a failure.
     let _ = io::stderr().write_all(format!("{}\n", Escaped(text)).as_bytes());
 }
 
-/// Prints a line of a running replica, which others may wait for. The replica lives on where it cannot be written, and tries
-/// again with the next one.
+/// Prints and flushes a line from a running replica, which other processes may wait for. A write
+/// error does not stop the replica, and the next line is attempted as usual.
 pub fn announce(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(format!("{}\n", Escaped(text)).as_bytes()).and_then(|()| out.flush());
 }
 
-/// Prints the help, or what is wrong with the command line. Gives the exit code.
+/// Prints the help or a command-line error, and returns the exit code.
 #[must_use]
 pub fn print_usage(usage: &clap::Error) -> ExitCode {
     let typed: Vec<String> =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    // The error quotes what was typed.
+    // The error quotes the arguments, so escape it if they contain control characters.
     let printed = if usage.use_stderr() && typed.iter().any(|word| Escaped(word).to_string() != *word) {
         print_error(usage.to_string().split("\n\n").next().unwrap_or_default());
         Ok(())
@@ -160,13 +164,15 @@ pub fn print_usage(usage: &clap::Error) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Whether somebody still reads standard output. A command that only passes input on can end when nobody does.
+/// Whether standard output is still writable. A command that only filters its input can stop once
+/// it is not.
 #[must_use]
 pub fn is_open() -> bool {
     matches!(*STATE.lock(), State::Open)
 }
 
-/// The exit code of a command that ended with `code`: 2 in place of 0 when its output could not be written.
+/// Flushes standard output and returns the final exit code: `code`, or 2 instead of 0 if the output
+/// could not be written.
 #[must_use]
 pub fn end(code: ExitCode) -> ExitCode {
     // It never fails.
@@ -180,7 +186,7 @@ pub fn end(code: ExitCode) -> ExitCode {
 mod tests {
     use super::*;
 
-    /// Takes two bytes at a time, and is full before each.
+    /// A writer that accepts two bytes at a time, and returns `WouldBlock` before each write.
     struct Slow(Vec<u8>, bool);
 
     impl Write for Slow {

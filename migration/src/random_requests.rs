@@ -1,4 +1,5 @@
-//! The request generator of the host contract (`replicate-random`): the same requests in every host.
+//! The request generator of the host contract (`replicate-random`). Every host generates the same
+//! requests.
 
 /// The request generator of `replicate-random`.
 #[derive(Clone, Debug)]

@@ -1,4 +1,5 @@
-//! `rsl recover`: a new replica set from what is left of one that has lost its majority for good.
+//! `rsl recover`: builds a new replica set from the survivors of one that has permanently lost its
+//! majority.
 
 use std::fs;
 use std::io;
@@ -45,7 +46,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// Recovers. The exit code says whether the new set can be started.
+    /// Runs the recovery. The exit code says whether the new set can be started.
     #[must_use]
     pub fn run(self) -> ExitCode {
         match self.recover() {
@@ -115,7 +116,8 @@ impl Args {
         make_set(best, nodes, into)
     }
 
-    /// A legacy member that returns knows nothing of identities.
+    /// Warns if a new member reuses an old id or address, because a returning legacy member does
+    /// not check set identities.
     fn warn_about_old_addresses(&self, start: &PlannedStart, nodes: &[Node]) {
         let old = &start.voting_configuration.members.nodes;
         for node in nodes {
@@ -131,7 +133,7 @@ impl Args {
     }
 }
 
-/// Says what a directory shows of votes after `last` that it no longer has.
+/// Warns if a directory shows signs that it once held votes after `last` and has lost them.
 fn warn_about_losses(survivor: &Survivor, last: Decree) {
     let (path, relearn) = (survivor.path().display(), survivor.start().relearn);
     if relearn.and_then(Promise::lost_in).is_some() {
@@ -154,15 +156,17 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Where a replica would start with this directory, or why it would not.
+/// Examines a directory. Returns the state that a replica would start with, or why it would not
+/// start.
 fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
     if let Some(problem) = journal_problem(path) {
-        // This directory may know most, so no other one is chosen in its place.
+        // Fail outright: this directory may be the most up to date, so no other may be chosen
+        // instead.
         return Err(io::Error::other(problem));
     }
     let directory = WorkingDir::open(path)?;
-    // The files do not say whether their replica has written over zeroes.
+    // The files do not record whether the log was preallocated with zeroes, so try both.
     let refusal = |zeroes| {
         plan_over_zeroes(&directory, &Members::Assumed, zeroes).map(|plan| refusal(&directory, &plan))
     };
@@ -175,7 +179,7 @@ fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     Survivor::examine(&disk, path, &mut |state| is_usable(state, host)).map(Ok)
 }
 
-/// Makes the directories of the new members. They are complete before they get their names.
+/// Creates the new members' directories. Each is staged in full and then renamed into place.
 fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     fs::create_dir_all(into)?;

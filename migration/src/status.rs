@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Asks all of them and prints the answers.
+    /// Queries all replicas and prints the answers.
     pub(crate) fn run(self) -> ExitCode {
         if let Err(why) = self.tls.apply() {
             output::print_error(format_args!("rsl status: {why}"));
@@ -80,7 +80,7 @@ impl Args {
     }
 }
 
-/// The replicas by what they know about the identity of their set.
+/// Groups the replicas by the set identity that they report.
 fn sets<'a>(
     answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>,
 ) -> BTreeMap<String, Vec<&'a str>> {

@@ -31,7 +31,7 @@ impl TlsArgs {
     /// Sets TLS up for this process.
     ///
     /// # Errors
-    /// When a thumbprint is malformed or no certificate fits.
+    /// When a thumbprint is malformed or matches no certificate.
     pub fn apply(&self) -> Result<(), String> {
         let tls = Tls::process();
         tls.set_member_names(self.ssl_member_names);
@@ -56,7 +56,8 @@ impl TlsArgs {
     }
 }
 
-/// A certificate for all members of a rehearsed set, in a directory of its own. Returns its thumbprint.
+/// Creates one certificate for all members of a rehearsal in `directory`, and returns its
+/// thumbprint.
 ///
 /// # Errors
 /// When it cannot be made or written.
@@ -72,7 +73,7 @@ pub fn make_certificate(directory: &Path) -> Result<String, String> {
     Ok(Thumbprint::sha1(certificate.der()).to_string())
 }
 
-/// Settings with a certificate of [`make_certificate`].
+/// Returns TLS settings that use a certificate from [`make_certificate`].
 ///
 /// # Errors
 /// When it cannot be read.

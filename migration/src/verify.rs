@@ -1,4 +1,4 @@
-//! `rsl verify`: a quiet check of files or a working directory, with every checksum in them.
+//! `rsl verify`: checks a file or a working directory, including every checksum. Silent on success.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// Checks. The exit code says whether something is wrong.
+    /// Runs the check. The exit code says whether something is wrong.
     #[must_use]
     pub fn run(self) -> ExitCode {
         match self.check(&mut output::Lines(output::Stdout)) {
@@ -47,7 +47,7 @@ impl Args {
             identity = Some(identity::to_json(&IdentityAtStart::read(&OsDisk, &dir.path)));
             let start = plan_start(dir, &Members::Assumed)?;
             for note in &start.notes {
-                // Each file may be sound by itself, and contradict the others.
+                // A file can be valid by itself and still contradict the others.
                 if let Note::CheckpointSkipped { decree, reason, .. } = note {
                     let line = format!("{decree}.codex: {reason}");
                     if !problems.lines.iter().any(|known| known.starts_with(&format!("{decree}.codex: "))) {

@@ -1,4 +1,4 @@
-//! `rsl vouch`: lets a directory vote that is empty or has lost something.
+//! `rsl vouch`: allows a replica to vote although its directory is empty or has lost data.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
-//! `rsl bench --checkpoint-mb`: latency and memory while a large checkpoint is saved and copied, as it happens by itself:
-//! a log is full, the secondaries save, and the primary copies from one of them.
+//! `rsl bench --checkpoint-mb`: measures latency and memory while a large checkpoint is saved and
+//! copied. The checkpoint is triggered as in production: a log fills up, the secondaries save, and
+//! the primary copies from one of them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,10 +11,10 @@ use serde_json::Value;
 /// How long the checkpoint may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 const ANSWER: Duration = Duration::from_secs(60);
-/// Between two looks at the replicas.
+/// The interval between status polls.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The latencies of one stretch of load.
+/// Throughput and latency during one measurement interval.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Piece {
     pub(crate) ops_per_s: f64,
@@ -22,34 +23,35 @@ pub(crate) struct Piece {
     pub(crate) max_us: u64,
 }
 
-/// What a checkpoint under load did.
+/// The measurements of a checkpoint under load.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoint {
     /// Its size in MiB.
     pub(crate) mib: u64,
-    /// The last stretch before anybody saved.
+    /// The last interval before any replica started saving.
     pub(crate) before: Piece,
-    /// The stretches meanwhile, sorted by the 99th percentile; there is at least one.
+    /// The intervals during the checkpoint, sorted by 99th percentile. Never empty.
     pub(crate) during: Vec<Piece>,
-    /// From the first replica that saves to the last that has the checkpoint.
+    /// The time from the first replica starting to save until the last one has the checkpoint.
     pub(crate) took: Duration,
-    /// Resident memory of the process that grew most, in KiB: before, and at most. Only where the system tells.
+    /// Initial and peak resident memory of the process that grew most, in KiB. `None` if the OS
+    /// does not report it.
     pub(crate) memory: Option<(u64, u64)>,
 }
 
 impl Checkpoint {
-    /// The stretch in the middle.
+    /// The interval with the median 99th percentile.
     pub(crate) fn median(&self) -> Piece {
         self.during[self.during.len() / 2]
     }
 
-    /// The stretch with the highest 99th percentile.
+    /// The interval with the highest 99th percentile.
     pub(crate) fn worst(&self) -> Piece {
         self.during[self.during.len() - 1]
     }
 }
 
-/// Keeps `load` running, one stretch after the other, until a checkpoint of `mib` MiB has reached every replica.
+/// Runs `load` repeatedly until a checkpoint of `mib` MiB has reached every replica.
 pub(crate) fn measure(
     cluster: &mut Cluster,
     primary: usize,
@@ -89,12 +91,12 @@ pub(crate) fn measure(
         return Err("no request ran while the checkpoint was saved: it is too small to measure".into());
     }
     during.sort_by_key(|piece| piece.p99_us);
-    // Back to a small state: the next one that is measured starts as this one did.
+    // Shrink the state again, so that the next measurement starts from the same conditions.
     cluster.control(primary).and_then(|control| control.ask("pad 0", ANSWER)).map_err(text)?;
     Ok(Checkpoint { mib, before, during, took, memory })
 }
 
-/// Looks at the replicas until all have the checkpoint, on connections of its own.
+/// Polls the replicas, over separate control connections, until all have the checkpoint.
 struct Watch {
     controls: Vec<Control>,
     pids: Vec<Option<u32>>,
@@ -107,8 +109,8 @@ impl Watch {
         Ok(Watch { controls, pids })
     }
 
-    /// Waits for the checkpoint of decree `at` or a later one; `begun` is set when the first replica saves it. Returns how
-    /// long that took, and the memory of the process that grew most.
+    /// Waits for a checkpoint of decree `at` or later, and sets `begun` when the first replica
+    /// starts saving. Returns the duration, and the memory of the process that grew most.
     fn run(mut self, at: u64, begun: &AtomicBool) -> Result<(Duration, Option<(u64, u64)>), String> {
         let text = |error: HostError| error.to_string();
         let before: Vec<Option<u64>> = self.pids.iter().map(|pid| resident(*pid)).collect();

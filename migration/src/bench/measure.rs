@@ -1,20 +1,20 @@
-//! What a measurement holds.
+//! The parameters and results of a benchmark measurement.
 
 use serde_json::Value;
 
 use super::checkpoint::Checkpoint;
 use super::raw::Raw;
 
-/// What was measured.
+/// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Setting {
-    /// Which of the given hosts, from 0.
+    /// The zero-based index of the host among those given.
     pub(crate) host: usize,
-    /// Requests in flight of a closed loop.
+    /// The number of requests in flight, for a closed loop.
     pub(crate) inflight: u32,
-    /// Requests per second of an open loop, which has no window.
+    /// Requests per second, for an open loop. An open loop does not limit requests in flight.
     pub(crate) rate: Option<u32>,
-    /// Bytes of a request.
+    /// The request size in bytes.
     pub(crate) size: u32,
     pub(crate) replicas: u16,
     pub(crate) protocol: u16,
@@ -24,14 +24,14 @@ pub(crate) struct Setting {
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
     pub(crate) setting: Setting,
-    /// In the order of [`sort`](Self::sort).
+    /// Ordered by [`sort`](Self::sort).
     pub(crate) samples: Vec<Sample>,
     pub(crate) raw: Raw,
-    /// With `--checkpoint-mb`.
+    /// Present only with `--checkpoint-mb`.
     pub(crate) checkpoint: Option<Checkpoint>,
 }
 
-/// One round.
+/// The result of one round.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) executed: u64,
@@ -39,40 +39,41 @@ pub(crate) struct Sample {
     pub(crate) ops_per_s: f64,
     pub(crate) p50_us: u64,
     pub(crate) p99_us: u64,
-    /// Not every host says so.
+    /// `None` if the host does not report it.
     pub(crate) p999_us: Option<u64>,
     pub(crate) max_us: u64,
-    /// Of a host with our counters.
+    /// `None` if the host lacks this library's counters.
     pub(crate) stages: Option<Stages>,
-    /// Decrees executed meanwhile.
+    /// The number of decrees executed during the round.
     decrees: u64,
 }
 
-/// Where the time went: means in microseconds.
+/// Latency broken down by stage, as means in microseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Stages {
-    /// From submission to the turn that takes the first request of a batch.
+    /// From submission until the engine takes the first request of a batch.
     pub(crate) queue_us: f64,
     /// The primary's write and sync of the log.
     pub(crate) log_us: f64,
-    /// The same of the other replicas.
+    /// The other replicas' write and sync of the log.
     pub(crate) peer_log_us: f64,
-    /// From the proposal to the majority.
+    /// From the proposal until a majority has accepted it.
     pub(crate) quorum_us: f64,
-    /// From the majority to the beginning of the execution.
+    /// From acceptance by a majority until execution starts.
     pub(crate) execution_wait_us: f64,
     /// Executing a decree.
     pub(crate) execute_us: f64,
     pub(crate) requests_per_decree: f64,
-    /// Syncs of the primary's log.
+    /// The number of syncs of the primary's log.
     pub(crate) syncs: u64,
 }
 
-/// Bytes of a version 6 vote before its requests, without a cookie.
+/// The size in bytes of a version 6 vote without requests or a cookie.
 const ENVELOPE: u64 = 178;
 
 impl Measured {
-    /// Orders the rounds by throughput. Those of an open loop all have the same, and are ordered by latency.
+    /// Sorts the rounds by throughput. Open-loop rounds all have the same throughput, so they are
+    /// sorted by latency.
     pub(crate) fn sort(&mut self) {
         if self.setting.rate.is_some() {
             self.samples.sort_by_key(|sample| sample.p50_us);
@@ -81,12 +82,12 @@ impl Measured {
         }
     }
 
-    /// The round in the middle.
+    /// The median round.
     pub(crate) fn median(&self) -> &Sample {
         &self.samples[self.samples.len() / 2]
     }
 
-    /// The distance of the best and the worst throughput, as a part of the median.
+    /// The difference between the best and the worst throughput, as a fraction of the median.
     pub(crate) fn spread(&self) -> f64 {
         let all = || self.samples.iter().map(|sample| sample.ops_per_s);
         let spread =
@@ -101,8 +102,8 @@ impl Measured {
 }
 
 impl Sample {
-    /// Reads the answer of `replicate-random` and the primary's and the others' `stats`; nothing when not all requests
-    /// were executed.
+    /// Parses the answer to `replicate-random` and the `stats` of all replicas. Returns `None`
+    /// unless every request was executed.
     pub(crate) fn read(answer: &Value, primary: &Value, others: &[Value]) -> Option<Sample> {
         let executed = answer["executed"].as_u64()?;
         (executed > 0 && answer["executed"] == answer["issued"]).then_some(())?;
@@ -119,7 +120,8 @@ impl Sample {
         })
     }
 
-    /// Bytes of an average log record: its share of requests of this size, in pages.
+    /// The size in bytes of an average log record with requests of `size` bytes, padded to whole
+    /// pages.
     pub(crate) fn record_bytes(&self, size: u32) -> u64 {
         let requests = self.executed.div_ceil(self.decrees.max(1));
         (ENVELOPE + requests * (4 + u64::from(size))).next_multiple_of(512)
@@ -148,14 +150,15 @@ impl Stages {
         })
     }
 
-    /// What the majority took beyond the slower of the two log writes that it needs: both ways on the wire, wake-ups,
-    /// encoding. An estimate; the clocks of different processes are not compared.
+    /// Quorum time minus the slower of the two log writes that it needs. This leaves the network
+    /// round trip, wake-ups and encoding. It is an estimate, because clocks of different processes
+    /// are not compared.
     pub(crate) fn network_us(&self) -> f64 {
         (self.quorum_us - self.log_us.max(self.peer_log_us)).max(0.0)
     }
 }
 
-/// A whole number of microseconds, however the host writes it.
+/// Reads whole microseconds from an integer or a floating-point value.
 fn micros(value: &Value) -> Option<u64> {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a time in microseconds")]
     value.as_u64().or_else(|| value.as_f64().map(|micros| micros.max(0.0) as u64))

@@ -1,4 +1,4 @@
-//! `rsl bench`: closed-loop throughput of replica processes, beside what the disk itself does in the same run.
+//! `rsl bench`: measures the throughput of replica processes, and of the raw disk for comparison.
 
 mod checkpoint;
 mod measure;
@@ -112,7 +112,7 @@ pub(crate) struct Args {
 
 const READY: Duration = Duration::from_secs(30);
 const ELECTION: Duration = Duration::from_secs(90);
-/// Requests that find the speed before the measurement.
+/// The warm-up that estimates the speed sends this many requests per request in flight.
 const WARM_UP: u64 = 4;
 
 impl Args {
@@ -127,8 +127,8 @@ impl Args {
                 }
             };
         }
-        // Linux lets every sleep end 50 us late. In the open loop and the delaying proxy that would count as latency. The hosts
-        // inherit the setting; other systems have no such file.
+        // By default Linux extends each sleep by 50 us, which the open loop and the delaying proxy
+        // would count as latency. The hosts inherit this setting. Other systems have no such file.
         let _ = std::fs::write("/proc/self/timerslack_ns", "1");
         let drawn = self.measure().and_then(|results| {
             report::print(&results, self.json);
@@ -161,7 +161,8 @@ impl Args {
         }
         let mut results = Vec::new();
         for &size in &self.size {
-            // A set of its own per size: the logs of one do not slow the other down.
+            // Each size gets a new replica set, so that the logs of one run do not slow down the
+            // next.
             let dir = place.path().join(format!("size-{size}"));
             let mut sets = Vec::new();
             let mut measured: Vec<Measured> = Vec::new();
@@ -219,13 +220,13 @@ impl Args {
     }
 }
 
-/// A running set.
+/// A running replica set.
 struct Bench {
     cluster: Cluster,
     primary: usize,
     /// Delays what the replicas send.
     _network: Option<Network>,
-    // Held so that nobody else takes the ports.
+    // Held to keep the ports reserved.
     _ports: Vec<ports::PortLease>,
 }
 
@@ -239,8 +240,8 @@ impl Bench {
             .enumerate()
             .map(|(place, lease)| Member::on_loopback((101 + place).to_string(), lease.first()))
             .collect();
-        // The log length of production use: 100 MB, not the 1 MB of the tests. A checkpoint comes with a full log, and should
-        // come soon where it is to be measured.
+        // Use the production log length of 100 MB, not the tests' 1 MB. A full log triggers a
+        // checkpoint, so use a shorter log when measuring checkpoints.
         let log_mb = if args.checkpoint_mb.is_some() { "16" } else { "100" };
         let global_accept = if args.ask_accept { "0" } else { "1" };
         let mut extra = ["--maxLogLenMB", log_mb, "--useGlobalAcceptMessagesFlag", global_accept]
@@ -279,7 +280,8 @@ impl Bench {
         let primary = loop {
             let primary = cluster.wait_primary(ELECTION, || false).map_err(text)?;
             let primary = primary.ok_or("no replica became primary")?;
-            // Other candidates of the first election may still be at work, and depose it.
+            // Other candidates from the first election may still be running and depose this
+            // primary.
             let answer = ask(&mut cluster, primary, "replicate-random 1 16 1 10000", READY)?;
             if answer["executed"] == 1 {
                 break primary;
@@ -291,7 +293,7 @@ impl Bench {
         Ok(Bench { cluster, primary, _network: network, _ports: leases })
     }
 
-    /// Measures stretches of about `seconds` while a checkpoint is saved and copied.
+    /// Measures intervals of about `seconds` each while a checkpoint is saved and copied.
     fn checkpoint(&mut self, setting: Setting, mib: u64, seconds: u64) -> Result<Checkpoint, String> {
         let speed = match setting.rate {
             Some(rate) => u64::from(rate),
@@ -321,12 +323,12 @@ impl Bench {
         })
     }
 
-    /// Measures about `seconds`; a closed loop finds the speed with a few windows first.
+    /// Measures for about `seconds`. A closed loop first estimates the speed with a short warm-up.
     fn run(&mut self, setting: Setting, seconds: u64) -> Result<Sample, String> {
         let count = match setting.rate {
             Some(rate) => u64::from(rate) * seconds,
             None => {
-                // A short look at the speed, and a longer one.
+                // Get a rough estimate of the speed, then refine it with a longer run.
                 let window = u64::from(setting.inflight);
                 let speed = self.speed(&setting, window * WARM_UP, seconds)?;
                 let speed = self.speed(&setting, (speed / 4).max(window), seconds)?;
@@ -342,7 +344,7 @@ impl Bench {
             .ok_or_else(|| format!("not every request was executed: {answer}"))
     }
 
-    /// Requests per second, found with `count` requests.
+    /// Measures requests per second by sending `count` requests.
     fn speed(&mut self, setting: &Setting, count: u64, seconds: u64) -> Result<u64, String> {
         let answer = replicate(&mut self.cluster, self.primary, setting, count, seconds)?;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count of requests")]

@@ -1,4 +1,4 @@
-//! A benchmark as a picture: throughput and latency over the number of requests in flight.
+//! Plots throughput and latency against the number of requests in flight.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use super::measure::Measured;
 
 const SIZE: (u32, u32) = (1000, 480);
 
-/// One curve: a request size, with a point per window.
+/// The curve of one request size, with a point for each number of requests in flight.
 struct Curve {
     size: u32,
     points: Vec<(f64, f64)>,
@@ -68,7 +68,7 @@ fn chart(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, curves: &[Curve
     Ok(())
 }
 
-/// From a little below the lowest to a little above the highest value.
+/// An axis range that covers all values, with a margin at both ends.
 fn range(values: impl Iterator<Item = f64> + Clone) -> std::ops::Range<f64> {
     let low = values.clone().fold(f64::MAX, f64::min);
     let high = values.fold(1.0, f64::max);

@@ -1,4 +1,5 @@
-//! The reference of a benchmark: processes that append records of one size as the log does, each with an fdatasync.
+//! The raw-disk baseline: processes that append fixed-size records and fdatasync each, like the
+//! log.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -74,20 +75,20 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// What the reference did: medians over the processes.
+/// The baseline's results, as medians over the processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Raw {
-    /// Bytes of its records.
+    /// The record size in bytes.
     pub(crate) bytes: u64,
     /// Median time of an append with its sync, in microseconds.
     pub(crate) p50_us: u64,
-    /// The same for the 99th percentile.
+    /// The 99th percentile of that time.
     pub(crate) p99_us: u64,
-    /// Bytes per second of each of them.
+    /// Bytes per second per process.
     pub(crate) bytes_per_s: f64,
 }
 
-/// Runs `count` processes of this binary at the same time.
+/// Measures the baseline by running `count` processes of this binary concurrently.
 pub(crate) fn measure(
     own: &Path,
     dir: &Path,

@@ -1,4 +1,4 @@
-//! What a benchmark prints: a table, JSON.
+//! Prints benchmark results as tables or JSON.
 
 use serde_json::{Value, json};
 
@@ -98,7 +98,7 @@ fn checkpoint_json(checkpoint: &Checkpoint) -> Value {
     })
 }
 
-/// `part / whole` to two digits.
+/// `part / whole`, rounded to two decimal places.
 fn ratio(part: f64, whole: f64) -> f64 {
     if whole > 0.0 { (part / whole * 100.0).round() / 100.0 } else { 0.0 }
 }

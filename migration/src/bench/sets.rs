@@ -1,5 +1,5 @@
-//! `rsl bench --sets`: many replica sets in one process per member. What they cost idle and with a client each, and how soon they have
-//! primaries again after a process was killed.
+//! `rsl bench --sets`: runs many replica sets in three processes. Measures their cost when idle and
+//! with one client each, and the failover time after a process is killed.
 
 use std::io::{BufRead as _, BufReader, Lines, Write};
 use std::net::Ipv4Addr;
@@ -21,9 +21,9 @@ use super::Args;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// A process that does not answer has failed.
+/// How long to wait for every set to elect a primary after the kill.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// New sets store their identities after the first election. That is not the cost of an idle set.
+/// Delays the idle measurement, because new sets store their identities after the first election.
 const SETTLING: Duration = Duration::from_secs(3);
 /// The number of processes, and of members of each set.
 const MEMBERS: u8 = 3;
@@ -37,7 +37,7 @@ struct Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -56,7 +56,7 @@ impl Member {
         Ok(Member { process, input, output })
     }
 
-    /// The numbers of the next line.
+    /// Reads the next output line as a list of numbers.
     fn numbers(&mut self) -> Result<Vec<f64>, Failure> {
         let line = self.output.next().ok_or("a process has ended")??;
         line.split_whitespace().map(|word| Ok(word.parse()?)).collect()
@@ -67,7 +67,7 @@ impl Member {
     }
 }
 
-/// Sums up what all members say, and lets them continue.
+/// Adds up the numbers that the processes report, then tells them to continue.
 fn gather(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
     let mut totals = Vec::new();
     for member in members.iter_mut() {
@@ -79,7 +79,7 @@ fn gather(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
     Ok(totals)
 }
 
-/// Starts the processes, leads them through the phases, and prints the result.
+/// Starts the processes, steps them through the phases, and prints the result.
 pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
     if let Some(number) = args.member {
         return run_member(args, sets, number);
@@ -134,7 +134,8 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One member of a set. While it leads and clients run, each of its requests that is executed is followed by another.
+/// One member of a set. While it is primary and the clients are on, it submits a new request
+/// whenever one of its own is executed.
 #[derive(Default)]
 struct Machine {
     replica: OnceLock<Replica>,
@@ -143,7 +144,7 @@ struct Machine {
 }
 
 impl Machine {
-    /// Refused where it is not primary.
+    /// Submits a request. A replica that is not primary refuses it.
     fn submit(&self) {
         if let Some(replica) = self.replica.get() {
             let _ = replica.replicate(&b"sixteen bytes..."[..], Cookie(1), Grouping::default());
@@ -180,13 +181,14 @@ impl StateMachine for Machine {
 
 fn node(set: u16, member: u8) -> Result<Node, Failure> {
     let [high, low] = set.to_be_bytes();
-    // An address for each replica of the machine.
+    // Each replica gets its own loopback address.
     let ip = Ipv4Addr::new(127, 10 + high, low, member);
     let id = member.to_string().parse()?;
     Ok(Node { id, ip, rsl_port: 23_400, learn_port: 23_401, app_port: 0, host_name: Bytes::new() })
 }
 
-/// The process of a member. After each phase it prints numbers and waits for a line.
+/// The main function of a member process. After each phase it prints its results and waits for a
+/// line on stdin.
 fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
     let dir = args.dir.as_deref().ok_or("--member needs --dir")?;
     let clients = Arc::new(AtomicBool::new(false));
@@ -240,16 +242,16 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Seconds that this process has used.
+/// The CPU time of this process, in seconds.
 fn processor_time() -> Result<f64, Failure> {
     let stat = std::fs::read_to_string("/proc/self/stat")?;
     let fields = stat.rsplit_once(") ").ok_or("no name")?.1.split(' ').skip(11).take(2);
     let ticks: Vec<f64> = fields.map(str::parse).collect::<Result<_, _>>()?;
-    // A hundred ticks per second, on every Linux that is not ancient.
+    // Every current Linux reports 100 ticks per second.
     Ok(ticks.iter().sum::<f64>() / 100.0)
 }
 
-/// A number of /proc/self/status.
+/// Reads a numeric field of /proc/self/status.
 fn status(name: &str) -> Result<f64, Failure> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix(name)).ok_or("no such line")?;

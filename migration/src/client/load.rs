@@ -1,15 +1,15 @@
-//! Unique requests, and what is known about each batch of them.
+//! Generates unique requests and tracks the outcome of each batch.
 
 use migration::exec_log::History;
 
 /// Requests per batch.
 pub(crate) const BATCH: u64 = 64;
 
-/// Makes requests and keeps the books. No request is ever submitted twice, so "executed exactly once" can be read
-/// from the exec logs.
+/// Generates requests and tracks their outcomes. No request is submitted twice, so the exec logs
+/// show whether each was executed exactly once.
 #[derive(Debug)]
 pub(crate) struct Load {
-    /// Sets the requests of this run apart from those in a legacy directory.
+    /// Distinguishes this run's requests from those already in a legacy directory.
     run: [u8; 8],
     size: usize,
     batches: Vec<Batch>,
@@ -21,15 +21,15 @@ pub(crate) struct Load {
 struct Batch {
     first: u64,
     count: u64,
-    /// How many the host reported as executed; which of them is not said.
+    /// How many requests the host reported as executed. It does not say which ones.
     executed: u64,
 }
 
 impl Load {
-    /// Requests of `size` bytes, at least 16.
+    /// Creates a load whose requests have `size` bytes, but at least 16.
     pub(crate) fn new(run: u64, size: usize) -> Self {
         let mut run = run.to_be_bytes();
-        // A leading zero byte would make it a command of the state machine.
+        // The state machine treats a request with a leading zero byte as a command.
         run[0] |= 1;
         Self { run, size: size.max(16), batches: Vec::new(), acknowledged: 0 }
     }
@@ -55,12 +55,13 @@ impl Load {
     /// The bytes of one request.
     fn request(&self, number: u64) -> Vec<u8> {
         let mut request = [self.run, number.to_be_bytes()].concat();
-        // The rest differs from request to request as well, and is easy to recognise in a dump.
+        // The filler also varies between requests, and is easy to recognise in a dump.
         request.resize(self.size, (number % 251).to_le_bytes()[0]);
         request
     }
 
-    /// The bytes of the request that an exec log shows with this head, if it is one of ours.
+    /// Rebuilds a request from its head in an exec log. Returns `None` if this load did not submit
+    /// it.
     pub(crate) fn find(&self, head: &str) -> Option<Vec<u8>> {
         let head = hex::decode(head).ok()?;
         let number = head.strip_prefix(&self.run)?.try_into().ok().map(u64::from_be_bytes)?;
@@ -68,7 +69,7 @@ impl Load {
         (number < submitted).then(|| self.request(number))
     }
 
-    /// The host reported how many requests of the newest batch were executed.
+    /// Records how many requests of the latest batch the host reported as executed.
     pub(crate) fn acknowledge(&mut self, executed: u64) -> Result<(), String> {
         let Some(batch) = self.batches.last_mut() else { return Err("nothing was submitted".to_owned()) };
         if executed > batch.count {
@@ -87,7 +88,8 @@ impl Load {
         self.acknowledged
     }
 
-    /// Compares with what was executed: the number of our requests in the history, and every contradiction.
+    /// Checks the acknowledgements against `history`. Returns how many of this load's requests it
+    /// contains, and every contradiction.
     pub(crate) fn check(&self, history: &History) -> (u64, Vec<String>) {
         let mut executed = 0;
         let mut problems = Vec::new();

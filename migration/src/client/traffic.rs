@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use super::load::{BATCH, Load};
 
-/// Between two batches, and between two looks for a primary.
+/// The pause between batches, and between attempts to find the primary.
 const PAUSE: Duration = Duration::from_millis(5);
 const CONNECT: Duration = Duration::from_millis(500);
-/// A batch that takes longer counts as not acknowledged; whether it was executed is seen in the exec logs.
+/// A batch that takes longer counts as unacknowledged. The exec logs show whether it was executed.
 const ANSWER: Duration = Duration::from_secs(5);
 
 /// When a batch was answered, and how many of its requests were executed.
@@ -23,21 +23,21 @@ pub(crate) struct Batch {
     pub(crate) executed: u64,
 }
 
-/// Everything the thread and its owner share.
+/// The state shared by the client thread and its owner.
 #[derive(Debug, Default)]
 struct Shared {
-    /// Id and control port of every replica there is.
+    /// The id and control port of every replica.
     hosts: Mutex<Vec<(String, u16)>>,
     stop: AtomicBool,
-    /// Nothing is submitted meanwhile.
+    /// While set, nothing is submitted.
     resting: AtomicBool,
     acknowledged: AtomicU64,
     answered: Mutex<Vec<Batch>>,
-    /// Why the load ended by itself.
+    /// The error that stopped the load, if any.
     failure: Mutex<Option<String>>,
 }
 
-/// A client that submits batches to whoever is primary, one after another.
+/// A client that submits batches to the current primary, one at a time.
 #[derive(Debug)]
 pub(crate) struct Traffic {
     shared: Arc<Shared>,
@@ -45,7 +45,7 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// Starts with no host; each has to be [added](Self::add).
+    /// Starts the client without hosts. [Add](Self::add) each one afterwards.
     pub(crate) fn start(load: Load) -> Traffic {
         let shared = Arc::new(Shared::default());
         let for_thread = Arc::clone(&shared);
@@ -53,17 +53,17 @@ impl Traffic {
         Traffic { shared, thread: Some(thread) }
     }
 
-    /// One more replica that may be primary.
+    /// Adds a replica to those searched for the primary.
     pub(crate) fn add(&self, id: &str, control_port: u16) {
         self.shared.hosts.lock().push((id.to_owned(), control_port));
     }
 
-    /// Pauses after the current batch, or continues.
+    /// Pauses the load after the current batch, or resumes it.
     pub(crate) fn rest(&self, rest: bool) {
         self.shared.resting.store(rest, Ordering::Relaxed);
     }
 
-    /// Whether nothing is submitted now.
+    /// Whether the load is paused.
     pub(crate) fn is_resting(&self) -> bool {
         self.shared.resting.load(Ordering::Relaxed)
     }
@@ -73,23 +73,23 @@ impl Traffic {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// The same, to be asked from elsewhere.
+    /// Returns a closure that reads the number of acknowledged requests from any thread.
     pub(crate) fn watch(&self) -> impl Fn() -> u64 + Send + use<> {
         let shared = Arc::clone(&self.shared);
         move || shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Batches of which something was executed, so far.
+    /// The batches so far in which at least one request was executed.
     pub(crate) fn answered(&self) -> Vec<Batch> {
         self.shared.answered.lock().clone()
     }
 
-    /// Why the load ended by itself, which it does only when an answer is wrong.
+    /// The error that stopped the load, if any. Only a wrong answer from a host stops it.
     pub(crate) fn failure(&self) -> Option<String> {
         self.shared.failure.lock().clone()
     }
 
-    /// Ends after the batch under way; gives the books, also when the load had failed.
+    /// Stops after the current batch. Returns the record of all requests, even if the load failed.
     pub(crate) fn end(&mut self) -> Result<Load, String> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let thread = self.thread.take().ok_or("the load has already ended")?;
@@ -123,7 +123,7 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
         let command = load.next_command(BATCH);
         let executed = match control.ask(&command, ANSWER) {
             Ok(answer) => answer["executed"].as_u64().ok_or_else(|| format!("no `executed` in {answer}"))?,
-            // A wrong answer is a defect; a broken connection is a replica that went away.
+            // A wrong answer is a bug. A broken connection only means that the replica is down.
             Err(error @ HostError::Answer { .. }) => return Err(error.to_string()),
             Err(_) => 0,
         };
@@ -139,7 +139,7 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
     Ok(())
 }
 
-/// The replica that is primary under the highest ballot; one that was outbid may not know it.
+/// Connects to the primary with the highest ballot. A deposed primary may still claim the role.
 fn find_primary(shared: &Shared) -> Option<Control> {
     let hosts = shared.hosts.lock().clone();
     let claims = hosts.iter().filter_map(|(id, port)| {

@@ -1,4 +1,4 @@
-//! What a case may conclude, and checks on answers.
+//! The ways in which a case can fail, and checks on a host's answers.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ impl Failure {
         Self::Broken(why.into())
     }
 
-    /// Adds where to look.
+    /// Appends a hint on where to investigate.
     pub(crate) fn with(self, more: &str) -> Self {
         match self {
             Self::Broken(why) => Self::Broken(format!("{why} ({more})")),
@@ -52,7 +52,7 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// Fails with a text unless `holds`.
+/// Fails with the message from `why` unless `holds` is true.
 pub(crate) fn ensure(holds: bool, why: impl FnOnce() -> String) -> Result<(), Failure> {
     if holds { Ok(()) } else { Err(Failure::Broken(why())) }
 }
@@ -62,17 +62,17 @@ pub(crate) fn same<T: PartialEq + fmt::Debug>(what: &str, found: T, expected: T)
     ensure(found == expected, || format!("{what} is {found:?}, expected {expected:?}"))
 }
 
-/// A number that is not negative.
+/// Reads a field as a non-negative integer.
 pub(crate) fn number(answer: &Value, field: &str) -> Result<u64, Failure> {
     answer[field].as_u64().ok_or_else(|| Failure::broken(format!("{field} is no whole number: {answer}")))
 }
 
-/// A text.
+/// Reads a field as a string.
 pub(crate) fn text<'a>(answer: &'a Value, field: &str) -> Result<&'a str, Failure> {
     answer[field].as_str().ok_or_else(|| Failure::broken(format!("{field} is no text: {answer}")))
 }
 
-/// A 64-bit hash as 16 hexadecimal digits, lower case.
+/// Reads the `hash` field, which must be 16 lower-case hexadecimal digits.
 pub(crate) fn hash(answer: &Value) -> Result<u64, Failure> {
     let digits = text(answer, "hash")?;
     let value = u64::from_str_radix(digits, 16).ok().filter(|value| format!("{value:016x}") == digits);
@@ -87,11 +87,11 @@ pub(crate) fn has(answer: &Value, field: &str, expected: impl Into<Value>) -> Re
     })
 }
 
-/// What a field has to look like.
+/// The expected type of a field.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Number,
-    /// Also fractions.
+    /// Any number, including fractions.
     Measure,
     Bool,
     Text,
@@ -102,7 +102,7 @@ pub(crate) enum Kind {
     List,
 }
 
-/// Fails unless every field is there and of its kind.
+/// Fails unless every field is present and has the expected type.
 pub(crate) fn fields(answer: &Value, expected: &[(&str, Kind)]) -> Result<(), Failure> {
     for (field, kind) in expected {
         let value = &answer[field];

@@ -134,7 +134,7 @@ fn malformed(fixture: &Fixture) -> Result<(), Failure> {
     has(&running.status()?, "count", 0)
 }
 
-/// A successful answer to one of the replicate commands.
+/// Checks that the answer to a replicate command reports success.
 fn replicated(answer: &Value, requests: u64, expected: &HostState) -> Result<(), Failure> {
     fields(answer, REPLICATED)?;
     has(answer, "rc", "RSLSuccess")?;
@@ -148,7 +148,7 @@ fn replicate(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
-    // The sequence numbers are the host's to choose; hash and count do not depend on them.
+    // The host chooses the sequence numbers. The hash and count do not depend on them.
     expected.apply(0, b"hello");
     replicated(&running.ask("replicate 68656c6c6f")?, 1, &expected)?;
     for request in [vec![0xa1], vec![0xb2; 40], b"\0PADshort".to_vec()] {
@@ -213,7 +213,7 @@ fn random(fixture: &Fixture) -> Result<(), Failure> {
 fn connections(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
-    // A busy machine may stall for longer than the delay, though not every time.
+    // Retry, because a busy machine occasionally stalls for longer than the delay.
     let mut attempts = 5;
     while !answers_meanwhile(running)? {
         attempts -= 1;
@@ -248,7 +248,7 @@ fn fast_reads(fixture: &Fixture) -> Result<(), Failure> {
     let state = running.status()?;
     same("hash", hash(&answer)?, hash(&state)?)?;
     let current = number(&answer, "seq")?;
-    // Beyond the threshold of the test defaults.
+    // This is further ahead than the test default of `fastReadSeqThreshold` allows.
     let answer = running.ask(&format!("fastread {}", current + 1_000_000))?;
     has(&answer, "rc", "RSLFastReadStale")
 }
@@ -271,7 +271,7 @@ fn wait_seq(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
     let seq = number(&running.status()?, "seq")?;
-    // Heartbeats take decrees, so the number grows by itself.
+    // Heartbeats use decrees, so the sequence number grows without requests.
     let status = running.ask(&format!("wait-seq {} 15000", seq + 1))?;
     fields(&status, STATUS)?;
     ensure(number(&status, "seq")? > seq, || format!("answered too early: {status}"))?;
@@ -317,7 +317,7 @@ fn stable_and_pending(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
     has(&running.ask("stable")?, "stable", true)?;
-    // A heartbeat is a decree as well, and may be under way.
+    // A heartbeat is also a decree, and may be in flight.
     let deadline = Instant::now() + SOON;
     while running.ask("pending")?["pending"] != false {
         ensure(Instant::now() < deadline, || "something stays pending".to_owned())?;
@@ -357,7 +357,7 @@ fn bootstrap(fixture: &Fixture) -> Result<(), Failure> {
     wait_alive(running)
 }
 
-/// The host answers and serves after whatever was asked.
+/// Waits until the host executes a request, to show that the previous command did not break it.
 fn wait_alive(running: &mut Running) -> Result<(), Failure> {
     let deadline = Instant::now() + SOON;
     while running.ask("replicate a1")?["rc"] != "RSLSuccess" {

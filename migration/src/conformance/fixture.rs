@@ -1,4 +1,4 @@
-//! Starts hosts for a case and waits for what it needs.
+//! Starts the hosts for a case and waits for the states that it needs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -11,12 +11,13 @@ use serde_json::Value;
 
 use super::checks::{Failure, ensure};
 
-/// For everything that takes milliseconds on an idle machine.
+/// The timeout for operations that take milliseconds on an idle machine.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
-/// For elections and checkpoints, which wait for timers of the contract's test defaults.
+/// The timeout for elections and checkpoints, which wait for timers set by the contract's test
+/// defaults.
 pub(crate) const LATER: Duration = Duration::from_secs(60);
 
-/// The place of one case.
+/// The host template, protocol version and directory of one case.
 pub(crate) struct Fixture {
     template: Template,
     version: u16,
@@ -29,7 +30,7 @@ pub(crate) struct Set {
     _leases: Vec<PortLease>,
 }
 
-/// A host that has said READY.
+/// A host that has printed READY.
 pub(crate) struct Running {
     pub(crate) host: Host,
     pub(crate) control: Control,
@@ -44,7 +45,7 @@ impl Fixture {
         self.version
     }
 
-    /// Settings for a set of `count` members, the directories created.
+    /// Returns the settings for a set of `count` members, and creates their directories.
     pub(crate) fn settings(
         &self,
         count: usize,
@@ -73,19 +74,19 @@ impl Fixture {
         Ok((all, leases))
     }
 
-    /// Settings of a host that is alone.
+    /// Returns the settings for a single-member set.
     pub(crate) fn sole_settings(&self, extra: &[&str]) -> Result<(HostSettings, Vec<PortLease>), Failure> {
         let (mut all, leases) = self.settings(1, extra)?;
         Ok((all.remove(0), leases))
     }
 
-    /// Runs a host that is expected to end by itself; gives its exit status and all it printed.
+    /// Runs a host that is expected to exit on its own. Returns its exit status and output.
     pub(crate) fn run_to_end(&self, settings: HostSettings) -> Result<(ExitStatus, String), Failure> {
         let output = settings.output();
         let mut host = Host::start(&self.template, settings)?;
         let status = host.wait_exit(SOON);
         if status.is_some() {
-            // It is not ready, but this waits until all that it printed is in the log.
+            // The host is not ready, but this call waits until all its output is in the log.
             let _ = host.wait_ready(SOON);
         }
         host.kill();
@@ -100,14 +101,14 @@ impl Fixture {
         Running::from(Host::start(&self.template, settings)?)
     }
 
-    /// A set of one that has become primary.
+    /// Starts a single-member set and waits until the member is primary.
     pub(crate) fn sole(&self, extra: &[&str]) -> Result<Set, Failure> {
         let mut set = self.set(1, extra)?;
         set.hosts[0].wait("it is the recovered primary", LATER, is_recovered_primary)?;
         Ok(set)
     }
 
-    /// Starts a set; all have said READY.
+    /// Starts a set and waits until every host has printed READY.
     pub(crate) fn set(&self, count: usize, extra: &[&str]) -> Result<Set, Failure> {
         let (all, leases) = self.settings(count, extra)?;
         let started: Result<Vec<Host>, _> =
@@ -121,25 +122,26 @@ pub(crate) fn is_recovered_primary(status: &Value) -> bool {
     status["isPrimary"] == true && status["recovered"] == true
 }
 
-/// Whether a member, or one that is none yet, takes no part in another election than the one that `lead` has won.
+/// Whether a replica is stable under the ballot of `lead`, or is inactive because it is not a
+/// member yet.
 fn follows(status: &Value, lead: &Value) -> bool {
     let stable = status["state"] == "StablePrimary" || status["state"] == "StableSecondary";
     stable && status["maxBallot"] == lead["maxBallot"] || status["state"] == "PaxosInactive"
 }
 
 impl Set {
-    /// A set of hosts that were started one by one; whoever started them holds the ports.
+    /// Groups hosts that were started individually. The caller keeps the port leases.
     pub(crate) fn of(hosts: Vec<Running>) -> Self {
         Self { hosts, _leases: Vec::new() }
     }
 
-    /// The only host of a set of one, or the first.
+    /// The first host.
     pub(crate) fn first(&mut self) -> &mut Running {
         &mut self.hosts[0]
     }
 
-    /// Waits until one host is the recovered primary, all others that run follow it, and so nobody is about to outbid it;
-    /// gives its place.
+    /// Waits until one host is the recovered primary and all other running hosts follow it, so that
+    /// none is about to depose it. Returns its index.
     pub(crate) fn wait_primary(&mut self) -> Result<usize, Failure> {
         // A member that has just started can look like a follower while its election timer is due [PROTO-117].
         const IN_A_ROW: u32 = 15;
@@ -174,7 +176,7 @@ impl Running {
         Ok(Self { host, control })
     }
 
-    /// One command, its answer.
+    /// Sends a command and returns the answer.
     pub(crate) fn ask(&mut self, command: &str) -> Result<Value, Failure> {
         Ok(self.control.ask(command, SOON)?)
     }
@@ -184,7 +186,7 @@ impl Running {
         self.ask("status")
     }
 
-    /// Asks for the status until it is as wanted; gives that status.
+    /// Polls the status until `wanted` accepts it, and returns that status.
     pub(crate) fn wait(
         &mut self,
         what: &str,
@@ -210,7 +212,8 @@ impl Running {
         Ok(())
     }
 
-    /// The exec log, once it has at least this many rows: a host may answer just before it writes.
+    /// Waits until the exec log has at least `rows` rows, and returns them all. A host may answer
+    /// just before it writes the log.
     pub(crate) fn exec_log(&self, rows: usize) -> Result<Vec<Row>, Failure> {
         let path = self.host.settings().exec_log();
         let deadline = Instant::now() + SOON;
@@ -228,7 +231,7 @@ impl Running {
     }
 }
 
-/// Between two looks at something that changes by itself.
+/// Sleeps for one polling interval.
 pub(crate) fn pause() {
     std::thread::sleep(Duration::from_millis(20));
 }

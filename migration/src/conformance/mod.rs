@@ -1,8 +1,8 @@
 //! `rsl conformance`: runs the whole host contract against a host program.
 //!
-//! Each case starts hosts of its own in an empty directory and checks one part of the contract: options and exit
-//! codes (`startup.rs`), control commands (`commands.rs`), state, checkpoints and logs (`state.rs`), sets of three
-//! (`sets.rs`).
+//! Each case starts its own hosts in an empty directory and checks one part of the contract:
+//! options and exit codes (`startup.rs`), control commands (`commands.rs`), state, checkpoints and
+//! logs (`state.rs`), sets of three (`sets.rs`).
 
 mod checks;
 mod commands;
@@ -52,13 +52,13 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// A named part of the contract.
+/// A named test of one part of the contract.
 pub(crate) struct Case {
     name: &'static str,
     run: fn(&Fixture) -> Result<(), Failure>,
 }
 
-/// How a case ended.
+/// The result of a case.
 struct Ended {
     name: &'static str,
     result: Result<(), Failure>,
@@ -125,7 +125,7 @@ fn run_case(case: &Case, template: &Template, version: u16) -> Result<(), Failur
     let dir = dir.map_err(|error| Failure::broken(format!("no temporary directory: {error}")))?;
     let result = (case.run)(&Fixture::new(template.clone(), version, dir.path()));
     if matches!(result, Err(Failure::Broken(_))) {
-        // What the hosts printed and logged helps to find out why.
+        // Keep the hosts' output and logs for debugging.
         let kept = dir.keep();
         return result.map_err(|failure| failure.with(&format!("files kept in {}", Path::display(&kept))));
     }
@@ -143,7 +143,7 @@ fn verdict(result: &Result<(), Failure>) -> &'static str {
 fn report(ended: &[Ended], as_json: bool) -> ExitCode {
     let count = |which: &str| ended.iter().filter(|end| verdict(&end.result) == which).count();
     let (passed, failed, skipped) = (count("ok"), count("FAILED"), count("skipped"));
-    // A host that supports nothing conforms to nothing.
+    // A host that makes every case skip does not conform.
     let ok = failed == 0 && passed > 0;
     if as_json {
         let cases: Vec<_> = ended

@@ -24,7 +24,8 @@ pub(crate) const CASES: &[&Case] = &[
     &Case { name: "a set grows by a configuration change", run: grown },
 ];
 
-/// Waits until every running host has executed the same; gives count and hash.
+/// Waits until every running host has executed `count` requests. Checks that their hashes agree,
+/// and returns the hash.
 fn settled(set: &mut Set, count: u64) -> Result<u64, Failure> {
     let deadline = Instant::now() + LATER;
     loop {
@@ -46,7 +47,8 @@ fn settled(set: &mut Set, count: u64) -> Result<u64, Failure> {
     }
 }
 
-/// One history in all exec logs, of at least so many requests.
+/// Merges all exec logs into one history. Each must have at least `requests` rows, and none may
+/// contradict another.
 fn one_history(set: &Set, requests: usize) -> Result<History, Failure> {
     let mut history = History::default();
     for running in &set.hosts {
@@ -121,7 +123,7 @@ fn promoted(fixture: &Fixture) -> Result<(), Failure> {
     let first = set.wait_primary()?;
     let second = (first + 1) % 3;
     let deadline = Instant::now() + LATER;
-    // An attempt can be lost to the primary's next vote.
+    // The primary's next vote can defeat an attempt.
     while !is_recovered_primary(&set.hosts[second].status()?) {
         ensure(Instant::now() < deadline, || "the secondary was not promoted".to_owned())?;
         same("answer to promote", set.hosts[second].ask("promote")?, json!({"ok": true}))?;
@@ -136,7 +138,7 @@ fn relinquished(fixture: &Fixture) -> Result<(), Failure> {
     has(&set.hosts[first].ask("replicate-random 50 32")?, "executed", 50)?;
     same("answer to relinquish", set.hosts[first].ask("relinquish")?, json!({"ok": true}))?;
     if fixture.version() < 5 {
-        // Votes cannot say it; nothing happens.
+        // Before version 5, votes have no relinquish flag, so nothing happens.
         std::thread::sleep(Duration::from_secs(2));
         return has(&set.hosts[first].ask("replicate a1")?, "executed", 1);
     }
@@ -175,9 +177,9 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     has(&set.hosts[primary].ask("replicate-random 10 32")?, "executed", 10)?;
     let accepted = number(&set.hosts[behind].status()?, "maxAcceptedDecree")?;
     set.hosts[behind].host.kill();
-    // It may have accepted a heartbeat since.
+    // It may have accepted a heartbeat since that status query.
     let known = accepted + 2;
-    // Several log files, and a checkpoint that makes the old ones superfluous.
+    // Fill several log files, and take checkpoints that make the old ones obsolete.
     for _ in 0..3 {
         has(&set.hosts[primary].ask("replicate-random 150 20000 10 20000")?, "executed", 150)?;
         has(&set.hosts[primary].ask("checkpoint")?, "executed", 1)?;
@@ -192,24 +194,24 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     let ended = ended
         .ok_or_else(|| Failure::broken("it is still running, although no log can bring it up to date"))?;
     same("exit code after copying a checkpoint", ended.code(), Some(0))?;
-    // A first answer from a peer without the logs makes it copy, and end, once more.
+    // If a peer without the logs answers first, the replica copies a checkpoint and exits again.
     let deadline = Instant::now() + LATER;
     while !set.hosts[behind].status().is_ok_and(|status| status["count"] == 463) {
         ensure(Instant::now() < deadline, || "it does not catch up".to_owned())?;
         if let Some(status) = set.hosts[behind].host.exit_status() {
             same("exit code after copying a checkpoint", status.code(), Some(0))?;
-            // It may have ended again before it answers.
+            // It may exit again before it answers.
             let _ = set.hosts[behind].restart();
         }
         pause();
     }
     settled(&mut set, 463)?;
-    // It skipped what the checkpoint holds.
+    // The replica's exec log lacks the requests that the checkpoint covers.
     one_history(&set, 0)?;
     Ok(())
 }
 
-/// Has twenty requests executed by the primary; gives its place.
+/// Replicates twenty requests and returns the index of the primary.
 fn twenty(set: &mut Set) -> Result<usize, Failure> {
     let primary = set.wait_primary()?;
     has(&set.hosts[primary].ask("replicate-random 20 32")?, "executed", 20)?;
@@ -224,7 +226,7 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
     let mut hosts = Vec::with_capacity(3);
     for (place, mut settings) in all.into_iter().enumerate().rev() {
         if place == 0 {
-            // Asks the others, which run already.
+            // This host starts last and contacts the others, which are already running.
             settings.extra = ["--bootstrap", "--bootstrap-timeout", "30"].map(str::to_owned).to_vec();
         }
         hosts.push(fixture.start(settings)?);
@@ -232,7 +234,7 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = Set::of(hosts);
     twenty(&mut set)?;
     settled(&mut set, 20)?;
-    // The call looks for a primary once a second.
+    // The bootstrap call checks for a primary only once a second.
     let deadline = Instant::now() + LATER;
     loop {
         let printed = std::fs::read_to_string(set.hosts[2].host.settings().output())?;
@@ -242,7 +244,7 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
         ensure(Instant::now() < deadline, || printed)?;
         pause();
     }
-    // The members are in the files now.
+    // The member set is now stored on disk, so a restart must find it there.
     for running in &mut set.hosts {
         running.restart()?;
     }
@@ -256,7 +258,7 @@ fn grown(fixture: &Fixture) -> Result<(), Failure> {
     let members: Vec<Member> = all.iter().map(|settings| settings.member.clone()).collect();
     let mut hosts = Vec::with_capacity(3);
     for mut settings in all {
-        // The third is no member yet: who it is comes from {self} of the template.
+        // The third host is not a member yet. It gets its address from {self} in the template.
         settings.members = members[..2].to_vec();
         hosts.push(fixture.start(settings)?);
     }

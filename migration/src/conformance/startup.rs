@@ -138,7 +138,7 @@ fn switches(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&words)?;
     has(&set.first().ask("replicate a1")?, "executed", 1)?;
     let printed = std::fs::read_to_string(set.first().host.settings().output())?;
-    // The contract does not say in which words.
+    // The contract does not specify the wording.
     ensure(printed.to_lowercase().contains("election"), || {
         format!("--print-config printed nothing: {printed}")
     })
@@ -157,7 +157,7 @@ fn cannot_become(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.set(1, &["--cannot-become"])?;
     let running = set.first();
     let asked = running.host.settings().events();
-    // It must have been asked, and have refused, for this to mean anything.
+    // The check below is meaningful only after the host has been asked and has refused.
     let deadline = Instant::now() + LATER;
     while !std::fs::read_to_string(&asked).unwrap_or_default().contains("CanBecomePrimary") {
         ensure(Instant::now() < deadline, || "CanBecomePrimary was never called".to_owned())?;
@@ -191,7 +191,7 @@ fn unload(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
     running.control.send("unload", SOON)?;
-    // An answer may only say that it is not supported.
+    // The only valid answer is "not supported yet". A host that unloads sends none.
     if let Ok(answer) = running.control.receive(Duration::from_secs(2)) {
         return match answer["error"].as_str() {
             Some("not supported yet") => Err(Failure::Unsupported("unload".to_owned())),

@@ -16,12 +16,13 @@ pub(crate) const CASES: &[&Case] = &[
     &Case { name: "state survives a kill after a checkpoint", run: kill_after_checkpoint },
 ];
 
-/// Replicates one request and follows it in the expected.
+/// Replicates one request and applies it to `expected`.
 fn execute(running: &mut Running, expected: &mut HostState, request: &[u8]) -> Result<(), Failure> {
     follow(running, expected, &format!("replicate {}", hex::encode(request)), request)
 }
 
-/// Gives a command that replicates one request, and follows that request in the expected.
+/// Sends a command that replicates `request`, applies the request to `expected`, and compares the
+/// hashes.
 fn follow(
     running: &mut Running,
     expected: &mut HostState,
@@ -63,7 +64,7 @@ fn events(fixture: &Fixture) -> Result<(), Failure> {
     let running = set.first();
     has(&running.ask("checkpoint")?, "executed", 1)?;
     running.wait("the checkpoint is saved", LATER, |status| number(status, "saves").is_ok_and(|n| n > 0))?;
-    // The last event of a checkpoint comes after the count goes up.
+    // The last event of a checkpoint is written after `saves` is incremented.
     let path = running.host.settings().events();
     let deadline = std::time::Instant::now() + LATER;
     while !std::fs::read_to_string(&path)?.contains(" StateSaved") && std::time::Instant::now() < deadline {
@@ -84,24 +85,24 @@ fn events(fixture: &Fixture) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks for a checkpoint and waits until it is the current one; gives its decree.
+/// Requests a checkpoint, waits until it is the current one, and returns its decree.
 fn save(running: &mut Running, expected: &mut HostState) -> Result<u64, Failure> {
     follow(running, expected, "checkpoint", SAVE)?;
     let decree = expected.last_seq;
     running.wait("the checkpoint is there", LATER, |status| status["checkpointedDecree"] == decree)?;
-    // The callback comes behind it.
+    // The callback that sets `lastSaved` runs afterwards.
     let name = decree.to_string();
     running.wait("lastSaved names it", SOON, |status| status["lastSaved"] == name)?;
     Ok(decree)
 }
 
-/// The payload of a checkpoint file: what follows the header, without what the library added.
+/// Checks that the checkpoint file of `decree` contains the payload of `expected`.
 fn payload_matches(running: &Running, decree: u64, expected: &HostState) -> Result<(), Failure> {
     let path = running.host.settings().dir.join(format!("{decree}.codex"));
     let file =
         std::fs::read(&path).map_err(|error| Failure::broken(format!("{}: {error}", path.display())))?;
     let expected = expected.payload();
-    // The pieces below fit into one checksum block, where user data is contiguous.
+    // The payloads in these cases fit into one checksum block, so they are contiguous in the file.
     let found = file.windows(expected.len()).any(|window| window == expected);
     ensure(found, || {
         format!("{} does not hold the expected payload of {} bytes", path.display(), expected.len())
@@ -130,13 +131,13 @@ fn pad(fixture: &Fixture) -> Result<(), Failure> {
         "the checkpoint is too small".to_owned()
     })?;
     payload_matches(running, decree, &expected)?;
-    // Back to nothing: the next checkpoint is small again.
+    // Remove the padding, so that the next checkpoint is small again.
     execute(running, &mut expected, &pad_request(0))?;
     save(running, &mut expected)?;
     ensure(number(&running.status()?, "checkpointSize")? < 100_000, || "the padding stays".to_owned())
 }
 
-/// Kills and restarts the host and checks that it has all of the expected's state.
+/// Kills and restarts the host, and checks that it recovers the state `expected`.
 fn survives(running: &mut Running, expected: &HostState) -> Result<(), Failure> {
     running.host.kill();
     running.restart()?;
@@ -173,7 +174,7 @@ fn kill_after_checkpoint(fixture: &Fixture) -> Result<(), Failure> {
     execute(running, &mut expected, b"after the checkpoint")?;
     let before = running.exec_log(3)?.len() as u64;
     survives(running, &expected)?;
-    // SAV and what came before it are in the checkpoint.
+    // The checkpoint covers the SAV request and everything before it.
     let expected = before + expected.count - loaded_from;
     let rows = running.exec_log(usize::try_from(expected).unwrap_or(usize::MAX))?.len() as u64;
     same("rows after executing again what follows the checkpoint", rows, expected)

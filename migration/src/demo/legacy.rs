@@ -1,4 +1,4 @@
-//! Where a demo set starts: empty directories, or a copy of what a legacy set left.
+//! Prepares a demo set's directories: empty ones, or copies of a legacy set's.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,28 +14,28 @@ use migration::inspect::survey::require_directory;
 use migration::{inspect, text_input};
 use serde_json::Value;
 
-/// How long to wait for the ports of a set when another demo of the same set runs.
+/// How long to wait for a set's ports while another demo of the same set is using them.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What the set starts with.
+/// The initial members and history of the set.
 pub(crate) struct Start {
     /// The members of the newest configuration.
     pub(crate) members: Vec<Member>,
-    /// Replicas that left the set: started as well, and expected to stay inactive.
+    /// Replicas that have left the set. They are started too, and must stay inactive.
     pub(crate) former: Vec<Member>,
     pub(crate) version: u16,
     /// What each legacy replica had executed, by id.
     pub(crate) executed_before: Vec<(String, Vec<Row>)>,
-    /// Ports of the members, ours while the demo runs.
+    /// Reserves the members' ports while the demo runs.
     pub(crate) _leases: Vec<PortLease>,
 }
 
-/// The directory of a member below the demo's.
+/// A member's directory inside the demo's directory.
 pub(crate) fn member_dir(dir: &Path, id: &str) -> PathBuf {
     dir.join(format!("r{id}"))
 }
 
-/// An empty set.
+/// Prepares a new set with no history.
 pub(crate) fn fresh(replicas: usize, version: u16) -> Result<Start, String> {
     let ids: Vec<String> = (1..=replicas).map(|number| (100 + number).to_string()).collect();
     let (members, leases) = on_free_ports(&ids)?;
@@ -48,8 +48,9 @@ fn on_free_ports(ids: &[String]) -> Result<(Vec<Member>, Vec<PortLease>), String
     Ok((members, leases))
 }
 
-/// Copies the working directories below `from` to `dir` and finds out who the members are and which version they
-/// speak: from their files, else from `manifest.json`, else as given.
+/// Copies the working directories under `from` to `dir`, and determines the members and protocol
+/// version. The members come from the replicas' files, else from `manifest.json`, else from
+/// `given`. `protocol` overrides the version in the files.
 pub(crate) fn prepare(
     from: &Path,
     dir: &Path,
@@ -80,7 +81,7 @@ pub(crate) fn prepare(
     let version = protocol.or(found.version).ok_or("the files hold no record; --protocol is needed")?;
     let mut former = Vec::new();
     let (members, leases) = match (found.newest, manifest_members(from)?, given) {
-        // The replicas will use these addresses whatever the command line says.
+        // The replicas use the addresses in their files, regardless of the command line.
         (Some((_, members)), manifest, _) => {
             for member in manifest.into_iter().flatten() {
                 found.known.entry(member.id.clone()).or_insert(member);
@@ -94,7 +95,7 @@ pub(crate) fn prepare(
                 .collect();
             (members, leases.map_err(|error| error.to_string())?)
         }
-        // Addresses of another time and place; only the ids matter.
+        // The manifest's addresses belong to the original run, so keep only the ids.
         (None, Some(members), _) => {
             on_free_ports(&members.into_iter().map(|member| member.id).collect::<Vec<_>>())?
         }
@@ -109,7 +110,7 @@ pub(crate) fn prepare(
     Ok(Start { members, former, version, executed_before, _leases: leases })
 }
 
-/// The directories `rID`, in order.
+/// Lists the directories named `rID`, sorted by id.
 fn replica_dirs(from: &Path) -> Result<Vec<(String, PathBuf)>, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", from.display());
     require_directory(from).map_err(failed)?;
@@ -142,13 +143,13 @@ fn copy_working_dir(source: &Path, target: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// What the files say, over all replicas.
+/// The version and members found in the files of all replicas.
 #[derive(Default)]
 struct Found {
     version: Option<u16>,
-    /// The configuration with the highest number that a restart would begin with.
+    /// The highest-numbered configuration that any replica would restart with.
     newest: Option<(u64, Vec<Member>)>,
-    /// Every member that any of these configurations names.
+    /// Every member of any replica's restart configuration.
     known: BTreeMap<String, Member>,
 }
 
@@ -186,7 +187,7 @@ impl Found {
     }
 }
 
-/// A member as the inspection shows it.
+/// Parses a member from the JSON output of the inspection.
 fn member_of(shown: &Value) -> Option<Member> {
     let port = |field: &str| shown[field].as_u64().and_then(|port| u16::try_from(port).ok());
     let mut text = format!("{}@{}:{}", shown["id"].as_str()?, shown["ip"].as_str()?, port("rslPort")?);
@@ -196,7 +197,7 @@ fn member_of(shown: &Value) -> Option<Member> {
     text.parse().ok()
 }
 
-/// The members that `manifest.json` beside the directories names, if there is one.
+/// Reads the members from `manifest.json` in `from`, if that file exists.
 fn manifest_members(from: &Path) -> Result<Option<Vec<Member>>, String> {
     let path = from.join("manifest.json");
     if !path.is_file() {

@@ -1,4 +1,4 @@
-//! `rsl demo`: replica processes on loopback, under load, with kills, and a verdict from their exec logs.
+//! `rsl demo`: runs replicas on loopback, kills the primary under load, and checks the exec logs.
 
 mod legacy;
 pub(crate) mod report;
@@ -165,7 +165,7 @@ pub(crate) struct WorkDir {
 }
 
 impl WorkDir {
-    /// As wanted, or a temporary one whose name begins with `prefix`.
+    /// Creates the directory `wanted`, or else a temporary one whose name starts with `prefix`.
     pub(crate) fn create(prefix: &str, wanted: Option<&PathBuf>) -> Result<Self, String> {
         let Some(dir) = wanted else {
             let temporary = tempfile::Builder::new().prefix(prefix).tempdir();
@@ -177,11 +177,12 @@ impl WorkDir {
         if std::fs::read_dir(dir).map_err(failed)?.next().is_some() {
             return Err(format!("{} is not empty", dir.display()));
         }
-        // A host may change its own directory; ours must mean the same for it.
+        // Use an absolute path, because a host may change its working directory.
         Ok(Self { path: dir.canonicalize().map_err(failed)?, temporary: None })
     }
 
-    /// Removes a temporary directory after success. Gives the directory when it stays.
+    /// Removes a temporary directory after a successful run. Returns the path if the directory is
+    /// kept.
     pub(crate) fn close(self, ok: bool) -> Option<PathBuf> {
         match self.temporary {
             None => Some(self.path),

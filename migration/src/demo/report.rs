@@ -1,4 +1,4 @@
-//! What a demo prints at its end.
+//! The final report of a demo.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub(crate) const INACTIVE: &str = "PaxosInactive";
 /// The result of a run.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    /// What was played, if it was not the plain demo, and how long its steps took.
+    /// The scenario's name, or `None` for the plain demo. `steps` has the duration of each step.
     pub(crate) scenario: Option<String>,
     pub(crate) steps: Vec<(String, Duration)>,
     pub(crate) version: u16,
@@ -23,11 +23,11 @@ pub(crate) struct Outcome {
     pub(crate) failovers: Vec<Duration>,
     pub(crate) checkpoint: Option<u64>,
     pub(crate) seconds: f64,
-    /// Everything that must not be.
+    /// The checks that failed.
     pub(crate) problems: Vec<String>,
 }
 
-/// One replica at the end.
+/// The final state of one replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) id: String,
@@ -66,7 +66,7 @@ impl Replica {
 }
 
 impl Outcome {
-    /// Whether everything is as it must be.
+    /// Whether all checks passed.
     pub(crate) fn ok(&self) -> bool {
         self.problems.is_empty()
     }
@@ -111,7 +111,7 @@ impl Outcome {
         result
     }
 
-    /// The result for people.
+    /// The result as human-readable text.
     pub(crate) fn text(&self, kept: Option<&Path>) -> String {
         let mut table = Table::new();
         table.load_preset(presets::UTF8_FULL_CONDENSED);

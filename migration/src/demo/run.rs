@@ -1,4 +1,5 @@
-//! The course of a demo: start, load, kills, checkpoint, settle, judge.
+//! Runs a demo: starts the replicas, applies load with kills and a checkpoint, and checks the
+//! result.
 
 use std::fs;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -17,22 +18,22 @@ use super::legacy::{Start, member_dir};
 use super::report::{INACTIVE, Outcome, Replica};
 use crate::client::{BATCH, Load};
 
-/// What to do.
+/// The parameters of a demo.
 pub(crate) struct Plan {
     pub(crate) requests: u64,
     pub(crate) size: usize,
     pub(crate) kills: u32,
     pub(crate) show_progress: bool,
-    /// Further arguments of the replicas.
+    /// Extra command-line arguments for the replicas.
     pub(crate) extra: Vec<String>,
 }
 
 const READY: Duration = Duration::from_secs(30);
-/// An election waits for several timers.
+/// The timeout for an election, which waits for several timers.
 const ELECTION: Duration = Duration::from_secs(90);
-/// Executing a batch, once there is a primary.
+/// The timeout for executing a batch once there is a primary.
 const BATCH_TIME: Duration = Duration::from_secs(60);
-/// Catching up, checkpoints.
+/// The timeout for catching up and for checkpoints.
 const SETTLE: Duration = Duration::from_secs(90);
 
 /// Runs the plan in `dir`.
@@ -89,15 +90,15 @@ fn progress_bar(plan: &Plan) -> ProgressBar {
 /// A running demo.
 struct Demo<'a> {
     cluster: Cluster,
-    /// The first so many hosts are members of the set; the others have left it.
+    /// The number of current members. They come first in the cluster, followed by former members.
     members: usize,
     load: Load,
     plan: &'a Plan,
     interrupted: &'a AtomicBool,
     progress: ProgressBar,
-    /// From each kill to the next acknowledged request.
+    /// The time from each kill to the next acknowledged request.
     failovers: Vec<Duration>,
-    /// The decree whose checkpoint was asked for.
+    /// The decree of the requested checkpoint.
     checkpoint: Option<u64>,
 }
 
@@ -118,7 +119,8 @@ impl Demo<'_> {
         self.progress.set_message("waiting for all replicas");
         let mut replicas = self.settle()?;
         for (place, replica) in replicas.iter_mut().enumerate() {
-            // Counted since the last question; this is the only one.
+            // `stats` resets the counters. This is the only query, so it covers the life of the
+            // process.
             let stats = self.cluster.control(place).and_then(|control| control.ask("stats", BATCH_TIME));
             replica.syncs = stats.ok().and_then(|stats| stats["syncs"].as_u64());
         }
@@ -168,7 +170,8 @@ impl Demo<'_> {
         while self.load.acknowledged() < self.plan.requests {
             self.check_interrupted()?;
             let acknowledged = self.load.acknowledged();
-            // Restarted without waiting when the rest is no majority.
+            // If the others cannot form a majority, restart the killed replica without waiting for
+            // a failover.
             if let Some(dead) = &killed
                 && self.members / 2 + 1 > self.members - 1
             {
@@ -212,8 +215,8 @@ impl Demo<'_> {
         Ok(())
     }
 
-    /// Submits a batch and waits for its answer. A primary that went away meanwhile is no error: what became of the
-    /// batch is unknown then.
+    /// Submits a batch and waits for the answer. Losing the primary meanwhile is not an error, but
+    /// leaves the batch's outcome unknown.
     fn submit(&mut self, primary: usize, command: &str) -> Result<(), String> {
         let answer = self.cluster.control(primary).and_then(|control| control.ask(command, BATCH_TIME));
         match answer {
@@ -231,12 +234,13 @@ impl Demo<'_> {
         self.load.acknowledge(executed)
     }
 
-    /// Kills the primary while it works on a batch, each time a little later. Gives the moment.
+    /// Kills the primary while it processes a batch, slightly later with each kill. Returns the
+    /// time of the kill.
     fn kill_under_load(&mut self, primary: usize, command: &str, kill: u32) -> Result<Instant, String> {
         let control = self.cluster.control(primary).map_err(|error| error.to_string())?;
         control.send(command, BATCH_TIME).map_err(|error| error.to_string())?;
         std::thread::sleep(Duration::from_micros(u64::from(kill % 16) * 300));
-        // What it said before it died counts; an answer after that cannot exist.
+        // An answer sent before the kill counts as an acknowledgement. None can be sent afterwards.
         let early = control.receive(Duration::from_millis(1)).ok();
         self.cluster.kill(primary);
         let at = Instant::now();
@@ -256,8 +260,8 @@ impl Demo<'_> {
         Ok(())
     }
 
-    /// Waits until all replicas run, the members have executed the same and hold the checkpoint, and former members are
-    /// inactive; gives the state of the members.
+    /// Waits until all replicas are running, the members have executed the same requests and have
+    /// the checkpoint, and former members are inactive. Returns the state of the members.
     fn settle(&mut self) -> Result<Vec<Replica>, String> {
         let deadline = Instant::now() + SETTLE;
         loop {
@@ -293,7 +297,8 @@ impl Demo<'_> {
         Replica::read(&status)
     }
 
-    /// Every replica of a legacy set must stand where its exec logs say.
+    /// Checks that every replica of a legacy set has restored the state that the legacy exec logs
+    /// record.
     fn restored(&mut self, start: &Start) -> Result<Vec<String>, String> {
         let mut before = History::default();
         let mut problems = Vec::new();
@@ -306,12 +311,13 @@ impl Demo<'_> {
         for place in 0..self.members {
             let deadline = Instant::now() + SETTLE;
             loop {
-                // One that copied a checkpoint ends, and is started again below.
+                // A replica exits after copying a checkpoint. It is restarted below.
                 let replica = self.replica(place);
                 if let Ok(replica) = &replica
                     && replica.last_seq >= last.seq
                 {
-                    // Beyond the logs: a vote that the legacy set had accepted and nobody had executed yet.
+                    // A replica may be ahead of the logs, if the legacy set accepted a vote that no
+                    // replica executed.
                     if replica.last_seq == last.seq && replica.hash != last.hash {
                         problems.push(format!(
                             "replica {} has hash {:016x} at decree {}, the legacy exec log says {:016x}",
@@ -335,7 +341,8 @@ impl Demo<'_> {
         Ok(problems)
     }
 
-    /// One history from all exec logs, those of the legacy set first. `members` is what they have come to.
+    /// Merges all exec logs into one history, starting with the legacy set's. `members` holds the
+    /// members' final states.
     fn history(&self, start: &Start, members: &[Replica], problems: &mut Vec<String>) -> History {
         let mut history = History::default();
         for (id, rows) in &start.executed_before {
@@ -351,11 +358,12 @@ impl Demo<'_> {
     }
 }
 
-/// How long the last lines of an exec log are waited for.
+/// How long to wait for the last lines of an exec log.
 const LOG_TIME: Duration = Duration::from_secs(5);
 
-/// The exec log of a host that has come to this state hash. It answers before it writes the lines of a decree, so the last
-/// ones may be on their way; those of a checkpoint that it copied never come.
+/// Reads a host's exec log, waiting until it ends with the state `hash`. A host answers before it
+/// logs a decree, so the last lines may be late. The wait is bounded, because requests covered by a
+/// copied checkpoint are never logged.
 fn read_exec_log(host: &Host, hash: Option<u64>) -> Result<Vec<Row>, String> {
     let path = host.settings().exec_log();
     let deadline = Instant::now() + LOG_TIME;

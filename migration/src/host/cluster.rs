@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Control, Host, HostError, HostSettings, Template, Watch};
 
-/// The hosts of one set. Dropped, all are killed.
+/// The hosts of one replica set. Dropping the cluster kills them all.
 #[derive(Debug)]
 pub struct Cluster {
     hosts: Vec<Host>,
@@ -14,8 +14,8 @@ pub struct Cluster {
     controls: Vec<Option<Control>>,
 }
 
-/// The ballot under which a replica says it is primary, in order: number, then length and bytes of the member id.
-/// Nothing when it does not serve.
+/// Returns the ballot of a recovered primary as a sort key: its number, then the length and bytes
+/// of the member id. Returns `None` for any other replica.
 pub fn office(status: &Value) -> Option<(u64, usize, String)> {
     let serves = status["isPrimary"] == true && status["recovered"] == true;
     let ballot = &status["maxBallot"];
@@ -27,7 +27,7 @@ pub fn office(status: &Value) -> Option<(u64, usize, String)> {
 const STATUS: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Starts all hosts and waits until each has said READY.
+    /// Starts all hosts and waits until each has printed READY.
     pub fn start(template: &Template, all: Vec<HostSettings>, ready: Duration) -> Result<Self, HostError> {
         let mut cluster = Self { hosts: Vec::with_capacity(all.len()), controls: Vec::new() };
         for (place, settings) in all.into_iter().enumerate() {
@@ -40,20 +40,21 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Adds one more host, which [`restart`](Self::restart) starts.
+    /// Adds a stopped host. Start it with [`restart`](Self::restart).
     pub fn add(&mut self, template: &Template, settings: HostSettings) {
         self.hosts.push(Host::stopped(template.of(self.hosts.len()), settings));
         self.controls.push(None);
     }
 
-    /// Changes the program of a host, from its next start on.
+    /// Changes the program that a host runs from its next start.
     pub fn set_template(&mut self, place: usize, template: &Template) {
         self.hosts[place].set_template(template.of(place));
     }
 
-    /// Asks one host to end and waits for it; kills it when it does not. Tells whether it ended by itself with code 0.
+    /// Asks a host to exit, and kills it if it is still running after `patience`. Returns whether
+    /// it exited on its own with code 0.
     pub fn stop(&mut self, place: usize, patience: Duration) -> bool {
-        // Whether the answer arrives or not: the end of the process is what counts.
+        // Ignore the answer. Only the exit of the process matters.
         let _ = self.control(place).and_then(|control| control.ask("exit", STATUS));
         let ended = self.hosts[place].wait_exit(patience).is_some_and(|status| status.success());
         self.kill(place);
@@ -75,7 +76,7 @@ impl Cluster {
         self.hosts.is_empty()
     }
 
-    /// One host.
+    /// The host at index `place`.
     pub fn host(&self, place: usize) -> &Host {
         &self.hosts[place]
     }
@@ -85,7 +86,8 @@ impl Cluster {
         &self.hosts
     }
 
-    /// Restarts every host that ended with code 0, as a service manager would; any other end is an error.
+    /// Restarts every host that exited with code 0, as a service manager would. Any other exit is
+    /// an error.
     pub fn watch(&mut self) -> Result<(), HostError> {
         for (host, control) in self.hosts.iter_mut().zip(&mut self.controls) {
             if host.watch()? == Watch::Restarted {
@@ -95,7 +97,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills one host at once.
+    /// Kills one host immediately.
     pub fn kill(&mut self, place: usize) {
         self.controls[place] = None;
         self.hosts[place].kill();
@@ -117,12 +119,12 @@ impl Cluster {
         }
     }
 
-    /// Forgets a control connection, for example because an answer is still under way on it.
+    /// Drops a control connection, for example because an answer is still pending on it.
     pub fn disconnect(&mut self, place: usize) {
         self.controls[place] = None;
     }
 
-    /// The answer to `status` of one host. A host that is just restarting gives an error.
+    /// Queries one host's `status`. Fails while the host is restarting.
     pub fn status(&mut self, place: usize) -> Result<Value, HostError> {
         let answer = self.control(place)?.ask("status", STATUS);
         if answer.is_err() {
@@ -131,13 +133,13 @@ impl Cluster {
         answer
     }
 
-    /// The host that is the recovered primary, if one is.
+    /// The index of the recovered primary, if there is one.
     pub fn primary(&mut self) -> Option<usize> {
         self.primary_among(0..self.len())
     }
 
-    /// The recovered primary among these hosts. One that was outbid and does not know it yet may say that it is primary as
-    /// well: the highest ballot counts.
+    /// The index of the recovered primary among these hosts. A deposed primary may still claim the
+    /// role, so the highest ballot wins.
     pub fn primary_among(&mut self, places: impl IntoIterator<Item = usize>) -> Option<usize> {
         let mut best = None;
         for place in places {
@@ -153,8 +155,8 @@ impl Cluster {
         best.map(|(_, place)| place)
     }
 
-    /// Waits for a recovered primary, looking after the processes meanwhile; nothing when the time is over or
-    /// `stop` says so.
+    /// Waits for a recovered primary, restarting hosts that exit with code 0 meanwhile. Returns
+    /// `None` on timeout or when `stop` returns true.
     pub fn wait_primary(
         &mut self,
         limit: Duration,

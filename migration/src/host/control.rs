@@ -1,4 +1,4 @@
-//! One control connection to a host: a text line out, one JSON object line back.
+//! A control connection to a host. Each command is a text line, each answer a line of JSON.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -16,9 +16,9 @@ const MAX_ANSWER: usize = 16 << 20;
 pub struct Control {
     id: String,
     stream: TcpStream,
-    /// Received, not yet returned.
+    /// Bytes received but not yet returned.
     buffer: Vec<u8>,
-    /// The command whose answer comes next, for error texts.
+    /// The start of the last command sent, for error messages.
     asked: String,
 }
 
@@ -117,14 +117,14 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A host that reads nothing and says `answers`.
+    /// Connects to a fake host that ignores commands and sends `answers`.
     fn connected(answers: &'static [u8]) -> Control {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             stream.write_all(answers).unwrap();
-            // Until the client goes away.
+            // Keep the connection open until the client closes it.
             let _ = std::io::copy(&mut stream, &mut std::io::sink());
         });
         Control::connect("a", port, LONG).unwrap()

@@ -1,9 +1,9 @@
-//! What can go wrong with a host process.
+//! Errors from host processes.
 
 use std::io;
 use std::process::ExitStatus;
 
-/// A failure to start, reach or understand a host. The text says which replica.
+/// A failure to start, reach or understand a host. The message names the replica.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HostError {
@@ -13,7 +13,7 @@ pub enum HostError {
     /// A member is not written as `id@ip:port[:learnport][/hostname]`.
     #[error("member {text}: {why}")]
     Member {
-        /// What was given.
+        /// The text that could not be parsed.
         text: String,
         /// What is wrong with it.
         why: String,
@@ -25,27 +25,27 @@ pub enum HostError {
         id: String,
         /// The program.
         program: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The process ended although nobody asked it to.
+    /// The process exited unexpectedly.
     #[error("replica {id} ended with {status}; its last output: {output}")]
     Ended {
         /// The replica.
         id: String,
-        /// How it ended.
+        /// Its exit status.
         status: ExitStatus,
-        /// Its last lines.
+        /// Its last lines of output.
         output: String,
     },
-    /// `READY` did not come in time.
+    /// The host did not print `READY` in time.
     #[error("replica {id} printed no READY within {seconds} s; its last output: {output}")]
     NotReady {
         /// The replica.
         id: String,
-        /// How long it had.
+        /// The timeout that expired.
         seconds: u64,
-        /// Its last lines.
+        /// Its last lines of output.
         output: String,
     },
     /// The control connection failed or took too long.
@@ -53,10 +53,10 @@ pub enum HostError {
     Control {
         /// The replica.
         id: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The answer on the control connection is not what the contract says.
+    /// An answer on the control connection is an error or violates the host contract.
     #[error("replica {id}: answer to `{command}`: {why}")]
     Answer {
         /// The replica.
@@ -69,12 +69,12 @@ pub enum HostError {
     /// No pair of free loopback ports was found.
     #[error("no free loopback ports: {0}")]
     Ports(String),
-    /// A file of the driver cannot be written.
+    /// A file of the process driver cannot be written.
     #[error("{path}: {source}")]
     File {
         /// The file.
         path: String,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }

@@ -6,8 +6,8 @@ use super::ports::{PortLease, lease};
 use super::{HostError, HostSettings, Member};
 
 impl HostSettings {
-    /// Three members, 101 to 103, on leased ports. Each has a directory of its own in `base`. Keep the leases as long as the hosts
-    /// run.
+    /// Returns settings for three members, 101 to 103, on leased ports. Each has its own directory
+    /// in `base`. Keep the leases while the hosts run.
     pub fn three_on_loopback(
         base: &Path,
         version: u16,

@@ -1,4 +1,4 @@
-//! One member of a replica set as hosts take it on their command line: `id@ip:port[:learnport][/hostname]`.
+//! A replica set member in the hosts' command-line syntax: `id@ip:port[:learnport][/hostname]`.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -14,7 +14,7 @@ const FORM: &str = "expected id@ip:port[:learnport][/hostname]";
 pub struct Member {
     /// The replica's id.
     pub id: String,
-    /// Where it takes packets.
+    /// The address on which it receives packets.
     pub address: SocketAddrV4,
     /// Its learn port; the packet port + 1 when absent.
     pub learn_port: Option<u16>,
@@ -35,7 +35,7 @@ impl Member {
         SocketAddrV4::new(*self.address.ip(), port)
     }
 
-    /// Parses a list, separated by commas, as people type and save it.
+    /// Parses a comma-separated list. Tolerates extra spaces, quotes and other common separators.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, HostError> {
         let wrong = |why| HostError::Member { text: text.to_owned(), why };
         let items = text_input::list_items(text, &['@', ':', '/']).map_err(wrong)?;
@@ -45,7 +45,7 @@ impl Member {
         items.iter().map(|item| item.parse()).collect()
     }
 
-    /// Writes a list as `--members` takes it.
+    /// Formats a list for `--members`.
     pub fn list(members: &[Self]) -> String {
         members.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
@@ -81,7 +81,8 @@ impl FromStr for Member {
 
     fn from_str(text: &str) -> Result<Self, HostError> {
         let wrong = |why: &str| HostError::Member { text: text.to_owned(), why: why.to_owned() };
-        // An id or a host name would take such characters, and nobody would see the difference.
+        // Reject look-alike and invisible characters, which would go unnoticed in an id or a host
+        // name.
         if let Some(why) = text_input::explain(text) {
             return Err(wrong(&why));
         }

@@ -1,8 +1,9 @@
 //! The process driver: starts, watches, restarts and kills replica hosts.
 //!
-//! A host is any program that follows the host contract: ours in Rust, C++ or C#, or an old one. It is named
-//! by a [`Template`], listens on leased loopback [`ports`], is run by a [`Host`] and asked through [`Control`];
-//! a [`Cluster`] is a set of them. A [`Network`] between its members can be disturbed.
+//! A host is any program that follows the host contract: ours in Rust, C++ or C#, or a legacy one.
+//! A [`Template`] gives its command line, and it listens on leased loopback [`ports`]. A [`Host`]
+//! runs it, and [`Control`] sends it commands. A [`Cluster`] is a set of hosts, and a [`Network`]
+//! injects faults between them.
 
 mod cluster;
 mod control;

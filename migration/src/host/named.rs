@@ -8,13 +8,13 @@ use super::{HostError, Template};
 pub const NAMES: [&str; 4] = ["legacy-model", "rust", "cpp", "csharp"];
 
 impl Template {
-    /// The host with a short name, or, for any other text, the template it is: see [`Template::parse`].
+    /// Returns the template for a short name. Any other text is parsed with [`Template::parse`].
     pub fn named(text: &str) -> Result<Template, HostError> {
         let own = std::env::current_exe().map_err(|error| HostError::Template(error.to_string()))?;
         Template::named_beside(&own, text)
     }
 
-    /// The same for the `rsl` binary at `own`: the other hosts are built beside it.
+    /// Like `named`, but looks for the other hosts relative to the `rsl` binary at `own`.
     fn named_beside(own: &Path, text: &str) -> Result<Template, HostError> {
         match text {
             "legacy-model" => Ok(Template::rsl_legacy_model(own)),
@@ -32,7 +32,8 @@ impl Template {
     }
 }
 
-/// A program that is built beside this one: next to it where it is installed, otherwise where cargo puts it.
+/// Finds a companion program: next to `own` in an installation, otherwise in cargo's target
+/// directory.
 fn built(own: &Path, path: &str, command: &str) -> Result<PathBuf, HostError> {
     let name = Path::new(path).file_name().map(Path::new).unwrap_or(Path::new(path));
     let dir = own.parent().unwrap_or(Path::new("."));

@@ -1,7 +1,8 @@
-//! A network between replicas that can be disturbed: one proxy before each replica, one set of rules for each link.
+//! Network fault injection: a proxy in front of each replica, and a set of rules for each link.
 //!
-//! Replicas know each other by the ports of the proxies and listen on others. Both connections of a pair are told apart
-//! by the sender in the first message, so that every rule is for what one replica says to another, on whichever connection.
+//! Replicas connect to each other's proxy ports and listen on different ones. A proxy identifies
+//! the sender from the first message on a connection. A rule therefore applies to everything that
+//! one replica sends to another, on either of the pair's two connections.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -15,27 +16,28 @@ use rsl_core::replica::Tls;
 use super::proxy::{self, Kind};
 use super::{HostError, Member};
 
-/// What happens to everything that one replica says to another.
+/// The faults applied to everything that one replica sends to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Nothing arrives. What was sent meanwhile arrives late, in order, as TCP would deliver it after a short partition.
+    /// Holds back all data. It arrives in order once the cut ends, as TCP would deliver it after a
+    /// short partition.
     pub cut: bool,
-    /// Everything arrives so much later.
+    /// The delay added to all data.
     pub delay: Duration,
-    /// Each packet with a number divisible by this arrives twice; 0: none does.
+    /// Every nth packet is delivered twice. 0 disables duplication.
     pub duplicate_every: u64,
 }
 
-/// What the proxies have done so far.
+/// Counters of what the proxies have forwarded so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Packets that arrived, and pieces of learn connections.
+    /// Packets, and chunks of learn connections, that were delivered.
     pub delivered: u64,
-    /// Those that are or were held back by a cut.
+    /// Packets and chunks that are or were held back by a cut.
     pub held: u64,
-    /// Those that came later by a delay.
+    /// Packets and chunks that were delayed.
     pub delayed: u64,
-    /// Packets that arrived a second time.
+    /// Packets that were delivered twice.
     pub duplicated: u64,
 }
 
@@ -50,16 +52,16 @@ pub(super) struct Counters {
 /// The rules, shared by all threads of the proxies.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    /// By sender and receiver. A link without an entry is undisturbed.
+    /// Keyed by sender and receiver. A link without an entry has no faults.
     links: Mutex<BTreeMap<(String, String), Link>>,
     changed: Condvar,
     closed: AtomicBool,
     pub(super) counters: Counters,
-    /// What the replicas use.
+    /// The replicas' TLS settings.
     pub(super) tls: Tls,
 }
 
-/// Threads notice the end of the network after this time.
+/// Proxy threads notice within this time that the network is closed.
 pub(super) const NOTICE: Duration = Duration::from_millis(200);
 
 impl Rules {
@@ -67,7 +69,8 @@ impl Rules {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until what was sent at `sent` may arrive; gives the rule it arrives under, nothing when the network ends.
+    /// Waits until data sent at `sent` may be delivered. Returns the link's rule at that moment, or
+    /// `None` if the network is closed.
     pub(super) fn admit(&self, link: &(String, String), sent: Instant) -> Option<Link> {
         let (mut held, mut delayed) = (false, false);
         let mut links = self.links.lock();
@@ -90,7 +93,7 @@ impl Rules {
     }
 }
 
-/// The proxies of a set. Dropped, they end, and every connection with them.
+/// The proxies of a replica set. Dropping this stops them and closes every connection.
 #[derive(Debug, Default)]
 pub struct Network {
     rules: Arc<Rules>,
@@ -98,12 +101,12 @@ pub struct Network {
 }
 
 impl Network {
-    /// For replicas with these TLS settings. The default is for replicas without TLS.
+    /// Creates a network for replicas with these TLS settings. The default network has no TLS.
     pub fn with_tls(tls: Tls) -> Network {
         Network { rules: Arc::new(Rules { tls, ..Rules::default() }), listening: Vec::new() }
     }
 
-    /// Puts a proxy before a replica: whoever connects to the ports of `advertised` is connected to those of `real`.
+    /// Starts a proxy that forwards connections from the ports of `advertised` to those of `real`.
     pub fn add(&mut self, advertised: &Member, real: &Member) -> Result<(), HostError> {
         for (kind, from, to) in [
             (Kind::Packets, advertised.address.port(), real.address.port()),
@@ -121,19 +124,19 @@ impl Network {
         Ok(())
     }
 
-    /// Changes the rule for what `from` says to `to`.
+    /// Changes the rule for traffic from `from` to `to`.
     pub fn set(&self, from: &str, to: &str, change: impl FnOnce(&mut Link)) {
         change(self.rules.links.lock().entry((from.to_owned(), to.to_owned())).or_default());
         self.rules.changed.notify_all();
     }
 
-    /// No link is disturbed from now on.
+    /// Removes all faults.
     pub fn heal(&self) {
         self.rules.links.lock().clear();
         self.rules.changed.notify_all();
     }
 
-    /// What was done so far.
+    /// Returns the current traffic counters.
     pub fn traffic(&self) -> Traffic {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counters = &self.rules.counters;
@@ -151,7 +154,7 @@ impl Drop for Network {
         self.rules.closed.store(true, Ordering::Relaxed);
         self.rules.changed.notify_all();
         for address in &self.listening {
-            // Wakes the thread that accepts; it may have ended.
+            // Wake the accepting thread. It may have exited already.
             let _ = std::net::TcpStream::connect_timeout(address, NOTICE);
         }
     }
@@ -171,13 +174,13 @@ mod tests {
     const SOON: Duration = Duration::from_millis(300);
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A packet of replica `from`.
+    /// A packet sent by replica `from`.
     fn packet(from: &str, decree: u64, version: ProtocolVersion) -> Vec<u8> {
         let header = Header::new(version, from.parse().unwrap(), Decree(decree), 1, Ballot::default());
         encode_packet(&Message::StatusQuery(header).encode().unwrap()).unwrap().to_vec()
     }
 
-    /// The proxy of replica 2 and what it stands before.
+    /// The proxy of replica 2, and listeners that stand in for that replica.
     struct Fixture {
         network: Network,
         advertised: Member,
@@ -197,7 +200,8 @@ mod tests {
             Fixture { network, advertised, real, learn, _leases: leases }
         }
 
-        /// A connection from a peer, whose first bytes are these, and where it comes out.
+        /// Connects through the proxy and sends `first`. Returns the peer's end and the replica's
+        /// end.
         fn connect(&self, first: &[u8]) -> (TcpStream, TcpStream) {
             let mut peer = TcpStream::connect(self.advertised.address).unwrap();
             peer.write_all(first).unwrap();
@@ -208,7 +212,8 @@ mod tests {
             (peer, own)
         }
 
-        /// What was done, as soon as it is this: a packet is counted behind its last byte.
+        /// Waits until the counters satisfy `done`. A packet is counted only after its last byte is
+        /// written.
         fn wait_for(&self, done: impl Fn(&Traffic) -> bool) -> Traffic {
             let deadline = Instant::now() + LONG;
             loop {
@@ -221,7 +226,7 @@ mod tests {
         }
     }
 
-    /// Everything that arrives until nothing does for a while.
+    /// Reads until the stream goes quiet.
     fn arrived(stream: &mut TcpStream) -> Vec<u8> {
         let mut all = Vec::new();
         let mut piece = [0; 1000];
@@ -231,7 +236,7 @@ mod tests {
         all
     }
 
-    /// These bytes arrive, however late, and nothing after them.
+    /// Asserts that `expected` arrives eventually, and that nothing follows it.
     fn assert_arrives(stream: &mut TcpStream, expected: &[u8]) {
         stream.set_read_timeout(Some(LONG)).unwrap();
         let mut all = vec![0; expected.len()];
@@ -241,7 +246,8 @@ mod tests {
         assert_eq!(all, expected);
     }
 
-    /// Both versions of ids say who speaks, so each direction has its own rule, whoever opened the connection.
+    /// The proxy identifies the sender in both id formats. Each direction has its own rule,
+    /// whichever side opened the connection.
     #[test]
     fn a_link_is_cut_one_way_and_delivers_late() {
         for version in [ProtocolVersion::V1, ProtocolVersion::V6] {
@@ -284,7 +290,7 @@ mod tests {
         fixture.network.set("2", "1", |link| link.delay = Duration::from_millis(150));
         peer.set_read_timeout(Some(LONG)).unwrap();
         let deadline = Instant::now() + LONG;
-        // Once, unless the proxy was so late itself that there was nothing left to delay.
+        // One pass is enough, unless the proxy ran so late that the delay had already elapsed.
         while fixture.network.traffic().delayed == 0 && Instant::now() < deadline {
             let asked = Instant::now();
             own.write_all(&first).unwrap();
@@ -292,7 +298,7 @@ mod tests {
             assert!(asked.elapsed() >= Duration::from_millis(150));
         }
         assert_eq!(fixture.network.traffic().delayed, 1);
-        // Another replica is not concerned, and what is no packet is carried as well.
+        // Other replicas are unaffected, and bytes that are not a packet are forwarded too.
         let first = packet("3", 1, ProtocolVersion::V4);
         let (mut other, mut own) = fixture.connect(&first);
         assert_arrives(&mut own, &first);

@@ -1,9 +1,10 @@
-//! Free loopback ports for hosts, leased so that processes started side by side do not take the same ones.
+//! Leases free loopback ports, so that concurrently started hosts do not pick the same ones.
 //!
-//! A replica that is killed must find its port free when it comes back. Ports from the range that the system
-//! hands to outgoing connections would not be safe from other replicas meanwhile, so leases come from below
-//! that range. A lease holds the UDP port of the same number, which hosts do not use: that keeps every other driver
-//! away whose ports are ours, whoever runs it, and leaves no file that belongs to somebody.
+//! A killed replica must find its port free when it restarts. Another replica's outgoing connection
+//! could take an ephemeral port meanwhile, so leases come from below the ephemeral range. A lease
+//! binds the UDP port of the same number, which hosts do not use. That excludes every other process
+//! driver that shares these ports, whichever user runs it, and leaves no lock file owned by one
+//! user.
 
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
@@ -14,11 +15,12 @@ use super::HostError;
 const FIRST: u16 = 10_000;
 const LAST: u16 = 30_000;
 
-/// Two neighbouring ports, ours until dropped.
+/// Two consecutive ports, reserved until this is dropped.
 #[derive(Debug)]
 pub struct PortLease {
     first: u16,
-    /// The system closes it with this process. A child that is being started may hold it a moment longer.
+    /// The OS closes this socket when the process exits. A child that is being spawned may hold it
+    /// briefly after that.
     _held: UdpSocket,
 }
 
@@ -37,7 +39,7 @@ impl PortLease {
 /// Leases `count` pairs of ports that nothing listens on.
 pub fn lease(count: usize) -> Result<Vec<PortLease>, HostError> {
     let pairs = (LAST - FIRST) / 2;
-    // Two drivers that start together should not try the same ports in the same order.
+    // Start at a random pair, so that concurrent drivers do not try the ports in the same order.
     let chance = std::hash::RandomState::new().build_hasher().finish() % u64::from(pairs);
     let start = u16::try_from(chance).unwrap_or_default();
     let candidates = (0..pairs).map(|step| FIRST + (start + step) % pairs * 2);
@@ -48,8 +50,8 @@ pub fn lease(count: usize) -> Result<Vec<PortLease>, HostError> {
     Ok(leases)
 }
 
-/// Leases exactly the pair that begins at `first`, for example because a replica's files name it; waits as long for
-/// others to give it back.
+/// Leases the pair that starts at `first`, for example because a replica's files name it. Waits up
+/// to `patience` for the pair to become free.
 pub fn lease_exactly(first: u16, patience: Duration) -> Result<PortLease, HostError> {
     let deadline = Instant::now() + patience;
     loop {
@@ -68,8 +70,9 @@ fn try_lease(first: u16) -> Option<PortLease> {
     let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()?;
     for port in [first, second] {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        // A child that is being started may still hold what we have just closed. Children on Windows inherit no sockets,
-        // and a refusal takes seconds there.
+        // A child that is being spawned may still hold the listener that was just closed. Skip the
+        // check on Windows, where children inherit no sockets and a refused connection takes
+        // seconds.
         if cfg!(unix) && TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok() {
             return None;
         }
@@ -91,7 +94,7 @@ mod tests {
         let port = leases[0].first();
         assert!(lease_exactly(port, Duration::ZERO).is_err(), "leased twice");
         drop(leases);
-        // Another test may have them for a while.
+        // Another test may lease the pair in between.
         let again = lease_exactly(port, Duration::from_secs(60)).unwrap();
         let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1)).unwrap();
         drop(again);

@@ -27,7 +27,7 @@ pub struct HostSettings {
     pub control_port: u16,
     /// Where event lines, the exec log and the output of the process go; must exist.
     pub log_dir: PathBuf,
-    /// More arguments, behind those of the template.
+    /// Extra arguments, appended after the template's.
     pub extra: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ impl HostSettings {
         self.log_dir.join(format!("{}.events.txt", self.member.id))
     }
 
-    /// What the process printed, standard output and standard error, all lives.
+    /// The file with the process's standard output and standard error, across all restarts.
     pub fn output(&self) -> PathBuf {
         self.log_dir.join(format!("{}.output.txt", self.member.id))
     }
@@ -51,15 +51,15 @@ impl HostSettings {
 /// What [`Host::watch`] found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watch {
-    /// It runs.
+    /// The process is running.
     Running,
-    /// It ended with code 0, which asks for a restart, and was restarted.
+    /// The process exited with code 0, which requests a restart, and was restarted.
     Restarted,
-    /// It was killed or stopped by us and not started again.
+    /// The driver killed or stopped the process and has not restarted it.
     Stopped,
 }
 
-/// A host process. Dropped, it is killed.
+/// A host process. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Host {
     template: Template,
@@ -89,18 +89,18 @@ struct OutputState {
     ended: bool,
 }
 
-/// Lines kept for error texts.
+/// The number of output lines kept for error messages.
 const KEPT_LINES: usize = 100;
 
 impl Host {
-    /// Starts the process; [`wait_ready`](Self::wait_ready) says when it works.
+    /// Starts the process. Use [`wait_ready`](Self::wait_ready) to wait until it is ready.
     pub fn start(template: &Template, settings: HostSettings) -> Result<Self, HostError> {
         let mut host = Self::stopped(template, settings);
         host.launch()?;
         Ok(host)
     }
 
-    /// A host whose process [`restart`](Self::restart) starts.
+    /// Creates a host without starting it. [`restart`](Self::restart) starts it.
     pub(super) fn stopped(template: &Template, settings: HostSettings) -> Self {
         Self { template: template.clone(), settings, running: None }
     }
@@ -110,7 +110,7 @@ impl Host {
         &self.settings
     }
 
-    /// Changes the program, from the next start on.
+    /// Changes the program that runs from the next start.
     pub(super) fn set_template(&mut self, template: &Template) {
         self.template = template.clone();
     }
@@ -130,7 +130,7 @@ impl Host {
         self.running.as_ref().map(|running| running.child.id())
     }
 
-    /// Starts the process again after [`kill`](Self::kill) or its end, with the same arguments.
+    /// Starts the process again with the same arguments, after [`kill`](Self::kill) or an exit.
     pub fn restart(&mut self) -> Result<(), HostError> {
         self.kill();
         self.launch()
@@ -168,7 +168,8 @@ impl Host {
             let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, |_| {}));
             std::thread::spawn(move || {
                 copy_lines(stdout, log, |line| output.note(line));
-                // Ended only when the log has everything; copying does not panic.
+                // Report the end only once the log has both streams. The copying thread does not
+                // panic.
                 let _ = errors.join();
                 output.end();
             });
@@ -210,8 +211,8 @@ impl Host {
         Control::connect(self.id(), self.settings.control_port, timeout)
     }
 
-    /// Looks after the process as a service manager would: exit code 0 means "start me again", any other end
-    /// is an error.
+    /// Supervises the process as a service manager would: restarts it after exit code 0, and treats
+    /// any other exit as an error.
     pub fn watch(&mut self) -> Result<Watch, HostError> {
         match self.exit_status() {
             None if self.running.is_some() => Ok(Watch::Running),
@@ -228,12 +229,12 @@ impl Host {
         }
     }
 
-    /// How the process ended; nothing while it runs or when it was never running.
+    /// The exit status, or `None` if the process is running, was killed or was never started.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.running.as_mut()?.child.try_wait().ok().flatten()
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit on its own.
     pub fn wait_exit(&mut self, timeout: Duration) -> Option<ExitStatus> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -258,7 +259,8 @@ impl Host {
             // Fails only for a process that has ended already.
             let _ = running.child.kill();
             let _ = running.child.wait();
-            // Let the log have the last lines; a process that the host left behind may hold the pipe open.
+            // Wait for the last lines to reach the log, but only briefly: a child of the host may
+            // keep the pipe open.
             let deadline = Instant::now() + Duration::from_millis(200);
             let mut state = running.output.state.lock();
             while !state.ended && !running.output.changed.wait_until(&mut state, deadline).timed_out() {}
@@ -289,12 +291,12 @@ impl Output {
     }
 }
 
-/// Copies what the process prints to the log, whole lines only so that the two streams do not mix within one, until the
-/// process closes the stream.
+/// Copies a stream of the process to the log until it closes. Writes whole lines, so that the two
+/// streams do not interleave within a line.
 fn copy_lines(stream: impl Read, mut log: File, mut note: impl FnMut(String)) {
     for line in BufReader::new(stream).split(b'\n') {
         let Ok(line) = line else { break };
-        // The log is for people only; the run continues without it.
+        // The log is only for debugging, so a failed write does not stop the run.
         let _ = log.write_all(&[&line, b"\n".as_slice()].concat());
         note(String::from_utf8_lossy(&line).trim_end().to_owned());
     }
@@ -333,7 +335,7 @@ mod tests {
         (dir, host)
     }
 
-    /// What the log has as soon as these words are in it: the threads that copy may be late.
+    /// Waits until the log contains `words` and returns its text. The copying threads may lag.
     fn printed(host: &Host, words: &str) -> String {
         let deadline = Instant::now() + LONG;
         loop {
@@ -361,7 +363,7 @@ mod tests {
 
     #[test]
     fn the_two_streams_of_a_host_do_not_mix_within_a_line() {
-        // The rest of the line comes when the log has the other one.
+        // The script finishes its stderr line only after its stdout line is in the log.
         let (_dir, mut host) = host(
             "printf \"rsl replica\" >&2; echo INIT FAILED; until grep -q INIT $1/a.output.txt; do sleep 0.01; done; \
              echo \": why\" >&2; exit 5",

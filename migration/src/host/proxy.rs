@@ -1,5 +1,6 @@
-//! One proxy: takes the connections of a replica's peers, finds out who they are, and carries bytes under the rules of the
-//! link. On packet connections it carries whole packets, so that one can be repeated.
+//! A proxy in front of one replica. It accepts connections, identifies the peer, and forwards bytes
+//! under the link's rules. On packet connections it forwards whole packets, so that it can
+//! duplicate them.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -14,35 +15,36 @@ use rsl_core::wire::{PACKET_HEADER_SIZE, PREFIX_SIZE, RawHeader};
 use super::network::{NOTICE, Rules};
 use super::stream::Stream;
 
-/// What is spoken on a connection.
+/// The protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Packets in both directions.
     Packets,
-    /// One bare message, answered by bytes.
+    /// One unframed request message, answered by a byte stream.
     Learn,
 }
 
-/// Packets and pieces under way in one direction of a connection; the sender has to wait for more.
+/// The maximum number of packets or chunks queued in one direction. The sender blocks beyond that.
 const QUEUE: usize = 256;
-/// Bytes of a piece.
+/// The chunk size in bytes.
 const PIECE: usize = 64 << 10;
-/// Longest first message of a learn connection that is waited for.
+/// The proxy waits for at most this many bytes of a learn connection's first message.
 const LEARN_REQUEST: usize = 4 << 10;
-/// A peer that finds nobody is told so after this time: it would try again at once.
+/// The delay before closing a connection whose target is down. Without it the peer would retry in a
+/// tight loop.
 const REFUSE: Duration = Duration::from_millis(20);
 
-/// Something on its way, and when it was sent.
+/// Data in transit, and the time at which it was sent.
 type Sent = (Instant, Bytes);
 
-/// Takes connections until the network ends.
+/// Accepts connections until the network is closed.
 pub(super) fn accept(rules: &Arc<Rules>, listener: &TcpListener, kind: Kind, to: &str, target: SocketAddr) {
     while let Ok((client, _)) = listener.accept() {
         if rules.is_closed() {
             break;
         }
         let (rules, to) = (Arc::clone(rules), to.to_owned());
-        // An error is the end of a connection, which both ends see.
+        // An error closes the connection, which both ends notice.
         std::thread::spawn(move || connection(&rules, client, kind, &to, target));
     }
 }
@@ -82,19 +84,19 @@ fn connection(
 
 /// The first complete message of a connection.
 struct First {
-    /// All bytes up to its end.
+    /// All bytes up to the end of the message.
     bytes: Bytes,
-    /// Who says it; unknown when it is none that we can read.
+    /// The sender, or `None` if the message cannot be decoded.
     sender: Option<String>,
 }
 
-/// One direction of a connection, read in packets as long as they are any.
+/// One direction of a connection. It is split into packets for as long as the framing is valid.
 struct Source {
     stream: Stream,
     kind: Kind,
     buffer: BytesMut,
     piece: Vec<u8>,
-    /// What comes is no packet: it is carried as it is.
+    /// The stream does not consist of packets, and is forwarded unchanged.
     unframed: bool,
 }
 
@@ -103,7 +105,8 @@ impl Source {
         Source { stream, kind, buffer: BytesMut::new(), piece: vec![0; PIECE], unframed: kind == Kind::Learn }
     }
 
-    /// Reads until the sender of the first message is known, or cannot be; nothing when the connection ends before.
+    /// Reads enough of the first message to identify its sender, if it can be decoded. Returns
+    /// `None` if the connection closes first.
     fn first(&mut self, rules: &Rules) -> io::Result<Option<First>> {
         loop {
             match self.kind {
@@ -131,7 +134,7 @@ impl Source {
         }
     }
 
-    /// Reads some bytes; false at the end of the stream and of the network.
+    /// Reads into the buffer. Returns false if the stream has ended or the network is closed.
     fn read(&mut self, rules: &Rules) -> io::Result<bool> {
         loop {
             if rules.is_closed() {
@@ -149,7 +152,7 @@ impl Source {
         }
     }
 
-    /// The next packet, or whatever is there when it is none.
+    /// Takes the next packet from the buffer, or the whole buffer if the stream is unframed.
     fn take(&mut self) -> Option<Bytes> {
         if !self.unframed {
             let size = u32::from_le_bytes(*self.buffer.first_chunk()?) as usize;
@@ -161,7 +164,8 @@ impl Source {
         (!self.buffer.is_empty()).then(|| self.buffer.split().freeze())
     }
 
-    /// Puts everything into the queue until the stream or the network ends. Closing the queue is the end of the stream.
+    /// Queues all incoming data until the stream ends or the network is closed. Closing the queue
+    /// signals the end of the stream.
     fn carry(mut self, rules: &Rules, first: Bytes, queue: &SyncSender<Sent>) {
         let mut next = (!first.is_empty()).then_some(first);
         loop {
@@ -171,7 +175,7 @@ impl Source {
                 }
             }
             if !matches!(self.read(rules), Ok(true)) {
-                // What is no whole packet arrives all the same.
+                // Forward a trailing partial packet too.
                 if !self.buffer.is_empty() {
                     let _ = queue.send((Instant::now(), self.buffer.split().freeze()));
                 }
@@ -191,7 +195,7 @@ fn is_pause(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
-/// Writes what comes out of the queue, each when its link lets it through.
+/// Writes each queued item once the link's rule allows it.
 fn deliver(
     rules: &Rules,
     under_way: &Receiver<Sent>,
@@ -207,7 +211,7 @@ fn deliver(
         let twice = kind == Kind::Packets && number.is_multiple_of(rule.duplicate_every);
         for _ in 0..=u8::from(twice) {
             if write(rules, &mut to, &bytes).is_err() {
-                // Both directions end, as with a connection that broke.
+                // Close both directions, like a broken connection.
                 for end in [&ends.0, &ends.1] {
                     end.shutdown(Shutdown::Both);
                 }
@@ -217,7 +221,7 @@ fn deliver(
         rules.counters.delivered.fetch_add(1, Ordering::Relaxed);
         rules.counters.duplicated.fetch_add(u64::from(twice), Ordering::Relaxed);
     }
-    // The receiver sees the end behind the last byte.
+    // The receiver sees the end of the stream after the last byte.
     to.shutdown(Shutdown::Write);
 }
 

@@ -1,5 +1,5 @@
-//! One end of a connection through a proxy. With TLS the proxy is a peer of its own on both sides: it has the certificate
-//! of the set, and sees who speaks.
+//! One end of a proxied connection. The proxy terminates TLS on both sides with the set's
+//! certificate, so that it can identify the sender.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -14,12 +14,13 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 
 /// The longest wait for a connection, and for each step of a TLS handshake.
 const CONNECT: Duration = Duration::from_secs(1);
-/// A peer that takes nothing for so long is gone.
+/// A peer that accepts no data for this long is considered dead.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Bytes that are read from a socket at once.
+/// The maximum number of bytes per socket read.
 const PIECE: usize = 16 << 10;
 
-/// Clones use the same connection: one thread reads, another one writes.
+/// A TCP or TLS stream. Clones share the connection, so that one thread can read while another
+/// writes.
 #[derive(Debug)]
 pub(super) struct Stream {
     socket: TcpStream,
@@ -29,7 +30,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// An accepted connection. `notice`: reads and writes return after this time without progress.
+    /// Wraps an accepted connection. Reads and writes time out after `notice` without progress.
     pub(super) fn accepted(socket: TcpStream, tls: &Tls, notice: Duration) -> io::Result<Stream> {
         let session = tls.configurations().map(|(_, server)| ServerConnection::new(server));
         Stream::new(socket, session.transpose().map_err(io::Error::other)?.map(Into::into), notice)
@@ -56,14 +57,14 @@ impl Stream {
         Ok(Stream { socket, tls, encrypted: BytesMut::new() })
     }
 
-    /// For the thread that writes.
+    /// Clones the stream for the writing thread.
     pub(super) fn try_clone(&self) -> io::Result<Stream> {
         Ok(Stream { socket: self.socket.try_clone()?, tls: self.tls.clone(), encrypted: BytesMut::new() })
     }
 
-    /// Ends the connection. No close_notify is sent, as with replicas.
+    /// Shuts the connection down. Like a replica, it sends no close_notify.
     pub(super) fn shutdown(&self, how: Shutdown) {
-        // The peer may have ended it.
+        // The peer may have closed it already.
         let _ = self.socket.shutdown(how);
     }
 }
@@ -78,7 +79,7 @@ impl Read for Stream {
                 result => return result,
             }
             if self.encrypted.is_empty() {
-                // Without the lock, so that the other thread can write meanwhile.
+                // Read without holding the lock, so that the other thread can write meanwhile.
                 let mut piece = [0; PIECE];
                 let count = self.socket.read(&mut piece)?;
                 self.encrypted.extend_from_slice(&piece[..count]);
@@ -92,7 +93,7 @@ impl Read for Stream {
 }
 
 impl Write for Stream {
-    /// With TLS, everything that it takes is written when it returns.
+    /// With TLS, all accepted bytes have reached the socket when this returns.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket.write(bytes) };
         let mut tls = tls.lock();

@@ -1,4 +1,4 @@
-//! Command templates: how to start a host that is not ours.
+//! Command-line templates for starting hosts.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -6,21 +6,21 @@ use std::path::{Path, PathBuf};
 use super::HostError;
 use crate::text_input;
 
-/// A program and its arguments with placeholders, written as a shell would take them:
-/// `/opt/old/host --id {id} --dir {dir} --members {members}`.
+/// A program and its arguments with placeholders, in shell syntax: `/opt/old/host --id {id} --dir
+/// {dir} --members {members}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Template {
     program: OsString,
     arguments: Vec<String>,
-    /// Directory prefixes and what the program calls them.
+    /// Maps local directory prefixes to the prefixes that the program sees.
     dir_map: Vec<(PathBuf, String)>,
-    /// What the other hosts of a mixed set are started with.
+    /// The templates of the other hosts in a mixed set.
     others: Vec<Template>,
     /// Environment variables for the program.
     pub(super) environment: Vec<(String, OsString)>,
 }
 
-/// What the placeholders stand for.
+/// The values of the placeholders.
 #[derive(Clone, Debug)]
 pub(super) struct Values<'a> {
     pub(super) id: &'a str,
@@ -46,7 +46,8 @@ impl Template {
         let arguments: Vec<String> = words.collect();
         for word in std::iter::once(&program).chain(&arguments) {
             let start: String = word.chars().take(1).collect();
-            // A path may hold such characters, but no option or quote begins with one.
+            // Check only the first character: a path may contain look-alike characters, but a word
+            // that starts with one is a mistyped option or quote.
             if let Some(why) = text_input::explain(&start) {
                 return Err(wrong(format!("{word}: {why}")));
             }
@@ -83,7 +84,8 @@ impl Template {
         Self::ours(rsl, &["legacy-model"])
     }
 
-    /// The template of a host that takes the arguments of the contract behind its `first` ones.
+    /// The template of a host that takes the arguments `first`, followed by those of the host
+    /// contract.
     pub(super) fn ours(program: &Path, first: &[&str]) -> Self {
         let arguments = "--id {id} --dir {dir} --version {version} --members {members} --self {self} \
                          --control {control} --events {events} --execlog {execlog}";
@@ -97,14 +99,15 @@ impl Template {
         }
     }
 
-    /// For a set of different hosts: these templates in turn, this one first.
+    /// Makes a mixed set: its hosts use this template and `others` in rotation, starting with this
+    /// one.
     #[must_use]
     pub fn mixed_with(mut self, others: Vec<Template>) -> Self {
         self.others = others;
         self
     }
 
-    /// The template of the host at a place of a set.
+    /// The template of the host at index `place` in the set.
     pub(super) fn of(&self, place: usize) -> &Template {
         match place % (self.others.len() + 1) {
             0 => self,
@@ -112,7 +115,8 @@ impl Template {
         }
     }
 
-    /// Whether the program is told its own address apart from the list of members.
+    /// Whether the template has `{self}`, which passes the host's own address separately from the
+    /// member list.
     pub fn names_self(&self) -> bool {
         self.arguments.iter().any(|argument| placeholders(argument).any(|name| name == "self"))
     }
@@ -122,14 +126,14 @@ impl Template {
         &self.program
     }
 
-    /// Adds arguments behind those of the template.
+    /// Appends arguments to the template.
     #[must_use]
     pub fn with_arguments<I: IntoIterator<Item = S>, S: Into<String>>(mut self, more: I) -> Self {
         self.arguments.extend(more.into_iter().map(Into::into));
         self
     }
 
-    /// Starts all hosts with TLS: one certificate, which is in this directory.
+    /// Enables TLS for all hosts. They share one certificate, from the directory `certificates`.
     #[must_use]
     pub fn with_tls(mut self, thumbprint: &str, certificates: &Path) -> Self {
         let mut source = OsString::from("dir:");
@@ -139,7 +143,7 @@ impl Template {
         self.with_arguments(["--ssl-thumbs", thumbprint])
     }
 
-    /// For hosts that are measured: nobody reads their exec logs.
+    /// Removes `--execlog` and its value. Benchmarks do not read exec logs.
     #[must_use]
     pub fn without_exec_log(mut self) -> Self {
         while let Some(place) = self.arguments.iter().position(|argument| argument == "--execlog") {
@@ -149,8 +153,9 @@ impl Template {
         self
     }
 
-    /// Rewrites directories for a program that sees another file system: those below `from` begin with `to` instead,
-    /// followed by backslashes when `to` holds one. `map` is `FROM=TO`.
+    /// Maps paths for a program that sees a different file system. `map` is `FROM=TO`, and replaces
+    /// the prefix `FROM` with `TO`. If `TO` contains a backslash, the rest of the path uses
+    /// backslashes too.
     pub fn with_dir_map(mut self, map: &str) -> Result<Self, HostError> {
         let (from, to) = map
             .split_once('=')
@@ -160,7 +165,7 @@ impl Template {
         Ok(self)
     }
 
-    /// A path as the program calls it.
+    /// Translates a local path to the path that the program sees.
     fn mapped(&self, path: &Path) -> OsString {
         let found = self.dir_map.iter().find_map(|(from, to)| Some((to, path.strip_prefix(from).ok()?)));
         let Some((to, below)) = found else { return path.as_os_str().to_owned() };
@@ -180,12 +185,13 @@ impl Template {
     }
 }
 
-/// The names in braces. A brace without a partner is plain text.
+/// The names in braces. An unmatched brace is plain text.
 fn placeholders(argument: &str) -> impl Iterator<Item = &str> {
     argument.split('{').skip(1).filter_map(|part| part.split_once('}')).map(|(name, _)| name)
 }
 
-/// `paths`: directory, events and exec log.
+/// Replaces the placeholders in one argument. `paths` holds the working directory, event file and
+/// exec log.
 fn expand(argument: &str, values: &Values<'_>, paths: &[OsString; 3]) -> OsString {
     let mut expanded = OsString::new();
     let mut rest = argument;

@@ -1,6 +1,7 @@
-//! The application state of the reference host, where a checkpoint holds one.
+//! Recognises the reference host's application state in a checkpoint.
 //!
-//! Other applications' bytes are their own business: nothing is said about them, and a restart is taken to accept them.
+//! The state of any other application is opaque. It is not reported, and a restart is assumed to
+//! accept it.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -10,14 +11,14 @@ use super::checkpoint::BodyReader;
 use crate::host_state::{HostState, check_padding};
 
 const MAGIC: &[u8; 8] = b"RSLORCL1";
-/// Magic, four numbers and a length.
+/// The size of the fixed header: the magic, four numbers and a length.
 const FIXED: usize = 44;
 /// Longest `last` that the host keeps, in bytes.
 const LONGEST_LAST: u32 = 4096;
 /// Bytes of `last` that are shown.
 const SHOWN: usize = 64;
 
-/// The state in the names of the golden manifests.
+/// The state as JSON, with the field names of the golden manifests.
 #[must_use]
 pub fn state_json(state: &HostState) -> Value {
     json!({
@@ -30,19 +31,19 @@ pub fn state_json(state: &HostState) -> Value {
     })
 }
 
-/// What the data of a body is.
+/// The application data in a checkpoint body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
     /// A state that the reference host loads.
     Host(HostState),
-    /// A state of the reference host that it refuses, with the reason.
+    /// A reference host state that the host would refuse to load, with the reason.
     DamagedHost(String),
-    /// Something else.
+    /// The state of another application.
     Foreign,
 }
 
 impl Payload {
-    /// Looks at the data of a body, without regard to block checksums.
+    /// Classifies the data of a checkpoint body, ignoring block checksums.
     ///
     /// # Errors
     /// When the file cannot be read.
@@ -51,10 +52,10 @@ impl Payload {
         Payload::read_data(body, data_len)
     }
 
-    /// As [`Payload::read`], from `data_len` bytes of data.
+    /// Like [`Payload::read`], but reads `data_len` bytes of data from `body`.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// When the data cannot be read.
     pub fn read_data(mut body: impl Read, data_len: u64) -> io::Result<Payload> {
         let mut fixed = [0; FIXED];
         let there = read_up_to(&mut body, &mut fixed)?;
@@ -67,7 +68,7 @@ impl Payload {
         let pad = number(32);
         let needed = pad.checked_add(FIXED as u64 + u64::from(last_len));
         if !named {
-            // Everything else fits: its magic must be what is damaged.
+            // If the lengths match, this is a reference host state with a damaged magic.
             let fits = last_len <= LONGEST_LAST && needed == Some(data_len);
             return Ok(if fits { damaged("its magic is wrong") } else { Payload::Foreign });
         }

@@ -1,6 +1,6 @@
-//! Takes a checkpoint file apart, whatever state it is in: header fields, next vote, blocks of the body.
+//! Parses a checkpoint file, even a damaged one: header fields, next vote and body blocks.
 //!
-//! Fields are read as they stand. What a replica makes of them is decided elsewhere.
+//! Fields are reported as stored. Other modules decide how a replica would treat them.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,9 +21,9 @@ use super::log::{ChecksumState, kind, undefined_bytes};
 
 /// Headers above this many bytes are not read.
 const LARGEST_HEADER: u64 = 256 << 20;
-/// Bytes of the checksum behind each block.
+/// The size in bytes of the checksum after each block.
 const SUM: u64 = 8;
-/// Piece in which blocks are summed, in bytes.
+/// The read size in bytes for checksumming a block.
 const PIECE: u64 = 1 << 20;
 
 /// A checkpoint file.
@@ -31,9 +31,10 @@ const PIECE: u64 = 1 << 20;
 pub struct Checkpoint {
     /// Size of the file.
     pub size: u64,
-    /// Version and length of the header: the first six bytes.
+    /// The format version. It and the header length make up the first six bytes.
     pub version: ProtocolVersion,
-    /// The length that the file says its header has; in versions 1 and 2 the length of the next vote.
+    /// The header length stored in the file. In versions 1 and 2 this is the length of the next
+    /// vote.
     pub said_length: u32,
     /// The fields that version 3 added.
     pub fields: Option<HeaderFields>,
@@ -43,14 +44,14 @@ pub struct Checkpoint {
     pub next_vote: Result<NextVote, VoteError>,
 }
 
-/// Header fields of version 3 on.
+/// The header fields of version 3 and later.
 #[derive(Clone, Debug)]
 pub struct HeaderFields {
     /// Unused, 0.
     pub checksum: u64,
-    /// Who wrote the file.
+    /// The member that wrote the file.
     pub member: MemberId,
-    /// The decree whose state it holds.
+    /// The last decree included in the state.
     pub last_executed: Decree,
     /// Highest ballot promised or accepted.
     pub max_ballot: Ballot,
@@ -60,18 +61,18 @@ pub struct HeaderFields {
     pub initial_decree: Decree,
     /// Its members.
     pub members: MemberSet,
-    /// What version 4 added.
+    /// The fields that version 4 added.
     pub saved: Option<SavedFields>,
 }
 
-/// Header fields of version 4 on.
+/// The header fields of version 4 and later.
 #[derive(Clone, Copy, Debug)]
 pub struct SavedFields {
-    /// 0: the body holds no state.
+    /// 0 if the body holds no state.
     pub state_saved: u8,
     /// Size of the file.
     pub size: u64,
-    /// Bytes of a block with its checksum; 0 = the body is raw.
+    /// The block size in bytes, including the checksum. 0 means a raw body without blocks.
     pub block_size: u32,
 }
 
@@ -82,24 +83,24 @@ pub struct NextVote {
     pub raw: RawHeader,
     /// The vote.
     pub vote: Vote,
-    /// Whether its checksum holds.
+    /// Whether its checksum is valid.
     pub checksum: ChecksumState,
-    /// Bytes behind the terminators of its ids that are not zero.
+    /// The number of non-zero bytes after the terminators of its ids.
     pub undefined: u64,
-    /// Where the body starts: what readers compute from the decoded header [STOR-32].
+    /// The offset of the body, as readers compute it from the decoded header [STOR-32].
     pub header_len: u64,
-    /// Whether the bytes behind the vote, up to the next page of its own counting, are zero.
+    /// Whether the padding that rounds the vote's length up to whole pages is zero.
     pub padding_zero: bool,
-    /// The undefined bytes behind that [STOR-34].
+    /// The range of undefined bytes between that padding and the body [STOR-34].
     pub tail: Range<u64>,
-    /// How many of them are not zero.
+    /// The number of non-zero bytes in `tail`.
     pub tail_nonzero: u64,
 }
 
 /// What is wrong with the vote in a header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VoteError {
-    /// Another message.
+    /// The message is not a vote.
     #[error("a {0} in place of the next vote")]
     Kind(String),
     /// It does not decode.
@@ -107,19 +108,19 @@ pub enum VoteError {
     Malformed(#[from] DecodeError),
 }
 
-/// Why there is no header.
+/// Why the header cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HeaderError {
-    /// The disk.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Less than a page.
+    /// The file is shorter than a page.
     #[error("the file has {0} bytes, a header has at least {PAGE}")]
     TooShort(u64),
-    /// No version of a checkpoint.
+    /// The version is not a checkpoint version.
     #[error("unknown version {0}")]
     UnknownVersion(u16),
-    /// A length that no header has.
+    /// The header length is zero or too large.
     #[error("the header has an impossible length of {0} bytes")]
     BadLength(u32),
     /// The header is longer than the file.
@@ -139,7 +140,7 @@ impl Checkpoint {
     /// Reads the header.
     ///
     /// # Errors
-    /// When there is none that could be shown.
+    /// When the file has no readable header.
     pub fn open(path: &Path) -> Result<Checkpoint, HeaderError> {
         let mut file = File::open(path)?;
         let size = file.metadata()?.len();
@@ -162,7 +163,7 @@ impl Checkpoint {
             return Err(HeaderError::BadLength(said_length));
         }
         let bytes = read_range(&mut file, 0..pages)?;
-        // Only what the length covers is decoded.
+        // Decode only the bytes within the stored header length.
         let header = bytes.slice(..said_length as usize);
         let mut reader = Reader::new(&header);
         let fields =
@@ -172,7 +173,7 @@ impl Checkpoint {
         Ok(Checkpoint { size, version, said_length, fields, vote_offset, next_vote })
     }
 
-    /// The decree whose state the file holds, from its contents [STOR-38].
+    /// The last decree included in the state, according to the file's contents [STOR-38].
     #[must_use]
     pub fn decree(&self) -> Option<Decree> {
         match &self.fields {
@@ -181,7 +182,7 @@ impl Checkpoint {
         }
     }
 
-    /// Highest ballot promised or accepted, as far as the file says [STOR-38].
+    /// The highest ballot promised or accepted, according to the file [STOR-38].
     #[must_use]
     pub fn max_ballot(&self) -> Option<Ballot> {
         match &self.fields {
@@ -196,13 +197,13 @@ impl Checkpoint {
         self.saved().is_none_or(|saved| saved.state_saved != 0)
     }
 
-    /// Bytes of a block with its checksum, 0 for a raw body.
+    /// The block size in bytes, including the checksum, or 0 for a raw body.
     #[must_use]
     pub fn block_size(&self) -> u32 {
         self.saved().map_or(0, |saved| saved.block_size)
     }
 
-    /// The fields of version 4 on.
+    /// The fields of version 4 and later.
     #[must_use]
     pub fn saved(&self) -> Option<&SavedFields> {
         self.fields.as_ref()?.saved.as_ref()
@@ -224,7 +225,7 @@ impl HeaderFields {
         })
     }
 
-    /// Bytes of all the fields [STOR-32].
+    /// The encoded size of all header fields [STOR-32].
     fn encoded_len(&self, version: ProtocolVersion) -> u64 {
         let fixed = if self.saved.is_some() { 179 } else { 54 };
         fixed + member_set_size(&self.members, version)
@@ -242,7 +243,8 @@ impl SavedFields {
 }
 
 impl NextVote {
-    /// `rest` is what the header's length leaves for the vote, `bytes` all of the header in whole pages.
+    /// Parses the next vote. `rest` is the part of the header after the fields. `bytes` is the
+    /// whole header, padded to whole pages.
     fn read(
         rest: &Bytes,
         bytes: &Bytes,
@@ -287,13 +289,14 @@ impl NextVote {
 pub struct Block {
     /// Where it starts in the file.
     pub offset: u64,
-    /// Bytes of data in it.
+    /// The number of data bytes, excluding the checksum.
     pub data_len: u64,
-    /// Whether the checksum behind the data is theirs.
+    /// Whether the stored checksum matches the data.
     pub checksum_ok: bool,
 }
 
-/// The blocks of a body that starts at `start`, in order [STOR-42]. A last block too short for a checksum is left out.
+/// Lists the blocks of a body that starts at `start`, in order [STOR-42]. Omits a last block that
+/// is too short for a checksum.
 ///
 /// # Errors
 /// When the file cannot be read.
@@ -303,7 +306,7 @@ pub fn blocks(path: &Path, start: u64, block_size: u32) -> io::Result<Vec<Block>
     let step = u64::from(block_size);
     let mut found = Vec::new();
     let mut offset = start;
-    // Every block takes bytes of the file: as many blocks as there are, and no more.
+    // Each iteration consumes file bytes, so the file size bounds the loop.
     while step > SUM && offset + SUM < size {
         let end = (offset + step).min(size);
         let mut sum = Checksum::new();
@@ -321,14 +324,14 @@ pub fn blocks(path: &Path, start: u64, block_size: u32) -> io::Result<Vec<Block>
     Ok(found)
 }
 
-/// Reads the data of a body without the checksums between.
+/// Reads the data of a body, skipping the block checksums.
 #[derive(Debug)]
 pub struct BodyReader {
     file: File,
     at: u64,
     size: u64,
     start: u64,
-    /// Bytes of a block with its checksum, `None` for a raw body.
+    /// The block size in bytes, including the checksum, or `None` for a raw body.
     step: Option<u64>,
 }
 
@@ -354,7 +357,7 @@ impl BodyReader {
         }
     }
 
-    /// Data bytes from `at` to the end of its block, or of the body.
+    /// The number of data bytes from `at` to the end of its block, or of a raw body.
     fn run(&self, at: u64) -> u64 {
         let Some(step) = self.step else { return self.size.saturating_sub(at) };
         let block_start = self.start + (at - self.start) / step * step;
@@ -366,7 +369,7 @@ impl BodyReader {
 impl Read for BodyReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.run(self.at) == 0 && self.step.is_some() {
-            // Behind the data of a block: on to the next one.
+            // At the end of a block's data, skip the checksum.
             self.at = self.at.saturating_add(SUM).min(self.size).max(self.start);
         }
         let run = self.run(self.at);
@@ -391,18 +394,19 @@ fn read_range(file: &mut File, range: Range<u64>) -> io::Result<Bytes> {
 pub struct CheckpointView {
     /// Size of the file.
     pub size: u64,
-    /// The header, as far as there is one.
+    /// The header, if it can be read.
     pub checkpoint: Option<Checkpoint>,
-    /// The blocks of the body; `None` where there are none by format.
+    /// The blocks of the body, or `None` if the format has none.
     pub blocks: Option<Vec<Block>>,
-    /// What the data is.
+    /// The application data in the body.
     pub payload: Option<Payload>,
     /// What is wrong, one line each.
     pub problems: Vec<String>,
 }
 
 impl CheckpointView {
-    /// Reads the whole file, with all block checksums. `name` is the decree in its name, where it has one.
+    /// Reads the whole file and verifies all block checksums. `name` is the decree in the file
+    /// name, if there is one.
     ///
     /// # Errors
     /// When the file cannot be read.

@@ -1,4 +1,4 @@
-//! The entries of a working directory, and what each name means to us and to a legacy replica.
+//! Lists a working directory and classifies its file names, for this library and for legacy.
 
 use std::fs;
 use std::io;
@@ -9,7 +9,7 @@ use rsl_core::format::{
     decode_defunct,
 };
 
-/// What a file is by its name.
+/// The type of a file, according to its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// `<decree>.log`.
@@ -21,7 +21,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// By extension only: a file that is named on the command line may have been moved aside under any name.
+    /// Classifies a file by its extension only, because a file given on the command line may have
+    /// been renamed.
     #[must_use]
     pub fn of(path: &Path) -> Option<Kind> {
         if path.file_name().is_some_and(|name| name == DEFUNCT_FILE) {
@@ -38,7 +39,7 @@ impl Kind {
 /// The entries of a working directory.
 #[derive(Clone, Debug, Default)]
 pub struct WorkingDir {
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
     /// Decrees of the logs with canonical names, sorted [STOR-4].
     pub logs: Vec<u64>,
@@ -46,7 +47,7 @@ pub struct WorkingDir {
     pub checkpoints: Vec<u64>,
     /// Whether there is a `defunct.txt`.
     pub defunct: bool,
-    /// Names in `Temp`, sorted, where that exists.
+    /// The sorted names in `Temp`, or `None` if there is no such directory.
     pub temp: Option<Vec<String>>,
     /// All other names, sorted. We ignore them [HARD-57]; a legacy replica may not.
     pub others: Vec<String>,
@@ -77,7 +78,8 @@ impl WorkingDir {
         Ok(dir)
     }
 
-    /// Why there is no history here, where there is none. Somebody may have named the directory above.
+    /// Returns a message if the directory has no log and no checkpoint. The message lists
+    /// subdirectories that do, in case the user named the parent directory.
     #[must_use]
     pub fn without_history(&self) -> Option<String> {
         if !self.logs.is_empty() || !self.checkpoints.is_empty() {
@@ -95,7 +97,7 @@ impl WorkingDir {
         Some(format!("{nothing}; name one of the directories in it that do: {}", members.join(", ")))
     }
 
-    /// Whether the file exists that keeps a legacy replica from starting.
+    /// Whether the guard file exists, which keeps a legacy replica from starting.
     #[must_use]
     pub fn is_guarded(&self) -> bool {
         self.path.join(LEGACY_GUARD_FILE).exists()
@@ -119,7 +121,8 @@ impl WorkingDir {
         fs::read(self.path.join(DEFUNCT_FILE)).map_or(0, |bytes| decode_defunct(&bytes))
     }
 
-    /// Every file a replica may look at, in the order in which it is shown: by decree, checkpoint before log.
+    /// Every file that a replica may read, in display order: by decree, with a checkpoint before a
+    /// log.
     #[must_use]
     pub fn files(&self) -> Vec<(Kind, PathBuf)> {
         let logs = self.logs.iter().map(|&decree| (decree, 1, Kind::Log, self.log(decree)));
@@ -134,11 +137,11 @@ impl WorkingDir {
         files
     }
 
-    /// The decrees of checkpoints and logs that a legacy replica finds, each sorted; an error is a name that stops it
+    /// The decrees of the checkpoints and of the logs that a legacy replica finds, each sorted
     /// [STOR-5].
     ///
     /// # Errors
-    /// The name without a number.
+    /// A file name that has no number, which makes a legacy start fail.
     pub fn legacy_numbers(&self) -> Result<(Vec<u64>, Vec<u64>), String> {
         if self.is_guarded() {
             return Err(LEGACY_GUARD_FILE.to_owned());
@@ -171,7 +174,8 @@ fn names(path: &Path) -> io::Result<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// [STOR-4] [STOR-5] [HARD-57]: names as we read them and as a legacy replica does.
+    /// This library accepts only canonical names, while legacy accepts any name with a number
+    /// [STOR-4] [STOR-5] [HARD-57].
     #[test]
     fn names_are_canonical_for_us_and_anything_with_a_number_for_legacy() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! How `rsl inspect`, `rsl verify` and `rsl status` show which set and member a directory or a replica belongs to.
+//! Formats set and member identities for `rsl inspect`, `rsl verify` and `rsl status`.
 
 use std::io::{self, Write};
 
@@ -19,7 +19,7 @@ pub fn claim_text(claim: &SetClaim) -> String {
     }
 }
 
-/// The same as fields: `state` is `settled`, `proposed` or `open`.
+/// A set's identity as JSON fields. `state` is `settled`, `proposed` or `open`.
 #[must_use]
 pub fn claim_fields(claim: &SetClaim) -> Fields {
     let state = match (claim.settled, claim.proposal) {
@@ -38,13 +38,13 @@ pub fn claim_fields(claim: &SetClaim) -> Fields {
     fields
 }
 
-/// What a directory's identity file says, or what is wrong with it.
+/// The contents of a directory's identity file as JSON, or what is wrong with the file.
 pub(crate) fn to_json(found: &IdentityAtStart) -> Value {
     let state = match found {
         IdentityAtStart::Kept(identity) => return file_fields(identity).into(),
         IdentityAtStart::Absent => "absent",
         IdentityAtStart::Damaged(_) => "damaged",
-        // Also what a later version of the library may tell apart.
+        // This also covers variants that a later version of the library may add.
         _ => "unreadable",
     };
     json!({ "state": state, "atStart": found.to_string() })
@@ -61,7 +61,7 @@ fn file_fields(identity: &Identity) -> Fields {
     fields
 }
 
-/// The same as text.
+/// Writes the contents of a directory's identity file as text.
 pub(super) fn write_text(found: &IdentityAtStart, out: &mut impl Write) -> io::Result<()> {
     let mut pair = |name: &str, value: String| writeln!(out, "  {name:<16} {value}");
     if let IdentityAtStart::Kept(identity) = found {
@@ -75,7 +75,8 @@ pub(super) fn write_text(found: &IdentityAtStart, out: &mut impl Write) -> io::R
     writeln!(out)
 }
 
-/// The line about a damaged file. One that cannot be read refuses the start, which has a line of its own.
+/// Returns a problem line if the identity file is damaged. An unreadable file makes the start fail,
+/// which is reported separately.
 pub(crate) fn damage(found: &IdentityAtStart) -> Option<String> {
     matches!(found, IdentityAtStart::Damaged(_)).then(|| format!("{IDENTITY_FILE}: {found}"))
 }

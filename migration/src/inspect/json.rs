@@ -1,8 +1,10 @@
-//! Messages, member sets and records as JSON, in the names and number formats of the golden disk manifests: decrees as
-//! integers, ballots as `[id, member]`, checksums as hex, byte strings as hex, flags as 0 or 1.
+//! Converts messages, member sets and records to JSON, using the field names and number formats of
+//! the golden disk manifests: decrees as integers, ballots as `[id, member]`, checksums and byte
+//! strings as hex, flags as 0 or 1.
 //!
-//! What a version does not carry has the value that its reader takes. A number that is not exact in floating point, in which
-//! many programs read JSON, has a field with its 16 hexadecimal digits beside it.
+//! A field that a version lacks is shown with the value that a reader assumes. Many programs read
+//! JSON numbers as floating point, so a number too large for that gets an extra field with its 16
+//! hex digits.
 
 use rsl_core::types::{Ballot, MemberSet, ProtocolVersion};
 use rsl_core::wire::{Message, MessageId, RawHeader, Vote};
@@ -13,14 +15,15 @@ use super::log::{Body, ChecksumState, Entry, Found, Record};
 /// The fields of an object, in the order in which they are shown.
 pub(super) type Fields = Map<String, Value>;
 
-/// Requests whose first bytes `requestHeads` shows, and how many bytes.
+/// `requestHeads` shows the first `HEAD` bytes of the first `HEADS` requests.
 const HEADS: usize = 8;
 const HEAD: usize = 16;
 
-/// Integers are exact in floating point up to here.
+/// Floating point represents all integers up to this value exactly.
 const EXACT: u64 = 1 << 53;
 
-/// Adds `payloadHex` to `payload`, and so on, for every number above [`EXACT`], in the form of `rsl decode`.
+/// For every number above [`EXACT`], adds a field in the hex format of `rsl decode`: `payloadHex`
+/// for `payload`, and so on.
 pub(super) fn add_exact(value: &mut Value) {
     match value {
         Value::Array(values) => values.iter_mut().for_each(add_exact),
@@ -42,7 +45,8 @@ pub(super) fn ballot(ballot: Ballot) -> Value {
     json!([ballot.id, ballot.member.to_string()])
 }
 
-/// A member set with the port that its version carries.
+/// A member set as JSON. Each member has a learn port or an application port, depending on
+/// `version`.
 pub(super) fn member_set(set: &MemberSet, version: ProtocolVersion) -> Value {
     let members: Vec<Value> = set
         .nodes
@@ -65,7 +69,7 @@ pub(super) fn member_set(set: &MemberSet, version: ProtocolVersion) -> Value {
     json!({ "members": members, "cookie": hex::encode(&set.cookie) })
 }
 
-/// What a header says, before its body is looked at.
+/// The fields of a message header.
 pub(super) fn header(raw: &RawHeader) -> Fields {
     let header = &raw.header;
     let name = MessageId::from_number(raw.id).map_or_else(|| "unknown".into(), |id| format!("{id:?}"));
@@ -83,7 +87,7 @@ pub(super) fn header(raw: &RawHeader) -> Fields {
     fields
 }
 
-/// What a vote says behind its header.
+/// Inserts the fields of a vote's body.
 pub(super) fn insert_vote(fields: &mut Fields, vote: &Vote) {
     fields.insert("version".into(), Vote::version_number(vote.encoded(), vote.header()).into());
     if let Some(link) = vote.link() {
@@ -101,7 +105,7 @@ pub(super) fn insert_vote(fields: &mut Fields, vote: &Vote) {
     fields.insert("requestHeads".into(), vote.requests().take(HEADS).map(head).collect());
 }
 
-/// The state of the checksum, and the undefined bytes where there are any.
+/// Inserts the checksum state, and the number of non-zero undefined bytes if there are any.
 pub(super) fn insert_state(fields: &mut Fields, checksum: ChecksumState, undefined: u64) {
     fields.insert("checksumState".into(), checksum.name().into());
     if undefined > 0 {
@@ -124,7 +128,7 @@ fn record_message(record: &Record) -> Fields {
     fields
 }
 
-/// An entry of `messages`. What is no sound record has an `error`.
+/// One element of `messages`. Anything but a valid record gets an `error` field.
 pub(super) fn entry(entry: &Entry) -> Value {
     let mut fields = Fields::new();
     fields.insert("offset".into(), entry.offset.into());

@@ -1,7 +1,8 @@
-//! Walks a log file from its first byte to its last, whatever state it is in: every record, and every stretch of bytes
-//! that is no record. One record is in memory at a time.
+//! Iterates over a whole log file, even a damaged one. Yields every record and every range of bytes
+//! that is not a record, with one record in memory at a time.
 //!
-//! It reads for a person, not for a replica: after damage it continues at the next whole record.
+//! Unlike a replica, it continues at the next intact record after damage, so that an operator sees
+//! everything.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -12,24 +13,24 @@ use bytes::Bytes;
 use rsl_core::format::{PAGE, round_to_page};
 use rsl_core::wire::{CHECKSUM_FROM, Checksum, DecodeError, Message, MessageId, RawHeader, Vote};
 
-/// Records above this many bytes are summed, but not taken apart.
+/// Records longer than this many bytes are checksummed but not decoded.
 const LARGEST_LISTED: u64 = 256 << 20;
-/// Piece in which long stretches are read, in bytes: a multiple of [`PAGE`].
+/// The read size in bytes for long ranges. A multiple of [`PAGE`].
 const PIECE: u64 = 1 << 20;
-/// [`PAGE`] as a length in memory.
+/// [`PAGE`] as a `usize`.
 const PAGE_LEN: usize = 512;
 const _: () = assert!(PAGE_LEN as u64 == PAGE);
 
-/// A part of a log file.
+/// A contiguous range of a log file.
 #[derive(Debug)]
 pub struct Entry {
-    /// Where it starts.
+    /// Its offset in the file.
     pub offset: u64,
-    /// Bytes of the file it takes.
+    /// Its length in bytes.
     pub len: u64,
-    /// Whether it reaches to the end of the file.
+    /// Whether it extends to the end of the file.
     pub to_end: bool,
-    /// What it is.
+    /// Its contents.
     pub found: Found,
 }
 
@@ -41,23 +42,23 @@ impl Entry {
     }
 }
 
-/// What a part of a log file is.
+/// The contents of a range of a log file.
 #[derive(Debug)]
 pub enum Found {
-    /// A header with all the bytes that its length asks for.
+    /// A complete record: a header and as many bytes as the header specifies.
     Record(Box<Record>),
     /// A header whose length goes beyond the end of the file: the record was cut off, or its length is damaged.
     Torn {
         /// The header.
         raw: RawHeader,
-        /// Bytes the record would take.
+        /// The size in bytes that the record would have.
         needed: u64,
     },
-    /// Whole pages and the rest of the file after them, all zero.
+    /// At least one page of bytes that are all zero.
     Zeros,
-    /// Bytes that are no record and not all zero.
+    /// Bytes that are neither a record nor all zero.
     Garbage {
-        /// Why the first page is no header.
+        /// Why the first page does not decode as a header.
         error: DecodeError,
     },
     /// Less than a page, at the end of the file.
@@ -74,13 +75,14 @@ pub struct Record {
     pub raw: RawHeader,
     /// The number of its protocol version.
     pub version: u16,
-    /// Whether the checksum holds.
+    /// Whether the checksum is valid.
     pub checksum: ChecksumState,
     /// What follows the header.
     pub body: Body,
-    /// Whether the bytes behind the message, up to the next page, are zero.
+    /// Whether the padding after the message, up to the next page, is zero.
     pub padding_zero: bool,
-    /// Bytes behind the terminators of 64-byte ids that are not zero; they are undefined [STOR-34].
+    /// The number of non-zero bytes after the terminators of 64-byte ids. Those bytes are undefined
+    /// [STOR-34].
     pub undefined: u64,
 }
 
@@ -88,24 +90,24 @@ pub struct Record {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "one of them is in memory at a time, and in a box")]
 pub enum Body {
-    /// A record.
+    /// The decoded message.
     Message(Message),
-    /// A message that must not be in a log, by its id [STOR-11].
+    /// A type of message that does not belong in a log [STOR-11].
     WrongKind,
     /// The fields do not decode.
     Malformed(DecodeError),
-    /// Too large to be taken apart here; the checksum was verified.
+    /// Too large to decode here. Only its checksum was checked.
     NotListed,
 }
 
-/// What the checksum field says [STOR-12].
+/// The result of checking a checksum field [STOR-12].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChecksumState {
-    /// It is the checksum of the bytes.
+    /// It matches the data.
     Ok,
-    /// It is not.
+    /// It does not match the data.
     Bad,
-    /// None was filled in.
+    /// It is zero: the writer did not fill it in.
     Zero,
 }
 
@@ -173,7 +175,8 @@ impl LogWalker {
         Ok(Some(Entry { offset, len: end - offset, to_end: end == self.size, found }))
     }
 
-    /// What starts at `offset`, which is inside the file, and where it ends.
+    /// Parses the entry at `offset`, which must be inside the file. Returns its end offset and
+    /// contents.
     fn at(&mut self, offset: u64) -> io::Result<(u64, Found)> {
         let left = self.size - offset;
         if left < PAGE {
@@ -197,7 +200,7 @@ impl LogWalker {
         Ok((offset + needed, Found::Record(Box::new(record))))
     }
 
-    /// The record at `offset`, all of whose bytes are there.
+    /// Parses the record at `offset`, which must lie entirely within the file.
     fn record(&mut self, offset: u64, raw: RawHeader) -> io::Result<Record> {
         let end = offset + u64::from(raw.length);
         let padding_zero = self.range_is_zero(end..offset + round_to_page(raw.length.into()))?;
@@ -232,7 +235,7 @@ impl LogWalker {
         Ok(zero)
     }
 
-    /// Shows `range` to `each`, in pieces, until it says `false`.
+    /// Passes the bytes of `range` to `each` in chunks, until it returns `false`.
     fn pieces(&mut self, range: Range<u64>, mut each: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
         let mut at = range.start;
         while at < range.end {
@@ -245,7 +248,8 @@ impl LogWalker {
         Ok(())
     }
 
-    /// The first offset from `from` on where a whole record with a good checksum starts, or the end of the file.
+    /// The offset of the first complete record with a valid checksum at or after `from`, or the end
+    /// of the file.
     fn next_record(&mut self, from: u64) -> io::Result<u64> {
         let mut at = from;
         while at + PAGE <= self.size {
@@ -274,7 +278,7 @@ impl Iterator for LogWalker {
 
     fn next(&mut self) -> Option<Self::Item> {
         let entry = self.entry().transpose()?;
-        // An error of the disk ends the walk.
+        // An I/O error ends the iteration.
         self.offset = entry.as_ref().map_or(self.size, Entry::end);
         Some(entry)
     }
@@ -307,14 +311,15 @@ pub fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| byte == 0)
 }
 
-/// How many bytes behind the terminators of the 64-byte ids in a message are not zero.
+/// Counts the non-zero bytes after the terminators of the 64-byte ids in a message.
 #[must_use]
 pub fn undefined_bytes(message: &[u8], raw: &RawHeader) -> u64 {
     let version = raw.header.version;
     if !version.has_string_ids() {
         return 0;
     }
-    // The sender behind version, length, checksum, magic and id; the ballot's owner behind the ballot id.
+    // The sender follows version, length, checksum, magic and message id. The ballot's owner
+    // follows the ballot id.
     let mut ids = vec![20, 100];
     if raw.id == MessageId::Vote as u16 {
         ids.extend(member_offsets(message, version.base_size()).unwrap_or_default());
@@ -326,7 +331,7 @@ fn after_terminator(id: &[u8]) -> u64 {
     id.iter().skip_while(|&&byte| byte != 0).filter(|&&byte| byte != 0).count() as u64
 }
 
-/// Where the ids of the member set of a reconfiguration vote stand.
+/// The offsets of the member ids in a reconfiguration vote.
 fn member_offsets(vote: &[u8], base: usize) -> Option<Vec<usize>> {
     let number = |at: usize| Some(u16::from_le_bytes(*vote.get(at..)?.first_chunk()?));
     let cookie = u32::from_le_bytes(*vote.get(base..)?.first_chunk()?) as usize;
@@ -338,14 +343,15 @@ fn member_offsets(vote: &[u8], base: usize) -> Option<Vec<usize>> {
     let mut ids = Vec::new();
     for _ in 0..number(flag + 1)? {
         ids.push(at);
-        // Id, address, two ports, length of the host name.
+        // Skip the id, the address, two ports, and the host name with its length.
         at += 64 + 8 + 2 + usize::from(number(at + 72)?);
     }
     Some(ids)
 }
 
 impl Entry {
-    /// What is wrong here; `None` for a sound record, whatever its padding.
+    /// Describes what is wrong with this entry. Returns `None` for a valid record, whatever its
+    /// padding.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         Some(match &self.found {

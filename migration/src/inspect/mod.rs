@@ -1,17 +1,17 @@
-//! `rsl inspect`: what is in a log, a checkpoint, `defunct.txt` or a whole working directory, and what a restart would
-//! make of it.
+//! `rsl inspect`: shows the contents of a log, a checkpoint, `defunct.txt` or a whole working
+//! directory, and predicts the outcome of a restart.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `log.rs` | the parts of a log file, sound or not |
+//! | `log.rs` | the entries of a log file, valid or damaged |
 //! | `checkpoint.rs` | header, next vote and blocks of a checkpoint file |
-//! | `app.rs` | the state of the reference host in a body |
+//! | `app.rs` | the reference host's state in a checkpoint body |
 //! | `dir.rs` | names in a working directory |
-//! | `identity.rs` | which set and member it belongs to |
-//! | `survey.rs` | the pass over everything |
-//! | `json.rs`, `show_json.rs`, `show_text.rs` | the two outputs |
-//! | `legacy.rs` | what a legacy replica would do |
-//! | `restart.rs` | what ours would do |
+//! | `identity.rs` | the set and member that a directory belongs to |
+//! | `survey.rs` | the scan of all files |
+//! | `json.rs`, `show_json.rs`, `show_text.rs` | JSON and text output |
+//! | `legacy/` | the predicted restart of a legacy replica |
+//! | `restart.rs` | the predicted restart with this library |
 
 pub mod app;
 pub mod checkpoint;
@@ -67,7 +67,7 @@ pub struct Args {
 }
 
 impl Args {
-    /// Inspects. The exit code says whether something is wrong.
+    /// Runs the inspection. The exit code says whether something is wrong.
     #[must_use]
     pub fn run(self) -> ExitCode {
         match self.inspect() {
@@ -95,7 +95,7 @@ impl Args {
     }
 }
 
-/// A member set from a list as hosts take it.
+/// Parses a member set in the hosts' `--members` syntax.
 fn parse_members(list: &str) -> io::Result<MemberSet> {
     let wrong =
         |error: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, error.to_string());
@@ -114,7 +114,7 @@ fn parse_members(list: &str) -> io::Result<MemberSet> {
     Ok(MemberSet { nodes, cookie: Bytes::new() })
 }
 
-/// Writes the JSON of `path`; gives whether all is sound, and the output.
+/// Inspects `path` and writes JSON to `out`. Returns whether everything is intact, and `out`.
 ///
 /// # Errors
 /// When a file cannot be read or the output fails.
@@ -141,7 +141,7 @@ pub fn inspect_json<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     Ok((sound, show.finish(&rest)?))
 }
 
-/// Writes the text of `path`; gives whether all is sound.
+/// Inspects `path` and writes text to `out`. Returns whether everything is intact.
 ///
 /// # Errors
 /// When a file cannot be read or the output fails.
@@ -162,7 +162,7 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
         sound &= restart.succeeds();
         writeln!(out, "{IDENTITY_FILE}")?;
         identity::write_text(&restart.identity, &mut out)?;
-        // It has several lines, and escapes each.
+        // Bypass the one-line writer: `restart` prints several lines and escapes each itself.
         writeln!(out.0, "restart\n{restart}")?;
     }
     write_problems(&problems, &mut out)?;

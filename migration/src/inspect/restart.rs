@@ -1,4 +1,4 @@
-//! What a restart makes of a working directory: with this library, and with a legacy replica.
+//! Predicts the restart of a working directory, with this library and with a legacy replica.
 
 use std::fmt;
 use std::io;
@@ -17,38 +17,38 @@ use super::dir::WorkingDir;
 use super::json::{Fields, ballot, member_set};
 use super::legacy::{self, LegacyRestart, Outcome};
 
-/// What the caller of a start tells the replica about its members.
+/// The member set that the caller passes when it starts the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Members {
-    /// Something, we do not know what: it is not needed to tell how a restart ends.
+    /// An unknown member set. The prediction does not depend on its contents.
     Assumed,
-    /// These.
+    /// This member set.
     Given(Arc<MemberSet>),
-    /// Nothing: they have to be in the files.
+    /// No member set. The files must contain it.
     NotPassed,
 }
 
 impl Members {
-    /// Whether a member set comes with the start.
+    /// Whether the caller passes a member set.
     #[must_use]
     pub const fn are_passed(&self) -> bool {
         !matches!(self, Members::NotPassed)
     }
 }
 
-/// The restart of a working directory.
+/// The predicted restart of a working directory.
 #[derive(Debug)]
 pub struct Restart {
-    /// What ours would do.
+    /// What this library would do.
     pub ours: Plan,
-    /// What ours makes of the directory's identity.
+    /// How this library would treat the directory's identity file.
     pub identity: IdentityAtStart,
     /// What a legacy replica would do.
     pub legacy: LegacyRestart,
 }
 
 impl Restart {
-    /// Restarts on `dir` without writing there.
+    /// Simulates a restart on `dir` without writing to it.
     ///
     /// # Errors
     /// When a file cannot be read.
@@ -66,10 +66,10 @@ impl Restart {
         self.start().is_ok()
     }
 
-    /// Where our replica would start, or why it would not.
+    /// The state in which our replica would start.
     ///
     /// # Errors
-    /// What the start would report.
+    /// The error that the start would report.
     pub fn start(&self) -> Result<&PlannedStart, String> {
         match (&self.identity, &self.ours.outcome) {
             (IdentityAtStart::Unreadable(_), _) => Err(self.identity.to_string()),
@@ -78,7 +78,8 @@ impl Restart {
         }
     }
 
-    /// The hardening clauses that shape this restart: each asks for something that legacy does not do.
+    /// The hardening clauses that apply to this restart. Each requires behaviour that differs from
+    /// legacy.
     #[must_use]
     pub fn clauses(&self) -> Vec<&'static str> {
         let failure = self.ours.outcome.as_ref().err().and_then(|error| error.reason.clause());
@@ -88,7 +89,7 @@ impl Restart {
         clauses
     }
 
-    /// In the names of the host contract's `status`.
+    /// The prediction as JSON, with the field names of the host contract's `status`.
     #[must_use]
     pub fn json(&self) -> Value {
         let mut fields = Fields::new();
@@ -114,7 +115,7 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
     plan_over_zeroes(dir, members, 0)
 }
 
-/// The same for a replica that zeroes so many bytes ahead of its log.
+/// Like `plan_start`, for a replica that preallocates `zeroes_ahead` bytes of zeroes in its log.
 pub(crate) fn plan_over_zeroes(dir: &WorkingDir, members: &Members, zeroes_ahead: usize) -> io::Result<Plan> {
     let initial_members = match members {
         Members::Assumed => Some(Arc::default()),
@@ -122,8 +123,8 @@ pub(crate) fn plan_over_zeroes(dir: &WorkingDir, members: &Members, zeroes_ahead
         Members::NotPassed => None,
     };
     let settings = RestoreSettings {
-        // Only what a new configuration starts with depends on these two, and whether promises in logs older than a
-        // copied checkpoint count: here they do not.
+        // These two settings affect only the initial state of a new configuration, and whether
+        // promises in logs older than a copied checkpoint count. Here they do not count.
         member: MemberId::EMPTY,
         version: ProtocolVersion::V6,
         initial_members,
@@ -136,7 +137,8 @@ pub(crate) fn plan_over_zeroes(dir: &WorkingDir, members: &Members, zeroes_ahead
     plan(&disk, &dir.path, &settings, &mut |state| is_usable(state, host))
 }
 
-/// Why a directory is of no use to a replica with a history: what a start refuses, in its words, or that there is nothing.
+/// Returns why a directory cannot restore a replica's history: either the error that a start would
+/// report, or that it holds no history.
 #[must_use]
 pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
     let identity = IdentityAtStart::read(&OsDisk, &dir.path);
@@ -149,7 +151,8 @@ pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
     }
 }
 
-/// Whether the application loads a state: the reference host's judgement is known, another one reads to the end.
+/// Whether the application would load this state. The reference host's checks are known. Any other
+/// application is assumed to read the state to the end and accept it.
 pub(crate) fn is_usable(state: &mut CheckpointReader, host: bool) -> bool {
     let length = state.len();
     let accepted = match Payload::read_data(&mut *state, length) {
@@ -189,7 +192,8 @@ fn insert_start(fields: &mut Fields, start: &PlannedStart) {
     }
 }
 
-/// The directory was found empty when the others had a history, and has not everything yet.
+/// Whether the replica started with an empty directory while the others had a history, and has not
+/// caught up yet.
 fn returns_empty(start: &PlannedStart) -> bool {
     start.relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_some())
 }
@@ -230,7 +234,7 @@ fn legacy_state(restart: &LegacyRestart) -> Value {
     })
 }
 
-/// A ballot as people read it.
+/// Formats a ballot for display.
 fn shown(ballot: Ballot) -> String {
     if ballot == Ballot::EMPTY { "none".into() } else { ballot.to_string() }
 }

@@ -1,4 +1,4 @@
-//! The JSON of an inspection, written as it is found: a large log is never in memory.
+//! JSON output of an inspection. It is streamed, so that a large log is never held in memory.
 
 use std::io::{self, Write};
 
@@ -10,7 +10,7 @@ use super::json::{Fields, add_exact, ballot, entry, header, insert_state, insert
 use super::log::Entry;
 use super::survey::Show;
 
-/// Writes `{"files":{..}` and, at the end, what follows it.
+/// Streams `{"files":{..}`, and then the remaining fields.
 #[derive(Debug)]
 pub(super) struct ShowJson<W> {
     out: W,
@@ -19,16 +19,16 @@ pub(super) struct ShowJson<W> {
 }
 
 impl<W: Write> ShowJson<W> {
-    /// Starts the value.
+    /// Writes the start of the JSON object.
     ///
     /// # Errors
-    /// When the output fails, as for every method.
+    /// When writing the output fails. The same holds for every method.
     pub(super) fn new(mut out: W) -> io::Result<ShowJson<W>> {
         out.write_all(b"{\"files\":{")?;
         Ok(ShowJson { out, files: 0, entries: 0 })
     }
 
-    /// Ends the files, adds `rest` and ends the value; gives back the output.
+    /// Closes `files`, appends the fields of `rest` and closes the object. Returns the writer.
     ///
     /// # Errors
     /// When the output fails.

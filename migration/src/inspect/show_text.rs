@@ -1,4 +1,4 @@
-//! The text of an inspection: aligned lines, written as things are found.
+//! Text output of an inspection, streamed as aligned lines.
 
 use std::io::{self, Write};
 
@@ -10,9 +10,9 @@ use super::checkpoint::{Checkpoint, CheckpointView, NextVote};
 use super::log::{Body, Entry, Found, Record, kind};
 use super::survey::Show;
 
-/// Request sizes that are listed one by one; more are summed up.
+/// The maximum number of request sizes listed individually. The total covers the rest.
 const LISTED_REQUESTS: u32 = 4;
-/// Blocks that are listed one by one.
+/// The maximum number of blocks listed individually.
 const LISTED_BLOCKS: usize = 8;
 
 /// Writes aligned lines.
@@ -23,13 +23,13 @@ pub(super) struct ShowText<W> {
 }
 
 impl<W: Write> ShowText<W> {
-    /// Nothing is written yet.
+    /// Wraps `out` without writing anything.
     #[must_use]
     pub(super) const fn new(out: W) -> ShowText<W> {
         ShowText { out, records: 0 }
     }
 
-    /// Gives back the output.
+    /// Returns the underlying writer.
     pub(super) fn finish(self) -> W {
         self.out
     }

@@ -1,4 +1,5 @@
-//! One pass over a file or a working directory: everything found is shown as it is read, and what is wrong is kept.
+//! Scans a file or a working directory once, reporting contents as it reads and collecting
+//! problems.
 
 use std::fs;
 use std::io;
@@ -13,37 +14,37 @@ use super::dir::{Kind, WorkingDir};
 use super::identity;
 use super::log::{Entry, Found, LogWalker};
 
-/// Problems that are kept; the rest is counted.
+/// The maximum number of problems kept. Further ones are only counted.
 const MOST_PROBLEMS: usize = 1000;
 
 /// Receives what a survey finds, in order.
 pub trait Show {
-    /// A log starts.
+    /// Called at the start of a log.
     ///
     /// # Errors
-    /// When the output fails, as for every method.
+    /// When writing the output fails. The same holds for every method.
     fn log(&mut self, name: &str, size: u64) -> io::Result<()>;
-    /// A part of that log.
+    /// Called for each entry of the current log.
     ///
     /// # Errors
     /// See [`Show::log`].
     fn entry(&mut self, entry: &Entry) -> io::Result<()>;
-    /// The log ends.
+    /// Called at the end of a log.
     ///
     /// # Errors
     /// See [`Show::log`].
     fn log_end(&mut self) -> io::Result<()>;
-    /// A checkpoint.
+    /// Called for each checkpoint.
     ///
     /// # Errors
     /// See [`Show::log`].
     fn checkpoint(&mut self, name: &str, view: &CheckpointView) -> io::Result<()>;
-    /// `defunct.txt`: its size, its first bytes, the number they say.
+    /// Called for `defunct.txt`, with its contents and the configuration number that they encode.
     ///
     /// # Errors
     /// See [`Show::log`].
     fn defunct(&mut self, name: &str, bytes: &[u8], number: u32) -> io::Result<()>;
-    /// The names in the directory of unfinished files.
+    /// Called with the names in the directory of temporary files.
     ///
     /// # Errors
     /// See [`Show::log`].
@@ -78,9 +79,9 @@ impl Show for ShowNothing {
 /// What is wrong with the files.
 #[derive(Clone, Debug, Default)]
 pub struct Problems {
-    /// One line each: file, offset, what.
+    /// One line per problem, with the file, the offset and a description.
     pub lines: Vec<String>,
-    /// How many more there are.
+    /// The number of further problems that were not kept.
     pub more: u64,
 }
 
@@ -100,27 +101,27 @@ impl Problems {
     }
 }
 
-/// What a path turned out to be.
+/// The kind of path that was surveyed.
 #[derive(Clone, Debug)]
 pub enum Surveyed {
-    /// A file alone.
+    /// A single file.
     File,
     /// A working directory.
     Directory(WorkingDir),
 }
 
-/// Whether there is something at `path` that can be surveyed, for callers that must not start an output in vain.
+/// Checks that `path` can be surveyed, so that a caller can fail before it writes any output.
 ///
 /// # Errors
-/// When there is nothing, or nothing of ours.
+/// When `path` does not exist, or is neither a directory nor a replica's file.
 pub fn check(path: &Path) -> io::Result<()> {
     if look_at(path)?.is_dir() { Ok(()) } else { kind_of(path).map(drop) }
 }
 
-/// Whether `path` is a directory, for tools that work on one.
+/// Checks that `path` is a directory, for tools that need one.
 ///
 /// # Errors
-/// When there is nothing, or something else.
+/// When `path` does not exist or is not a directory.
 pub fn require_directory(path: &Path) -> io::Result<()> {
     if look_at(path)?.is_dir() {
         return Ok(());
@@ -131,7 +132,7 @@ pub fn require_directory(path: &Path) -> io::Result<()> {
     ))
 }
 
-/// What is at a path; links are followed.
+/// Returns the metadata of `path`, following links. The error points out a dangling link.
 fn look_at(path: &Path) -> io::Result<fs::Metadata> {
     fs::metadata(path).map_err(|error| match fs::read_link(path) {
         _ if error.kind() != io::ErrorKind::NotFound => error,
@@ -150,10 +151,10 @@ fn kind_of(path: &Path) -> io::Result<Kind> {
     })
 }
 
-/// Shows everything at `path` and says what is wrong there.
+/// Passes everything at `path` to `show`, and returns the problems found.
 ///
 /// # Errors
-/// When a file cannot be read, is none of ours, or the output fails.
+/// When a file cannot be read or is not a replica's file, or writing the output fails.
 pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problems)> {
     let mut problems = Problems::default();
     if look_at(path)?.is_dir() {
@@ -165,7 +166,7 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
             problems.add(line);
         }
         for (kind, file) in dir.files() {
-            // One file that cannot be read hides nothing of the others.
+            // An unreadable file must not stop the survey of the others.
             match fs::File::open(&file) {
                 Ok(_) => survey_file(kind, &file, show, &mut problems)?,
                 Err(error) => {
@@ -184,7 +185,8 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
     Ok((Surveyed::File, problems))
 }
 
-/// Why the logs of a directory may not be its whole history: its journal has more, or cannot be read.
+/// Returns a problem if the logs may be incomplete, because the journal holds further writes or
+/// cannot be read.
 pub(crate) fn journal_problem(dir: &Path) -> Option<String> {
     match missing_from_logs(&OsDisk, dir) {
         Ok(0) => None,
@@ -216,7 +218,8 @@ fn survey_file(kind: Kind, path: &Path, show: &mut dyn Show, problems: &mut Prob
         Kind::Checkpoint => {
             let decree = path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse().ok());
             let mut view = CheckpointView::read(path, decree)?;
-            // What a replica passes over is not sound, even where each field can be read.
+            // A checkpoint that a replica would skip counts as damaged, even if every field is
+            // readable.
             let replica = CheckpointReader::open(&OsDisk, path)
                 .and_then(|reader| decree.map_or(Ok(()), |decree| reader.expect_decree(Decree(decree))));
             if let Some(error) = replica.err().filter(|_| view.problems.is_empty()) {
@@ -237,7 +240,8 @@ fn survey_file(kind: Kind, path: &Path, show: &mut dyn Show, problems: &mut Prob
     }
 }
 
-/// Whether something is wrong. Zero pages at the end are not: that is what a writer that reserves space leaves.
+/// Whether a problem with this entry counts as damage. Zero pages at the end do not: they are
+/// preallocated space.
 fn is_damage(entry: &Entry) -> bool {
     !(matches!(entry.found, Found::Zeros) && entry.to_end)
 }

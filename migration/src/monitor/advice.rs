@@ -1,4 +1,4 @@
-//! What is wrong with a set, in words, with what to do.
+//! Diagnoses problems in a replica set and tells the operator what to do.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,14 +13,14 @@ const FAR: u64 = 1000;
 /// Replicas do not answer at the same moment, so an up-to-date one can seem to lag by this many decrees.
 const NEAR: u64 = 100;
 
-/// How urgent an advice is.
+/// How urgent a piece of advice is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     /// Worth knowing.
     Note,
-    /// One more failure can stop the set.
+    /// One more failure could stop the set.
     Warning,
-    /// The set does not work.
+    /// The set is not working.
     Alarm,
 }
 
@@ -112,7 +112,8 @@ fn primaries(history: &History, now: &Sample, found: &mut Found) {
     }
 }
 
-/// Whether the replicas accept new decrees although none of them has been primary lately.
+/// Whether the replicas keep accepting new decrees although none of them was primary in the last
+/// three samples.
 fn makes_progress(history: &History) -> bool {
     let lately = || history.samples.iter().rev().take(3);
     let led = lately().any(|sample| sample.answered().any(|said| said.role == PRIMARY));
@@ -141,7 +142,8 @@ fn lag(history: &History, now: &Sample, place: usize, said: &Said, found: &mut F
     }
 }
 
-/// Sets, configurations and versions that should be the same.
+/// Reports replicas that disagree on the set, the configuration or the protocol version, and
+/// inactive ones.
 fn agreement(now: &Sample, found: &mut Found) {
     let sets: BTreeSet<&String> = now.answered().filter_map(|said| said.set.as_ref()).collect();
     if sets.len() > 1 {
@@ -168,7 +170,7 @@ fn agreement(now: &Sample, found: &mut Found) {
     }
 }
 
-/// Why no replica may be stopped for a swap now; empty if one may.
+/// The reasons why stopping a replica for a swap is unsafe now. Empty if it is safe.
 pub(super) fn against_swap(history: &History) -> Vec<String> {
     let Some(now) = history.last() else { return vec!["nobody was asked yet".to_owned()] };
     let mut reasons = Vec::new();

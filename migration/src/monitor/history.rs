@@ -1,4 +1,4 @@
-//! What the replicas have said, and how it changed.
+//! The recent status samples of all replicas.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use rsl_core::wire::{Announcement, StatusResponse};
 
 use crate::ask::Answer;
 
-/// The samples that are kept: ten minutes at the usual interval.
+/// The number of samples kept: ten minutes at the default interval.
 const MOST_SAMPLES: usize = 300;
 
 /// The role numbers of a StatusResponse [WIRE-96].
@@ -15,7 +15,7 @@ pub(super) const INACTIVE: u32 = 0;
 pub(super) const PRIMARY: u32 = 1;
 pub(super) const SECONDARY: u32 = 2;
 
-/// What a replica said.
+/// The status that one replica reported.
 #[derive(Clone, Debug)]
 pub(super) struct Said {
     pub(super) member: String,
@@ -81,13 +81,13 @@ impl Sample {
     }
 }
 
-/// The reason alone: every view names the address.
+/// Strips the address from an error message, because every view shows it already.
 fn reason(error: String) -> String {
     let without_address = error.strip_prefix("learn port ").and_then(|rest| rest.split_once(": "));
     without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
 }
 
-/// The replicas and their last samples.
+/// The replicas' addresses and their most recent samples.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) addresses: Vec<String>,
@@ -110,7 +110,7 @@ impl History {
         self.samples.back()
     }
 
-    /// For how long every sample up to the last one has had this property.
+    /// How long `holds` has been true without interruption, up to the latest sample.
     pub(super) fn since(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
         let Some(last) = self.last() else { return Duration::ZERO };
         let first = self.samples.iter().rev().take_while(|sample| holds(sample)).last();

@@ -1,4 +1,4 @@
-//! `rsl monitor`: watches a set of replicas, old and new alike, without changing anything on them.
+//! `rsl monitor`: polls the status of legacy and new replicas without changing anything on them.
 
 mod advice;
 mod history;
@@ -47,11 +47,11 @@ fn interval(text: &str) -> Result<f64, String> {
     if (0.2..=3600.0).contains(&seconds) { Ok(seconds) } else { Err("it has to be 0.2 to 3600".to_owned()) }
 }
 
-/// The longest time that one look waits for a replica.
+/// The timeout for polling one replica.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Args {
-    /// Watches until it is told to end.
+    /// Monitors the replicas until the user quits.
     pub(crate) fn run(self) -> ExitCode {
         if let Err(why) = self.tls.apply() {
             output::print_error(format_args!("rsl monitor: {why}"));
@@ -65,7 +65,7 @@ impl Args {
         let (watched, interval) = (Arc::clone(&history), Duration::from_secs_f64(self.interval));
         look(&history);
         let looking = std::thread::Builder::new().spawn(move || {
-            // It ends with the process.
+            // This thread runs until the process exits.
             loop {
                 std::thread::sleep(interval);
                 look(&watched);
@@ -89,7 +89,8 @@ impl Args {
         }
     }
 
-    /// Looks twice, because a replica that hangs can still answer once.
+    /// Decides whether the set is ready for a swap. Polls twice, because a hung replica can still
+    /// answer once.
     fn judge(&self, mut history: History) -> ExitCode {
         let mut reasons = Vec::new();
         for look in 0..2 {

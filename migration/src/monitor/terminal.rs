@@ -1,4 +1,4 @@
-//! The view in a terminal.
+//! The monitor's terminal view.
 
 use std::io;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::advice::{Advice, Urgency, advice, against_swap};
 use super::history::{History, PRIMARY, SECONDARY};
 use crate::ask::role;
 
-/// How often the view is renewed and the keyboard is asked.
+/// The interval between redraws and keyboard polls.
 const FRAME: Duration = Duration::from_millis(250);
 
 const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
@@ -44,7 +44,7 @@ pub(super) fn show(history: &Mutex<History>) -> io::Result<()> {
     ended
 }
 
-/// The cells of each replica, and the number of its role.
+/// Returns each replica's table cells and role number.
 fn rows(history: &History) -> Vec<(Vec<String>, Option<u32>)> {
     let Some(now) = history.last() else { return Vec::new() };
     let row = |(address, replica): (&String, &Result<super::history::Said, String>)| match replica {
@@ -123,7 +123,7 @@ fn line(advice: &Advice) -> Line<'_> {
     Line::styled(format!("{}: {}", advice.urgency, Escaped(&advice.text)), Style::new().fg(colour))
 }
 
-/// The same as text, for output that is not a terminal.
+/// Renders the view as plain text, for output that is not a terminal.
 pub(super) fn plain(history: &History) -> String {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::UTF8_FULL_CONDENSED);

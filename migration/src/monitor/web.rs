@@ -1,4 +1,4 @@
-//! The view as a web page, and the metrics of replicas that have none of their own.
+//! The monitor's web page, and Prometheus metrics for replicas that export none themselves.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use crate::ask::role;
 
 type Shared = Arc<Mutex<History>>;
 
-/// The page needs nothing from outside, and gets nothing.
+/// The content security policy. The page needs no external resources, so it allows none.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:";
 
@@ -46,7 +46,7 @@ async fn page() -> impl IntoResponse {
     ([(CONTENT_SECURITY_POLICY, POLICY)], Html(include_str!("page.html")))
 }
 
-/// Everything that the page draws.
+/// Serves the data that the page displays, as JSON.
 async fn state(State(history): State<Shared>) -> impl IntoResponse {
     let history = history.lock();
     let replicas: Vec<Value> = match history.last() {
@@ -107,7 +107,7 @@ async fn metrics(State(history): State<Shared>) -> impl IntoResponse {
 
 type Labels = Vec<(&'static str, String)>;
 
-/// What the replicas say, as metrics.
+/// Renders the replicas' status as Prometheus metrics.
 fn metrics_text(history: &History) -> String {
     let mut registry = Registry::with_prefix("rsl_monitor");
     let mut gauge = |name: &str, help: &str| {
@@ -165,7 +165,7 @@ mod tests {
     use super::super::history::Sample;
     use super::*;
 
-    /// The names that begin with `rsl_`, without the endings of a histogram.
+    /// Finds the metric names that start with `rsl_`, and strips histogram suffixes.
     fn names(text: &str) -> impl Iterator<Item = &str> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         words.filter(|word| word.starts_with("rsl_")).map(|word| {
@@ -174,7 +174,7 @@ mod tests {
         })
     }
 
-    /// The alerts and the dashboard would be silent about a metric that does not exist.
+    /// An alert or a dashboard that uses a missing metric would fail silently.
     #[test]
     fn alerts_and_dashboard_use_metrics_that_exist() {
         let said = Said {

@@ -19,7 +19,7 @@ use super::to_node;
 use crate::host::Member;
 use crate::host_state::{SAVE, pad_request};
 
-/// How long requests are waited for where the command does not say.
+/// The default timeout for commands that wait.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Largest request of `replicate-random`.
 const MAX_RANDOM: usize = 1 << 30;
@@ -27,14 +27,14 @@ const MAX_RANDOM: usize = 1 << 30;
 /// Cookie of the first configuration change.
 const FIRST_CHANGE: u64 = 0x1001;
 
-/// What becomes of a command.
+/// The action to take after a command.
 #[derive(Debug)]
 pub(super) enum Done {
-    /// An answer.
+    /// Send this answer.
     Answer(Value),
-    /// An answer, then the end of the process.
+    /// Send this answer, then exit with this code.
     Exit(Value, i32),
-    /// The end of the process, at once.
+    /// Exit with this code immediately, without an answer.
     Crash(i32),
 }
 
@@ -44,14 +44,14 @@ pub(super) struct Commands {
     replica: Replica,
     machine: Arc<HostMachine>,
     random: Mutex<Random>,
-    /// Configuration changes asked for.
+    /// The number of configuration changes requested so far.
     changes: AtomicU64,
 }
 
-/// A wrong argument: its text is the answer's error.
+/// The message for an invalid argument. It becomes the `error` field of the answer.
 type Failure = String;
 
-/// The words behind a command.
+/// The arguments of a command.
 struct Words<'a>(SplitAsciiWhitespace<'a>);
 
 impl Words<'_> {
@@ -117,7 +117,7 @@ impl Commands {
         Commands { replica, machine, random: Mutex::default(), changes: AtomicU64::new(0) }
     }
 
-    /// Runs one line.
+    /// Runs one command line.
     pub(super) fn run(&self, line: &str) -> Done {
         let mut words = Words(line.split_ascii_whitespace());
         let command = words.0.next().unwrap_or_default();
@@ -126,7 +126,7 @@ impl Commands {
             "crash" => return Done::Crash(42),
             "unload" => {
                 self.replica.unload();
-                // As legacy without a spawn routine: the process ends and no answer comes [API-55].
+                // Exit without an answer, as legacy does when it has no spawn routine [API-55].
                 return Done::Crash(0);
             }
             _ => {}
@@ -157,7 +157,7 @@ impl Commands {
             "bootstrap" => return self.bootstrap(words),
             "changeconfig" => {
                 let members = words.members()?;
-                // Legacy hosts number them from here on.
+                // Legacy hosts number their configuration changes from the same value.
                 let cookie = Cookie(FIRST_CHANGE + self.changes.fetch_add(1, Ordering::Relaxed));
                 return Ok(rc(replica.change_configuration(members, cookie)));
             }
@@ -285,7 +285,8 @@ impl Commands {
         self.submit_random(count, size, seed, plan)
     }
 
-    /// `N SIZE RATE [TIMEOUTMS]`: an open loop, `RATE` requests per second; ours, not in the contract.
+    /// `N SIZE RATE [TIMEOUTMS]`: an open loop of `RATE` requests per second. This command is an
+    /// extension to the host contract.
     fn replicate_rate(&self, words: &mut Words<'_>) -> Result<Value, Failure> {
         let count: u64 = words.number("the number of requests")?;
         let size: usize = words.number("the size")?;

@@ -13,7 +13,7 @@ use super::commands::{Commands, Done};
 /// Longest command line, in bytes: a request of 16 MiB in hexadecimal.
 const MAX_LINE: u64 = 32 << 20;
 
-/// Pause after a connection could not be served, for want of descriptors or threads.
+/// The pause after a connection could not be served because descriptors or threads ran out.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Binds the control port.
@@ -21,7 +21,7 @@ pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Serves each connection on a thread of its own; answers come in order within a connection.
+/// Serves each connection on its own thread. Answers on one connection come in order.
 pub(super) fn serve(listener: TcpListener, commands: Arc<Commands>) -> io::Result<()> {
     let (started, mut said) = (std::time::Instant::now(), LogLimit::default());
     std::thread::Builder::new().name("control".into()).spawn(move || {
@@ -57,7 +57,7 @@ fn serve_connection(stream: &TcpStream, commands: &Commands) -> io::Result<()> {
             return Ok(());
         }
         if line.last() != Some(&b'\n') && read as u64 == MAX_LINE {
-            // The rest of the line belongs to it.
+            // Discard the rest of the overlong line.
             reader.skip_until(b'\n')?;
             answer(stream, &json!({"error": "the line is too long"}))?;
             continue;

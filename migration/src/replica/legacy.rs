@@ -1,5 +1,5 @@
-//! `rsl legacy-model`: the host around the model of the old library. A failed assertion of the model ends the process at
-//! once, as in legacy.
+//! `rsl legacy-model`: a host that runs the model of the legacy library. As in legacy, a failed
+//! assertion ends the process immediately.
 
 use crate::inspect::dir::WorkingDir;
 use crate::output;
@@ -12,14 +12,16 @@ use rsl_core::types::{Instant, MemberId, ProtocolVersion};
 /// Exit code of a failed assertion [API-118].
 const ASSERTION: i32 = 1;
 
-/// The model, in a process that dies with it: no request is aborted, no callback comes.
+/// Wraps the model so that a failed assertion ends the process, without aborting requests or
+/// running further callbacks.
 ///
-/// What the turn did before the assertion is done: legacy's appends are over when it goes on, and its messages are with
-/// the network thread. So the process ends with the next turn, which is asked for at once.
+/// Effects from earlier in the same turn still take place, because legacy's appends are synchronous
+/// and its messages are already with the network thread. The process therefore exits on the next
+/// turn, which is scheduled immediately.
 #[derive(Debug)]
 pub(super) struct MortalModel {
     model: LegacyModel,
-    /// When it died, and of what.
+    /// The time and message of the failed assertion.
     death: Option<(Instant, String)>,
 }
 
@@ -65,8 +67,8 @@ impl Consensus for MortalModel {
     }
 }
 
-/// Fails where legacy does because of a file name, such as that of the guard file. It comes first, because opening the directory
-/// would repeat the writes of a journal and remove the guard [STOR-5].
+/// Fails if a file name, such as the guard file's, would make legacy fail. This must run first,
+/// because opening the directory would replay the journal and remove the guard [STOR-5].
 pub(super) fn check_names(config: &Config, member: MemberId) -> Result<(), StartError> {
     let path = data_directory(config.working_dir(), member, config.member_id_in_working_dir())?;
     // The start creates a missing directory, and reports one that cannot be read.
@@ -76,7 +78,7 @@ pub(super) fn check_names(config: &Config, member: MemberId) -> Result<(), Start
     dir.legacy_numbers().map(drop).map_err(refused)
 }
 
-/// Legacy's restart; where it dies, the process does.
+/// Restores as legacy does, and exits the process where legacy would crash.
 pub(super) fn restore(
     directory: &Directory,
     settings: &RestoreSettings,

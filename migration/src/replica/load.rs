@@ -1,4 +1,5 @@
-//! Requests under way: who waits for which, and the batches of `replicate` and `replicate-random`.
+//! Tracks requests in flight and their waiters, and submits the batches of `replicate` and
+//! `replicate-random`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -12,14 +13,14 @@ use hdrhistogram::Histogram;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rsl_core::replica::{Cookie, Grouping, Refused, Replica};
 
-/// How a fast read ended: sequence number, count and hash.
+/// The result of a fast read: sequence number, count and hash.
 pub(super) type ReadResult = Result<(u64, u64, u64), Refused>;
 
 /// Bits of a cookie that number a request within its batch.
 const INDEX_BITS: u32 = 32;
 
-/// Everybody who waits for a cookie. A cookie is the number of a batch or read in its upper half and of a request in its
-/// lower half, so it is never 0.
+/// Maps cookies to the commands that wait for them. A cookie's upper half numbers the batch or
+/// read, starting at 1, and its lower half numbers the request. It is therefore never 0.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     next: AtomicU64,
@@ -32,7 +33,7 @@ impl Waiters {
         self.next.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Requests of decree `seq` were executed, in this order.
+    /// Records that these requests were executed, in this order, in decree `seq`.
     pub(super) fn executed(&self, cookies: &[Cookie], seq: u64) {
         for cookies in cookies.chunk_by(|a, b| a.0 >> INDEX_BITS == b.0 >> INDEX_BITS) {
             if let Some(batch) = self.batch(cookies[0]) {
@@ -41,7 +42,7 @@ impl Waiters {
         }
     }
 
-    /// A request or a fast read was aborted.
+    /// Records that a request or a fast read was aborted.
     pub(super) fn aborted(&self, cookie: Cookie, why: Refused) {
         match self.batch(cookie) {
             Some(batch) => batch.aborted(why),
@@ -49,7 +50,7 @@ impl Waiters {
         }
     }
 
-    /// A fast read has ended.
+    /// Delivers the result of a fast read to its waiter.
     pub(super) fn read(&self, cookie: Cookie, result: ReadResult) {
         if let Some(waiter) = self.reads.lock().remove(&(cookie.0 >> INDEX_BITS)) {
             // The waiter may have given up.
@@ -57,14 +58,14 @@ impl Waiters {
         }
     }
 
-    /// A cookie for a fast read whose end goes to `waiter`.
+    /// Allocates a cookie for a fast read whose result goes to `waiter`.
     pub(super) fn add_read(&self, waiter: Sender<ReadResult>) -> Cookie {
         let number = self.number();
         self.reads.lock().insert(number, waiter);
         Cookie(number << INDEX_BITS)
     }
 
-    /// Forgets a read that was refused or given up.
+    /// Forgets a read that was refused or timed out.
     pub(super) fn forget_read(&self, cookie: Cookie) {
         self.reads.lock().remove(&(cookie.0 >> INDEX_BITS));
     }
@@ -83,7 +84,7 @@ struct Batch {
 
 #[derive(Debug)]
 struct BatchState {
-    /// When each request was submitted, or was to be submitted.
+    /// When each request was submitted or, in an open loop, was due.
     starts: Vec<Instant>,
     latencies: Latencies,
     aborted: u64,
@@ -126,12 +127,12 @@ impl Batch {
     }
 }
 
-/// How long requests took, in microseconds, to three digits.
+/// A histogram of request latencies in microseconds, with three significant digits.
 #[derive(Clone, Debug)]
 pub(super) struct Latencies(Histogram<u64>);
 
 impl Latencies {
-    /// One hour: longer than any request is waited for.
+    /// One hour, which exceeds any request's timeout.
     const HIGHEST: u64 = 3_600_000_000;
 
     fn new() -> Latencies {
@@ -156,7 +157,7 @@ impl Latencies {
     }
 }
 
-/// What became of a batch.
+/// The result of a batch.
 #[derive(Debug)]
 pub(super) struct Outcome {
     /// The refusal that ended the submission, if one did.
@@ -174,17 +175,17 @@ pub(super) struct Outcome {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub(super) grouping: Grouping,
-    /// Requests in flight at most.
+    /// The maximum number of requests in flight.
     pub(super) window: u64,
     pub(super) timeout: Duration,
-    /// Wait until every request has ended.
+    /// Whether to wait until every request is executed or aborted.
     pub(super) wait: bool,
-    /// Submit at this rate, whatever becomes of the requests before.
+    /// Submit at this fixed rate, without waiting for earlier requests.
     pub(super) rate: Option<Rate>,
 }
 
-/// Requests per second of an open loop. Latencies count from the time at which a request was due: a server that stalls
-/// does not hide the requests that would have come meanwhile.
+/// Requests per second of an open loop. Latency is measured from the time at which a request was
+/// due, so that a stalled server cannot hide the requests that would have arrived meanwhile.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate(pub(super) u32);
 
@@ -215,7 +216,7 @@ pub(super) fn submit(
     let started = Instant::now();
     let deadline = started + plan.timeout;
     let mut refused = None;
-    // Places in the window that are ours and not used yet.
+    // Window slots that are reserved but not used yet.
     let mut places = 0..0;
     for (place, request) in (0..).zip(requests) {
         let due = plan.rate.map(|rate| rate.due(started, place));
@@ -238,7 +239,7 @@ pub(super) fn submit(
     if plan.wait {
         batch.wait(&mut state, deadline, |state| state.in_flight() == 0);
     }
-    // Nobody asks for what ends later.
+    // Results that arrive after this point are ignored.
     waiters.batches.lock().remove(&number);
     let latencies = std::mem::replace(&mut state.latencies, Latencies::new());
     Outcome {
@@ -253,7 +254,7 @@ pub(super) fn submit(
     }
 }
 
-/// Submits one request; a full queue is tried again.
+/// Submits one request, retrying until `deadline` while the queue is full.
 fn submit_one(
     replica: &Replica,
     request: Bytes,
@@ -272,8 +273,9 @@ fn submit_one(
 }
 
 impl Batch {
-    /// The number of the next request, the first of `places`. When none is left it waits for room in the window and takes a
-    /// few, as executions come in groups, too; in an open loop one, whose latency counts from `due`.
+    /// Returns the number of the next request, the first of `places`. If `places` is empty, waits
+    /// for room in the window and reserves several slots, because executions also complete in
+    /// groups. An open loop reserves one slot, whose latency counts from `due`.
     fn find_place(
         &self,
         places: &mut Range<u64>,
@@ -295,7 +297,7 @@ impl Batch {
         Ok(places.start)
     }
 
-    /// Waits for a condition; false when the time was over first.
+    /// Waits for a condition. Returns false on timeout.
     fn wait(
         &self,
         state: &mut MutexGuard<'_, BatchState>,
@@ -334,8 +336,8 @@ impl Random {
         self.0
     }
 
-    /// A request; the rest of its last word is lost. A leading 0 byte becomes 1, so that it is no command to the state
-    /// machine.
+    /// Generates a request, discarding the unused bytes of the last word. A leading 0 byte becomes
+    /// 1, so that the state machine does not treat the request as a command.
     pub(super) fn request(&mut self, size: usize) -> Bytes {
         let mut bytes = Vec::with_capacity(size + 8);
         while bytes.len() < size {
@@ -353,7 +355,7 @@ impl Random {
 mod tests {
     use super::*;
 
-    /// The requests of a legacy host with seeds 777 and 1001.
+    /// The expected bytes come from a legacy host with seeds 777 and 1001.
     #[test]
     fn random_requests_are_those_of_the_legacy_host() {
         let mut random = Random::seeded(777);

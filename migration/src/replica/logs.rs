@@ -1,4 +1,4 @@
-//! The files a host writes: callbacks as they come, and executed requests.
+//! The logs that a host writes: callbacks, executed requests and the library's log entries.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -12,19 +12,19 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::output::escape_line;
 
-/// No line is longer.
+/// The maximum length of a line.
 const LONGEST_LINE: u64 = 64 * 1024;
 
-/// A text file that is appended to, or nothing.
+/// An optional append-only text file.
 #[derive(Debug, Default)]
 pub(super) struct LogFile(Option<Mutex<File>>);
 
 impl LogFile {
-    /// Opens a file for appending; without a path nothing is written. A last line that a killed host left torn is cut off,
-    /// or the next one would be written behind it.
+    /// Opens a file for appending. Without a path, nothing is written. Truncates a torn last line
+    /// left by a killed host, which the next line would otherwise be joined to.
     pub(super) fn open(path: Option<&Path>) -> io::Result<LogFile> {
         let open = |path: &Path| {
-            // It may be a pipe.
+            // The path may be a pipe, which cannot be truncated.
             if std::fs::metadata(path).is_ok_and(|found| found.is_file()) {
                 cut_torn_line(path)?;
             }
@@ -33,7 +33,7 @@ impl LogFile {
         Ok(LogFile(path.map(open).transpose()?.map(Mutex::new)))
     }
 
-    /// Whether anything is written.
+    /// Whether there is a file to write to.
     pub(super) const fn is_kept(&self) -> bool {
         self.0.is_some()
     }
@@ -55,7 +55,7 @@ impl LogFile {
     }
 }
 
-/// Appends all or nothing: a part of a line would spoil the next one.
+/// Appends all or nothing, because a partial line would corrupt the next one.
 fn append(file: &mut File, lines: &[u8]) -> io::Result<()> {
     let mut left = lines;
     while !left.is_empty() {
@@ -77,13 +77,13 @@ fn append(file: &mut File, lines: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes log lines for as long as the replica lives. Lines that cannot be written are counted, and the next one that can says
-/// how many are missing.
+/// A line writer that never fails. It counts the lines that it cannot write, and reports the count
+/// before the next line that it can.
 #[derive(Debug)]
 struct LineSink<W> {
     out: W,
     lost: u64,
-    /// The last line is there in part.
+    /// The last line was written only in part.
     torn: bool,
 }
 
@@ -92,7 +92,7 @@ impl<W: Write> LineSink<W> {
         LineSink { out, lost: 0, torn: false }
     }
 
-    /// Whether the whole line is there.
+    /// Writes a line, and returns whether all of it was written.
     fn write_line(&mut self, mut line: &[u8]) -> bool {
         while !line.is_empty() {
             match self.out.write(line) {
@@ -123,13 +123,14 @@ impl<W: Write> Write for LineSink<W> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        // What is lost is counted already.
+        // Lost lines have already been counted.
         let _ = self.out.flush();
         Ok(())
     }
 }
 
-/// Where the library's log entries go: a thread writes them, so that the replica waits for no disk, pipe or terminal that hangs.
+/// Writes the library's log entries on a background thread, so that a hung disk, pipe or terminal
+/// cannot block the replica.
 #[derive(Clone, Debug)]
 pub(super) struct TraceWriter {
     thread: Arc<LogThread<Vec<u8>>>,
@@ -149,7 +150,7 @@ impl TraceWriter {
         Ok(TraceWriter { thread: Arc::new(thread), patience: Duration::ZERO })
     }
 
-    /// Waits until all is written, but not for ever.
+    /// Waits up to five seconds for all entries to be written.
     pub(super) fn finish(&self) {
         self.thread.finish(Duration::from_secs(5));
     }
@@ -162,7 +163,7 @@ impl<'a> MakeWriter<'a> for TraceWriter {
         self.clone()
     }
 
-    /// The last words of a process are written before it ends.
+    /// Warnings and errors wait briefly for their write, because the process may be about to exit.
     fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> TraceWriter {
         let patience = if *metadata.level() <= tracing::Level::WARN { 100 } else { 0 };
         TraceWriter { patience: Duration::from_millis(patience), ..self.clone() }
@@ -180,7 +181,7 @@ impl Write for TraceWriter {
     }
 }
 
-/// Cuts off what stands behind the last end of a line.
+/// Truncates the file after its last line break.
 fn cut_torn_line(path: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let size = file.metadata()?.len();
@@ -216,7 +217,7 @@ mod tests {
         }
     }
 
-    /// A disk that takes so many bytes.
+    /// A disk with `room` bytes of free space.
     struct Disk {
         room: usize,
         text: String,

@@ -1,4 +1,4 @@
-//! The host's application: executes requests, writes the logs, answers questions as it was told to.
+//! The host's application: executes requests, writes the logs, and answers callbacks as configured.
 
 use std::fmt::Write as _;
 use std::io::Write;
@@ -16,23 +16,24 @@ use super::logs::LogFile;
 use crate::host_state::HostState;
 use crate::output;
 
-/// What the callbacks answer, set over the control port.
+/// The callbacks' behaviour, set on the command line or over the control port.
 #[derive(Debug)]
 pub(super) struct Switches {
     pub(super) accept: AtomicBool,
     pub(super) may_lead: AtomicBool,
     pub(super) may_save: AtomicBool,
-    /// What LoadState answers without a checkpoint.
+    /// The result of LoadState when there is no checkpoint.
     pub(super) loads_nothing: bool,
     pub(super) primary_cookie: Mutex<Vec<u8>>,
-    /// Milliseconds that executing a request, and saving, take longer.
+    /// Extra delay in milliseconds for executing a request (`exec_delay`) and for saving
+    /// (`save_delay`).
     pub(super) exec_delay: AtomicU64,
     pub(super) save_delay: AtomicU64,
-    /// So many bytes of a request change the state.
+    /// How many leading bytes of a request affect the state.
     pub(super) hashed: usize,
 }
 
-/// Callbacks counted for `status`.
+/// Callback counters for `status`.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) notify: AtomicU32,
@@ -45,31 +46,32 @@ pub(super) struct Counts {
     pub(super) fast_reads: AtomicU32,
 }
 
-/// What changes with the callbacks, beside the replicated state.
+/// Local, unreplicated state that the callbacks update.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) recovered: bool,
-    /// Decree of the last checkpoint saved or copied, as text; empty = none.
+    /// The decree of the last checkpoint saved (`last_saved`) or copied (`last_copied`), as text.
+    /// Empty if there is none.
     pub(super) last_saved: String,
     pub(super) last_copied: String,
     /// The cookie of the last AcceptMessageFromReplica.
     pub(super) accept_cookie: Vec<u8>,
 }
 
-/// The state with what belongs to the decree under way.
+/// The replicated state, and scratch data for the decree being executed.
 #[derive(Debug, Default)]
 struct Work {
     state: HostState,
-    /// Place of the next request in its decree.
+    /// The index of the next request in the decree.
     index: u32,
     /// Exec log lines of this decree.
     lines: String,
-    /// Its requests that were submitted here.
+    /// The cookies of this decree's requests that were submitted on this replica.
     own: Vec<Cookie>,
 }
 
 impl Work {
-    /// The exec log line of a request that was just executed.
+    /// Buffers the exec log line of a request that was just executed.
     fn note(&mut self, seq: u64, request: &[u8], cookie: Cookie) {
         let (index, hash, local) = (self.index, self.state.hash, u8::from(!cookie.is_none()));
         self.index += 1;
@@ -116,7 +118,8 @@ impl HostMachine {
         self.work.lock().state.clone()
     }
 
-    /// Waits until the replica has executed `seq`, or the time is over. Empty decrees call nothing, so it polls too.
+    /// Waits until the replica has executed `seq`, or until the timeout. It also polls, because
+    /// empty decrees trigger no callback.
     pub(super) fn wait_for(&self, seq: u64, timeout: Duration) {
         let deadline = std::time::Instant::now() + timeout;
         let mut work = self.work.lock();
@@ -147,7 +150,7 @@ fn delay(milliseconds: &AtomicU64) {
 
 impl StateMachine for HostMachine {
     fn attach(&self, replica: &Replica) {
-        // A machine serves one replica; a second start is refused by `OnceLock` and changes nothing.
+        // A machine serves one replica. `OnceLock` ignores a second attach.
         let _ = self.replica.set(replica.clone());
     }
 
@@ -232,7 +235,7 @@ impl StateMachine for HostMachine {
             state.hash,
             self.sequence()
         ));
-        // A failed write makes the checkpoint fail, whatever is answered here.
+        // A write error fails the checkpoint, whatever this callback returns.
         let _ = state.write_to(writer);
         true
     }

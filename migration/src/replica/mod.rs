@@ -3,10 +3,9 @@
 //! | file | duty |
 //! |---|---|
 //! | `params.rs` | the configuration parameters of the command line |
-//! | `state.rs` | the replicated state and its checkpoint payload |
 //! | `machine.rs` | the callbacks |
-//! | `load.rs` | requests under way |
-//! | `legacy.rs` | the model of the old library in place of the engine |
+//! | `load.rs` | requests in flight |
+//! | `legacy.rs` | the legacy model as a replacement for the engine |
 //! | `control.rs`, `commands.rs`, `report.rs` | the control port, its commands, its answers |
 //! | `logs.rs` | the files that are written |
 
@@ -170,14 +169,14 @@ fn switch(text: &str) -> Result<bool, &'static str> {
 }
 
 impl Args {
-    /// Runs the replica until it ends; gives the process's exit code.
+    /// Runs the replica until it stops, and returns the process's exit code.
     pub fn run(self) -> ExitCode {
         let restore = if self.repair_damage { restore_or_repair } else { restore_or_learn };
         self.run_core::<Engine>("rsl replica", restore)
     }
 
-    /// The same with the model of the old library as consensus core: for rehearsals and comparisons, never for a
-    /// service.
+    /// Like `run`, but with the legacy model as the consensus core. Use it for rehearsals and
+    /// comparisons, never for a service.
     pub fn run_legacy_model(self) -> ExitCode {
         self.run_core::<legacy::MortalModel>("rsl legacy-model", legacy::restore)
     }
@@ -196,7 +195,8 @@ impl Args {
         }
     }
 
-    /// Gives the reason of an end after READY; the exit code and why when it does not get there.
+    /// Runs the replica and returns why it stopped. A failure before READY returns an exit code and
+    /// a message.
     fn run_until_end<C: Consensus + 'static>(
         &self,
         restore: Restore,
@@ -209,7 +209,7 @@ impl Args {
         let cookie = text_input::parse_hex(self.cookie.as_deref().unwrap_or_default());
         let cookie = cookie.map_err(|error| (USAGE, format!("--cookie: {error}")))?;
         let served = self.metrics.map(rsl_core::metrics::Server::start).transpose();
-        // Served as long as this function runs.
+        // Metrics are served until this function returns.
         let _metrics = served.map_err(|error| (USAGE, format!("--metrics: {error}")))?;
         let trace = self.trace().map_err(|error| (USAGE, format!("--trace: {error}")))?;
         let open = |path: &Option<PathBuf>| {
@@ -259,8 +259,9 @@ impl Args {
                 return Err((INIT_FAILED, title.to_owned()));
             }
         };
-        // Ctrl-C, on Windows also Ctrl-Break and the ends of console, session and system: how a service manager stops a
-        // program. A second replica in this process cannot be, so neither can a second handler.
+        // Service managers stop a program with Ctrl-C or, on Windows, also with Ctrl-Break, console
+        // close, logoff or shutdown. The process has only one replica, so the handler is installed
+        // only once.
         let stopping = replica.clone();
         ctrlc::set_handler(move || stopping.unload()).map_err(|error| {
             (1, format!("no thread or pipe to wait for signals (see `ulimit -u`, `ulimit -n`): {error}"))
@@ -288,7 +289,7 @@ impl Args {
         self.new_api || self.bootstrap || self.version >= 4 && self.members.is_empty()
     }
 
-    /// This node: among the members, or given apart.
+    /// This replica's node, from `--self` or else from `--members`.
     fn node(&self) -> Result<Node, String> {
         let own = self.own.as_ref().or_else(|| self.members().find(|member| member.id == self.id));
         let own = own.ok_or_else(|| {
@@ -313,7 +314,7 @@ impl Args {
     }
 
     fn setup(&self, config: Config, node: Node, members: MemberSet) -> Setup {
-        // The range was checked with the arguments.
+        // The argument parser has checked the range.
         let version = ProtocolVersion::from_number(self.version).unwrap_or(ProtocolVersion::V6);
         let setup = Setup::new(config, version, node)
             .serialize_fast_reads(self.serialize_fastreads.unwrap_or(false))
@@ -345,9 +346,11 @@ impl Args {
         setup.members(members)
     }
 
-    /// Log entries go to the file given, at every level, otherwise to standard error as RSL_LOG says (default: warn).
+    /// Sets up logging. With `--trace`, all entries down to debug level go to that file. Otherwise
+    /// they go to standard error, filtered by RSL_LOG (default: warn).
     fn trace(&self) -> io::Result<TraceWriter> {
-        // The subscriber would report errors with `eprintln!`, which panics where standard error is the one that is gone.
+        // The subscriber would report its own errors with `eprintln!`, which panics if standard
+        // error is closed.
         let subscriber = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false);
         let (writer, set) = match &self.trace {
             Some(path) => {

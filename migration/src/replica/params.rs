@@ -1,4 +1,5 @@
-//! `--<configParam> N`: every field of the legacy RSLConfigParam without its `m_`, as the host contract names them.
+//! `--<configParam> N`: an option for each field of the legacy RSLConfigParam, named without `m_`
+//! as in the host contract.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use rsl_core::replica::{ByteSize, ConfigBuilder};
 /// One parameter: its name on the command line, the test default, and how it is set.
 struct Param {
     name: &'static str,
-    /// What tests run with; `None` = the library's default.
+    /// The default for tests, or `None` to use the library's default.
     test_default: Option<i64>,
     set: fn(ConfigBuilder, i64) -> ConfigBuilder,
 }
@@ -21,7 +22,7 @@ const fn library_default(name: &'static str, set: fn(ConfigBuilder, i64) -> Conf
     Param { name, test_default: None, set }
 }
 
-/// A value that the type cannot hold becomes one that the library refuses.
+/// Converts to a duration. An out-of-range value becomes one that the library refuses.
 fn seconds(count: i64) -> Duration {
     u64::try_from(count).map_or(Duration::MAX, Duration::from_secs)
 }
@@ -76,7 +77,7 @@ const PARAMS: [Param; 31] = [
     library_default("cancelDiskIo", |to, value| to.cancel_disk_io(value != 0)),
 ];
 
-/// Not in the table, which is full of numbers of one kind.
+/// This flag is handled separately from the numeric parameters in `PARAMS`.
 const GLOBAL_FLAG: &str = "useGlobalAcceptMessagesFlag";
 
 /// The parameters given on the command line.
@@ -84,7 +85,8 @@ const GLOBAL_FLAG: &str = "useGlobalAcceptMessagesFlag";
 pub(super) struct ConfigArgs(Vec<(&'static str, i64)>);
 
 impl ConfigArgs {
-    /// Sets the test defaults, unless the library's are asked for, then what was given.
+    /// Applies each given value. Other parameters get their test default, unless
+    /// `original_defaults` is set.
     pub(super) fn apply(&self, original_defaults: bool, mut builder: ConfigBuilder) -> ConfigBuilder {
         for param in &PARAMS {
             let default = param.test_default.filter(|_| !original_defaults);
@@ -142,7 +144,8 @@ mod tests {
         ConfigArgs::from_arg_matches(&matches)
     }
 
-    /// [API-23] Test defaults, the library's, and given values; what the type cannot hold is refused by the library.
+    /// Test defaults, library defaults and given values all apply. The library refuses out-of-range
+    /// values [API-23].
     #[test]
     fn parameters_reach_the_configuration() {
         let config = |arguments: &[&str], original| {

@@ -1,4 +1,4 @@
-//! What the control port answers: the JSON objects of the host contract.
+//! Builds the control port's answers: the JSON objects of the host contract.
 
 use rsl_core::engine::{LogFileInfo, Role, Status};
 use rsl_core::replica::{PeerHealth, Replica, Span};
@@ -34,7 +34,7 @@ fn decree(decree: Option<Decree>) -> u64 {
     decree.map_or(0, |decree| decree.0)
 }
 
-/// `status`.
+/// The answer to `status`.
 pub(super) fn status(replica: &Replica, machine: &HostMachine) -> Value {
     let Some(status) = replica.status() else { return json!({"error": "the replica is not running"}) };
     let Status { role, version, accepted, accepted_configuration, promised, .. } = status;
@@ -83,7 +83,7 @@ pub(super) fn status(replica: &Replica, machine: &HostMachine) -> Value {
     })
 }
 
-/// `replicate` and its relatives.
+/// The answer to `replicate` and its variants.
 pub(super) fn outcome(outcome: &Outcome, machine: &HostMachine) -> Value {
     let secs = outcome.took.as_secs_f64();
     let ops = if secs > 0.0 { outcome.executed as f64 / secs } else { 0.0 };
@@ -114,7 +114,7 @@ fn node(node: &Node) -> Value {
     })
 }
 
-/// `config`.
+/// The answer to `config`.
 pub(super) fn configuration(replica: &Replica) -> Value {
     let (number, members) = replica.configuration();
     json!({
@@ -124,13 +124,13 @@ pub(super) fn configuration(replica: &Replica) -> Value {
     })
 }
 
-/// `primary`: an empty id when it is unknown.
+/// The answer to `primary`. The id is empty if the primary is unknown.
 pub(super) fn primary(replica: &Replica) -> Value {
     let unknown = json!({"id": "", "ip": "0.0.0.0", "port": 0, "learnPort": 0, "hostName": ""});
     replica.current_primary().as_ref().map_or(unknown, node)
 }
 
-/// `replicas`.
+/// The answer to `replicas`.
 pub(super) fn replicas(replica: &Replica) -> Value {
     let one = |health: &PeerHealth| {
         json!({
@@ -151,7 +151,7 @@ fn micros(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// `stats`: the fields of the legacy structure, then our own.
+/// The answer to `stats`: the fields of the legacy structure, then our own.
 pub(super) fn stats(replica: &Replica) -> Value {
     let stats = replica.take_stats();
     let Span { count: log_reads, bytes: read_bytes, total: read_time, max: read_max } = stats.log_reads;

@@ -1,40 +1,41 @@
-//! Bytes in hexadecimal, as captures, debuggers and people write them.
+//! Parses hexadecimal bytes in the notations of packet captures, debuggers and people.
 
 /// Why a text is not hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HexError {
-    /// Something else than digits and what stands between them.
+    /// A character that is neither a hex digit nor a separator.
     #[error("{found:?} in {group:?} is no hexadecimal digit")]
     Character {
         /// The character.
         found: char,
-        /// What is around it.
+        /// The text around it.
         group: String,
     },
-    /// Half a byte.
+    /// An odd number of digits.
     #[error("{0:?} has an odd number of digits: a byte is two")]
     Odd(String),
-    /// `0x00010002 0x...`: nobody says in which order the bytes of a number were.
+    /// A multi-byte number in a list, such as `0x00010002 0x...`, whose byte order is unknown.
     #[error(
         "{0} is a number of several bytes, whose order is not known: write single bytes, or one run of digits"
     )]
     Number(String),
-    /// The first column of a dump would become bytes.
+    /// The offset column of a hex dump, which would be misread as data.
     #[error("{0:?} looks like the offset of a dump: leave the first column out")]
     Offset(String),
 }
 
-/// Whether this stands between bytes and means nothing.
+/// Whether this character separates bytes and is otherwise ignored.
 fn is_separator(found: char) -> bool {
     found.is_whitespace() || matches!(found, ',' | ':' | ';' | '-' | '_' | '\u{200B}' | '\u{FEFF}')
 }
 
-/// The bytes that a text names: `03002a`, `03 00 2A`, `03:00:2a`, `0x03, 0x00, 0x2a`, `\x03\x00\x2a`, with line breaks anywhere.
+/// Parses hexadecimal bytes such as `03002a`, `03 00 2A`, `03:00:2a`, `0x03, 0x00, 0x2a` or
+/// `\x03\x00\x2a`. Line breaks may separate bytes.
 ///
 /// # Errors
-/// When it is something else, or can be read in two ways.
+/// When the text is not hexadecimal, or is ambiguous.
 pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
-    // The usual form: digits alone.
+    // The common case: only digits.
     if let Ok(bytes) = hex::decode(text) {
         return Ok(bytes);
     }
@@ -59,12 +60,12 @@ pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
     Ok(bytes)
 }
 
-/// Enough of a text to find it again.
+/// The start of a text, long enough to locate it from an error message.
 fn start_of(text: &str) -> String {
     text.chars().take(20).collect()
 }
 
-/// Refuses a dump in which every line begins with the number of bytes before it.
+/// Rejects a hex dump, recognised by each line starting with its byte offset.
 fn offsets(text: &str) -> Result<(), HexError> {
     let mut before = 0;
     let mut first = None;
@@ -80,7 +81,8 @@ fn offsets(text: &str) -> Result<(), HexError> {
         before += rest as u64 / 2;
     }
     match first {
-        // Zeros and then bytes in one line may be bytes, too, unless there are bytes one by one.
+        // On a single line, leading zeros may be data. Treat them as an offset only if a colon or
+        // single bytes follow.
         Some(column) if text.trim().lines().count() > 1 || column.ends_with(':') || is_dump_line(text) => {
             Err(HexError::Offset(column.to_owned()))
         }

@@ -1,13 +1,15 @@
-//! Text that people save and type, as their programs write it. Every command reads text input here.
+//! Decodes text that users type or save with any editor. Every command reads its text input through
+//! this module.
 //!
-//! The same text means the same in UTF-8 and UTF-16, with and without a byte-order mark, and with any line ends. What is
-//! ambiguous is an error that names the line, the value and the fix: a legacy code page is never guessed.
+//! UTF-8 and UTF-16 are accepted, with or without a byte-order mark, and with any line endings.
+//! Ambiguous input is an error that names the line, the value and the fix. A legacy code page is
+//! never guessed.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `stream.rs` | a stream as UTF-8 |
+//! | `stream.rs` | converting a stream to UTF-8 |
 //! | `hex.rs` | bytes in hexadecimal, as tools print them |
-//! | `typed.rs` | what a word processor, a chat or a shell makes of typed text |
+//! | `typed.rs` | characters that word processors, chat programs and shells substitute or add |
 
 mod hex;
 mod stream;
@@ -21,7 +23,7 @@ pub use hex::{HexError, parse_hex};
 pub use stream::stream;
 pub use typed::{explain, explained, list_items, unquoted};
 
-/// How a text is stored.
+/// A text encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Encoding {
     Utf8,
@@ -29,40 +31,41 @@ enum Encoding {
     Utf16Be,
 }
 
-/// The mark that some programs put before a text. Where files were joined it is within the text, and means nothing there.
+/// The byte-order mark. Concatenated files can have one in the middle, where it is ignored.
 const MARK: char = '\u{FEFF}';
-/// The end of a text for CP/M and `copy con`.
+/// The end-of-file marker of CP/M and `copy con`.
 const CTRL_Z: char = '\u{1A}';
 
-/// Why bytes are no text.
+/// Why bytes cannot be decoded as text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// Some legacy code page, or no text at all.
+    /// The input is in a legacy code page, or is not text.
     #[error("line {line} is not UTF-8: {text:?} has the byte 0x{byte:02X}; save the text as UTF-8")]
     NotUtf8 {
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
-        /// What is around the byte.
+        /// The text around the byte.
         text: String,
-        /// The first byte that is wrong.
+        /// The first invalid byte.
         byte: u8,
     },
-    /// It began as UTF-16.
+    /// The input starts as UTF-16, but is not valid UTF-16.
     #[error("line {line} is not whole UTF-16; save the text as UTF-8")]
     BrokenUtf16 {
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
     },
-    /// Zero bytes that are no UTF-16.
+    /// The input has zero bytes that UTF-16 does not explain.
     #[error("line {line} holds a zero byte; save the text as UTF-8")]
     Zero {
-        /// Counted from 1.
+        /// The line number, from 1.
         line: usize,
     },
 }
 
 impl Encoding {
-    /// What the beginning of a text says: its mark, or where its zero bytes are. Texts that commands read begin in ASCII.
+    /// Detects the encoding from the byte-order mark, or else from the positions of zero bytes.
+    /// This works because all command input starts with ASCII.
     fn of(start: &[u8]) -> Encoding {
         match start {
             [0xFF, 0xFE, ..] => return Encoding::Utf16Le,
@@ -78,7 +81,7 @@ impl Encoding {
         }
     }
 
-    /// The text without its mark.
+    /// Decodes the bytes and removes byte-order marks.
     fn decode(self, bytes: &[u8]) -> Result<String, TextError> {
         let text = match self {
             Encoding::Utf8 => match std::str::from_utf8(bytes) {
@@ -104,7 +107,7 @@ impl Encoding {
     }
 }
 
-/// The number of the line that follows this text.
+/// The number of the line on which `text` ends.
 fn lines_in(text: &str) -> usize {
     1 + text.matches('\n').count().max(text.matches('\r').count())
 }
@@ -120,15 +123,15 @@ fn not_utf8(bytes: &[u8], at: usize) -> TextError {
     }
 }
 
-/// The text in these bytes, with `\n` after each line.
+/// Decodes UTF-8 or UTF-16, and normalises line endings to `\n`.
 ///
 /// # Errors
-/// When they are neither UTF-8 nor UTF-16.
+/// When the bytes are neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     decode_from(Encoding::of(bytes), bytes)
 }
 
-/// The same for a part of a text that [`stream`] gave.
+/// Like `decode`, for a piece of the UTF-8 output of [`stream`].
 ///
 /// # Errors
 /// When it is not UTF-8.
@@ -145,7 +148,7 @@ fn decode_from(encoding: Encoding, bytes: &[u8]) -> Result<String, TextError> {
 /// Reads a text file.
 ///
 /// # Errors
-/// Says why, without the name of the file.
+/// A message that gives the reason but not the file name.
 pub fn read_file(path: &Path) -> Result<String, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     decode(&bytes).map_err(|error| error.to_string())
@@ -155,7 +158,7 @@ pub fn read_file(path: &Path) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    /// A text as programs store it in UTF-16.
+    /// Encodes a text as UTF-16, big-endian if `big` is set.
     pub(super) fn utf16(text: &str, big: bool) -> Vec<u8> {
         text.encode_utf16()
             .flat_map(|unit| if big { unit.to_be_bytes() } else { unit.to_le_bytes() })
@@ -184,7 +187,7 @@ mod tests {
         assert!(code_page.starts_with("line 2 is not UTF-8: \"title = "), "{code_page}");
         assert!(code_page.ends_with("has the byte 0xF6; save the text as UTF-8"), "{code_page}");
         assert_eq!(wrong(b"ab\0\0"), "line 1 holds a zero byte; save the text as UTF-8");
-        // PowerShell's `>>` on a text that another program wrote.
+        // A file that PowerShell's `>>` and another program have both written to.
         let mut mixed = b"\xFF\xFE".to_vec();
         mixed.extend(utf16("a = 1\n", false));
         mixed.push(b'x');

@@ -1,4 +1,4 @@
-//! A stream of text as UTF-8, for commands that answer each line as soon as it comes.
+//! Converts a text stream to UTF-8, for commands that answer each line as it arrives.
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
@@ -7,7 +7,8 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use super::Encoding;
 
-/// The stream in UTF-8. Its first two bytes, which it waits for, say whether it is UTF-16.
+/// Wraps `input` so that it yields UTF-8. Blocks until the first two bytes arrive, which show
+/// whether it is UTF-16.
 ///
 /// # Errors
 /// When it cannot be read.

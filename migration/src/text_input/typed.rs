@@ -1,6 +1,7 @@
-//! What a word processor, a chat, a web page or a shell makes of text that somebody typed.
+//! Handles the characters that word processors, chat programs, web pages and shells put into typed
+//! text.
 
-/// What stands in the place of a plain character, and the plain one.
+/// Look-alike characters, each group with the plain character that it replaces.
 const LOOK_ALIKES: [(&str, &str); 5] = [
     ("“”„‟«»″", "\""),
     ("‘’‚‛′", "'"),
@@ -9,8 +10,8 @@ const LOOK_ALIKES: [(&str, &str); 5] = [
     ("\u{200B}\u{200C}\u{200D}\u{2060}\u{AD}", "nothing"),
 ];
 
-/// Names the first character that only looks like a plain one, and what to type. For messages about a text that cannot be
-/// used; such characters may be meant in names and comments.
+/// Names the first look-alike character and what to type instead. Use this only to explain why a
+/// text was rejected, because such characters can be intended in names and comments.
 #[must_use]
 pub fn explain(text: &str) -> Option<String> {
     text.chars().find_map(|found| {
@@ -26,7 +27,7 @@ pub fn explain(text: &str) -> Option<String> {
     })
 }
 
-/// `message`, with the character that may be the cause.
+/// Appends to `message` a hint about a look-alike character in `text`, if there is one.
 #[must_use]
 pub fn explained(message: &str, text: &str) -> String {
     match explain(text) {
@@ -35,7 +36,7 @@ pub fn explained(message: &str, text: &str) -> String {
     }
 }
 
-/// The text without space and quotes around it: some shells pass them on.
+/// Strips surrounding whitespace and quotes, which some shells pass through.
 #[must_use]
 pub fn unquoted(text: &str) -> &str {
     text.trim_matches(|found: char| {
@@ -45,11 +46,11 @@ pub fn unquoted(text: &str) -> &str {
     })
 }
 
-/// The items of a list: between commas, semicolons or space, with a comma after the last one or not, and quotes around the
-/// list or its items. Space beside one of `joints` belongs to an item.
+/// Splits a list at commas, semicolons or whitespace. Allows a trailing comma, and quotes around
+/// the list or its items. Whitespace next to one of `joints` is dropped and does not split an item.
 ///
 /// # Errors
-/// When an item between two commas is empty: what is missing there is not known.
+/// When an item between two commas is empty, because something may be missing there.
 pub fn list_items(text: &str, joints: &[char]) -> Result<Vec<String>, String> {
     let mut joined = String::with_capacity(text.len());
     for word in text.replace('\u{FEFF}', " ").split_whitespace() {

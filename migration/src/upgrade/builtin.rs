@@ -1,6 +1,6 @@
-//! The plans that come with the program: upgrades, and the scenarios of `rsl demo`.
+//! The built-in plans: upgrades, and the scenarios of `rsl demo`.
 
-/// Name and text of each, in the order of `--list`.
+/// The name and TOML text of each upgrade plan, in the order of `--list`.
 pub(super) const PLANS: &[(&str, &str)] = &[
     ("classic-3", include_str!("../../scenarios/classic-3.toml")),
     ("classic-5", include_str!("../../scenarios/classic-5.toml")),
@@ -26,7 +26,8 @@ pub(super) const PLANS: &[(&str, &str)] = &[
     ("lost-majority", include_str!("../../scenarios/lost-majority.toml")),
 ];
 
-/// What `rsl demo --scenario` plays, with new replicas only. `--list` is about upgrades and leaves these out.
+/// The plans of `rsl demo --scenario`, which use only new replicas. `--list` shows only upgrades,
+/// so it omits these.
 const SCENARIOS: &[(&str, &str)] = &[
     ("demo-bootstrap", include_str!("../../scenarios/demo-bootstrap.toml")),
     ("demo-grow", include_str!("../../scenarios/demo-grow.toml")),

@@ -1,6 +1,6 @@
-//! What is checked, and what was found wrong.
+//! The checks of a rehearsal, and their findings.
 
-/// One of the things that must be so.
+/// A condition that every rehearsal must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     Course,
@@ -23,7 +23,7 @@ impl Check {
         Check::Promises,
     ];
 
-    /// For programs.
+    /// The machine-readable name.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Check::Course => "course",
@@ -36,7 +36,7 @@ impl Check {
         }
     }
 
-    /// What must be so.
+    /// A description of the condition.
     pub(super) const fn text(self) -> &'static str {
         match self {
             Check::Course => "every step was run",
@@ -53,7 +53,7 @@ impl Check {
         }
     }
 
-    /// What is counted for it.
+    /// The unit in which the checked items are counted.
     pub(super) const fn unit(self) -> &'static str {
         match self {
             Check::Course => "steps",
@@ -65,10 +65,11 @@ impl Check {
     }
 }
 
-/// Findings of one check that a person is shown; one divergence makes every later request a finding.
+/// The maximum number of findings displayed per check. One divergence makes every later request a
+/// finding.
 const SHOWN: usize = 10;
 
-/// What was found wrong so far.
+/// The violations found so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings(Vec<(Check, String)>);
 
@@ -85,7 +86,7 @@ impl Findings {
         self.0.is_empty()
     }
 
-    /// Everything, one line each.
+    /// All findings, one line each.
     pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(_, text)| text.as_str())
     }
@@ -95,7 +96,7 @@ impl Findings {
         self.0.iter().filter(move |(of, _)| *of == check).map(|(_, text)| text.as_str())
     }
 
-    /// What one check found, for people: the first of it, and how much more there is.
+    /// The findings of one check for display: the first few, and a count of the rest.
     pub(super) fn shown(&self, check: Check) -> Vec<String> {
         let mut shown: Vec<String> = self.of(check).take(SHOWN).map(str::to_owned).collect();
         let more = self.of(check).count() - shown.len();
@@ -106,7 +107,7 @@ impl Findings {
     }
 }
 
-/// How a check ended.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Ok,
@@ -116,7 +117,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    /// From what was looked at and whether something is wrong.
+    /// Derives the verdict from the number of items checked and whether any was wrong.
     pub(super) const fn of(looked_at: u64, wrong: bool) -> Verdict {
         match (looked_at, wrong) {
             (_, true) => Verdict::Failed,

@@ -1,4 +1,4 @@
-//! The course of a rehearsal: the steps of a plan one after another, each with its time and its price.
+//! Runs the steps of a plan in order, and records the timing and result of each.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::operations::{
 use super::plan::{Condition, Role, Side, Step, Target, Way};
 use super::recovery::recover;
 
-/// A step that was played. A step for several replicas is one of these for each.
+/// The record of an executed step. A step that changes replicas one by one has a record for each.
 #[derive(Clone, Debug)]
 pub(super) struct Played {
     pub(super) name: String,
@@ -22,7 +22,7 @@ pub(super) struct Played {
     pub(super) failed: Option<String>,
 }
 
-/// How a replica comes back.
+/// What changes when a replica is restarted.
 #[derive(Clone, Copy)]
 enum Change {
     To(Side),
@@ -31,7 +31,7 @@ enum Change {
 }
 
 impl Change {
-    /// What a replica is meant to be then; nothing when it is that already.
+    /// The replica's target state after this change, or `None` if it is in that state already.
     fn of(self, seat: Seat) -> Option<Seat> {
         match self {
             Change::To(side) => (seat.side != side).then_some(Seat { side, ..seat }),
@@ -41,7 +41,7 @@ impl Change {
     }
 }
 
-/// Plays steps and keeps the minutes.
+/// Runs steps and records them.
 pub(super) struct Course<'a, 'b> {
     fleet: &'a mut Fleet<'b>,
     pub(super) played: Vec<Played>,
@@ -52,7 +52,7 @@ impl<'a, 'b> Course<'a, 'b> {
         Self { fleet, played: Vec::new() }
     }
 
-    /// Plays until the end or the first step that fails.
+    /// Runs all steps, stopping at the first that fails.
     pub(super) fn play(&mut self, mut steps: impl Iterator<Item = Step>) -> Result<(), String> {
         if !self.fleet.members.is_empty() {
             self.record("start", false, |fleet| fleet.serve(fleet.served))?;
@@ -174,7 +174,7 @@ impl<'a, 'b> Course<'a, 'b> {
         }
     }
 
-    /// A step for the one replica that is meant now.
+    /// Resolves `target` to a single replica and runs a step on it.
     fn one(
         &mut self,
         verb: &str,
@@ -232,7 +232,7 @@ impl<'a, 'b> Course<'a, 'b> {
         })
     }
 
-    /// A change of one replica, or of several one after another.
+    /// Applies a change to each replica that `target` selects.
     fn change_each(&mut self, target: Target, change: Change, kill: bool) -> Result<(), String> {
         match target {
             Target::Number(number) => self.change(&[number - 1], change, kill),
@@ -251,7 +251,7 @@ impl<'a, 'b> Course<'a, 'b> {
                     left.retain(|place| self.fleet.members.contains(place));
                 }
                 while !left.is_empty() {
-                    // The primary can be another one after each change.
+                    // Look up the primary each time, because a change can trigger an election.
                     let primary = if role == Role::Each { None } else { Some(self.fleet.primary()?) };
                     let Some(next) = left.iter().position(|place| Some(*place) != primary) else { break };
                     self.change(&[left.remove(next)], change, kill)?;
@@ -264,7 +264,7 @@ impl<'a, 'b> Course<'a, 'b> {
         }
     }
 
-    /// A change of some replicas at once; those that need none are left alone.
+    /// Changes several replicas at once, skipping those that need no change.
     fn change(&mut self, places: &[usize], change: Change, kill: bool) -> Result<(), String> {
         let seat = |place: &usize| Some((*place, change.of(self.fleet.seats[*place])?));
         let changes: Vec<(usize, Seat)> = places.iter().filter_map(seat).collect();
@@ -284,7 +284,7 @@ impl<'a, 'b> Course<'a, 'b> {
     }
 }
 
-/// Replica numbers in a text.
+/// Formats replica numbers, separated by spaces.
 fn numbers(set: &[usize]) -> String {
     set.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }

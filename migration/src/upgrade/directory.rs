@@ -1,4 +1,5 @@
-//! A working directory between two processes: whether it is sound and what the next host will make of it.
+//! Checks a working directory at a handover: whether it is intact, and whether the next host can
+//! start on it.
 
 use std::path::Path;
 
@@ -11,12 +12,12 @@ use rsl_core::storage::Note;
 use super::ledger::Votes;
 use super::plan::Side;
 
-/// What its process is doing.
+/// The state of the process that owns the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// It ended in good order.
+    /// It exited cleanly.
     Stopped,
-    /// It was killed, or is not known to have ended well.
+    /// It was killed, or is not known to have exited cleanly.
     Killed,
     /// It runs.
     Running,
@@ -32,31 +33,32 @@ impl State {
     }
 }
 
-/// What was found.
+/// The result of examining a directory.
 #[derive(Clone, Debug)]
 pub(super) struct Directory {
-    /// What its process was doing.
+    /// The state of its process at the time.
     pub(super) state: State,
     /// The replica's id.
     pub(super) replica: String,
-    /// Who wrote it last, and who is next.
+    /// The host that wrote it last (`from`), and the host that runs on it next (`to`).
     pub(super) from: Side,
     pub(super) to: Side,
-    /// The decree that a restart executes through.
+    /// The last decree that a restart would execute.
     pub(super) executed: u64,
     /// Number of the highest ballot promised.
     pub(super) promised: u64,
     /// Why the next host would not start.
     pub(super) refused: Option<String>,
-    /// What must not be, whoever is next.
+    /// Problems that count whichever host runs next.
     pub(super) problems: Vec<String>,
-    /// What is wrong with a last record that the old host is about to skip. It does not remove the record, which stays for good if
-    /// the replica copies a checkpoint before it writes to that log again [HARD-32].
+    /// Damage in a last record that the old host will skip but not remove. The record stays
+    /// permanently if the replica copies a checkpoint before it writes to that log again [HARD-32].
     pub(super) remains: Vec<String>,
 }
 
-/// Examines the directory of a replica, and what its votes say was decided. Unless the process ended in good order only what a
-/// restart makes of it counts. `earlier` has the looks so far, at any replica.
+/// Examines a replica's directory, and also returns the votes that it shows as decided. Unless the
+/// process exited cleanly, damage counts only if it prevents a restart. `earlier` holds the
+/// previous results for all replicas.
 pub(super) fn examine(
     path: &Path,
     replica: &str,
@@ -99,10 +101,11 @@ pub(super) fn examine(
     Ok((Directory { state, replica, from, to, executed, promised, refused, problems, remains }, votes))
 }
 
-/// Whether this line of damage is about a last record that a process in this state may leave, and that a restart drops.
+/// Whether `line` reports a damaged last record that a process in this state may leave, and that a
+/// restart drops.
 fn excuses(note: &Note, state: State, line: &str) -> bool {
     let (path, offset) = match note {
-        // `exit` does not wait for the log write under way: its record may end anywhere.
+        // `exit` does not wait for a log write in progress, so the record may be cut anywhere.
         Note::TornTail { path, offset, .. } => (path, offset),
         Note::DamagedTail { path, offset, .. } if state == State::Killed => (path, offset),
         _ => return false,
@@ -117,7 +120,7 @@ mod tests {
     use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
     use rsl_core::wire::{Header, Vote, VoteContent};
 
-    /// A log of three votes, and where each ends.
+    /// Returns a log of three votes, and the end offset of each.
     fn three_votes() -> (Vec<u8>, Vec<usize>) {
         let mut log = Vec::new();
         let mut ends = Vec::new();
@@ -132,7 +135,8 @@ mod tests {
         (log, ends)
     }
 
-    /// [STOR-30] A process that is told to exit may leave its last record torn; anything else wrong is a problem.
+    /// A process that is told to exit may leave its last record torn. Any other damage is a problem
+    /// [STOR-30].
     #[test]
     fn a_torn_last_record_is_no_problem() {
         let (mut log, ends) = three_votes();
@@ -147,7 +151,8 @@ mod tests {
         assert_eq!(problems(&log).len(), 1, "complete, but damaged");
     }
 
-    /// [HARD-32] A damaged last record that the old host has skipped may stay. Our library has to remove it, and other damage counts.
+    /// A damaged last record may remain after the old host skips it. Our library must remove it,
+    /// and any other damage is a problem [HARD-32].
     #[test]
     fn what_the_old_host_skips_may_stay() {
         let (mut log, ends) = three_votes();

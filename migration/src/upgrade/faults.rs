@@ -1,5 +1,5 @@
-//! What is done to a replica besides stopping it: links cut, slowed or doubled, disks lost or damaged, loops and processes
-//! that stand still.
+//! Fault injection: cut, slow or duplicating links, lost or damaged disks, and paused or frozen
+//! replicas.
 
 use std::fs;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
@@ -14,14 +14,15 @@ use rsl_core::format::round_to_page;
 use super::fleet::{Fleet, PATIENCE};
 use super::plan::Way;
 
-/// How long the others may take to elect one of them.
+/// How long the remaining replicas may take to elect a primary.
 const ELECTION: Duration = Duration::from_secs(60);
 
 fn network<'f>(fleet: &'f Fleet<'_>) -> Result<&'f Network, String> {
     fleet.network.as_ref().ok_or_else(|| "there are no proxies between the replicas".to_owned())
 }
 
-/// Changes what a replica says to all others and hears from them.
+/// Applies `change` to the links between one replica and all others, in the directions given by
+/// `way`.
 fn each_link(fleet: &Fleet<'_>, place: usize, way: Way, change: impl Fn(&mut Link)) -> Result<(), String> {
     let network = network(fleet)?;
     let own = fleet.id(place);
@@ -69,12 +70,12 @@ pub(super) fn delay(fleet: &Fleet<'_>, place: usize, by: Duration) -> Result<(),
     each_link(fleet, place, Way::Both, |link| link.delay = by)
 }
 
-/// Doubles packets on the links of a replica.
+/// Duplicates packets on the links of a replica.
 pub(super) fn duplicate(fleet: &Fleet<'_>, place: usize, every: u64) -> Result<(), String> {
     each_link(fleet, place, Way::Both, |link| link.duplicate_every = every)
 }
 
-/// Ends all that was done to links.
+/// Removes all link faults.
 pub(super) fn heal(fleet: &Fleet<'_>) -> Result<(), String> {
     network(fleet)?.heal();
     for place in 0..fleet.seats.len() {
@@ -83,7 +84,7 @@ pub(super) fn heal(fleet: &Fleet<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Stops the loop of a replica through the API for a while, then waits until it has caught up.
+/// Pauses a replica through the API for `time`, resumes it, and waits until it has caught up.
 pub(super) fn pause(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Result<(), String> {
     fleet.ask(place, "pause")?;
     fleet.sampler.cut_off(place, true);
@@ -96,8 +97,8 @@ pub(super) fn pause(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Resu
     fleet.serve(fleet.served)
 }
 
-/// Stops a process in its tracks for a while, longer where the others need longer to elect one of them, then waits until it
-/// has caught up.
+/// Freezes a process with SIGSTOP for `time`, or longer if the others still need to elect a
+/// primary. Then resumes it and waits until it has caught up.
 pub(super) fn freeze(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Result<(), String> {
     let pid = fleet.cluster.host(place).pid().ok_or("the replica does not run")?;
     signal(pid, "-STOP")?;
@@ -105,19 +106,19 @@ pub(super) fn freeze(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Res
     let end = Instant::now() + time;
     let waited = fleet.until("the freeze to end", time + PATIENCE, |fleet| {
         let now = Instant::now();
-        // Without a majority there is nobody to wait for.
+        // Give up eventually: without a majority, no primary is elected.
         Ok(now >= end && fleet.primary_now().is_some() || now >= end + ELECTION)
     });
     signal(pid, "-CONT")?;
     fleet.seats[place].away = false;
-    // An answer that was given up can still be under way on the old connection.
+    // The answer to a timed-out command may still arrive on the old connection.
     fleet.cluster.disconnect(place);
     waited?;
     fleet.caught_up(place)?;
     fleet.serve(fleet.served)
 }
 
-/// Sends a signal to a process of ours.
+/// Sends a signal to a host process.
 fn signal(pid: u32, signal: &str) -> Result<(), String> {
     if cfg!(not(unix)) {
         return Err("a process cannot be frozen on this system".to_owned());
@@ -156,8 +157,9 @@ pub(super) fn corrupt_disk(fleet: &mut Fleet<'_>, place: usize) -> Result<(), St
     Ok(())
 }
 
-/// Flips a bit in the last byte of the last whole record. What a kill has left of a later one is removed: with anything after
-/// it a damaged record is no tail, and neither library starts.
+/// Flips a bit in the last byte of the last complete record, and truncates any partial record that
+/// a kill left after it. Damage followed by more data is not a damaged tail, and neither library
+/// would start.
 fn corrupt(dir: &Path) -> std::io::Result<()> {
     let listed = WorkingDir::open(dir)?;
     for log in listed.logs.iter().rev().map(|decree| listed.log(*decree)) {

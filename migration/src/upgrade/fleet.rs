@@ -1,4 +1,5 @@
-//! The replicas of a rehearsal: their processes, the load on them, and what is waited for.
+//! The replicas of a rehearsal: their processes, the load on them, and helpers that wait for
+//! conditions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,21 +22,21 @@ use super::view::Board;
 use crate::client::{Load, Traffic};
 use crate::demo::report::{INACTIVE, Replica};
 
-/// Starts a host without a member list.
+/// The argument that starts a host without a member list.
 const WITHOUT_LIST: &str = "--new-api";
 const READY: Duration = Duration::from_secs(60);
-/// Everything that is waited for in a step, unless the step says otherwise.
+/// The default timeout for every wait in a step.
 pub(super) const PATIENCE: Duration = Duration::from_secs(90);
 pub(super) const LOOK: Duration = Duration::from_millis(20);
 
-/// The two programs.
+/// The old and the new host program.
 #[derive(Clone, Debug)]
 pub(super) struct Hosts {
     pub(super) old: Template,
     pub(super) new: Template,
-    /// The old and the new one as reports name them.
+    /// The old and the new command, as shown in reports.
     pub(super) commands: [String; 2],
-    /// What both use between replicas.
+    /// The TLS settings that both use between replicas.
     pub(super) tls: Tls,
 }
 
@@ -48,16 +49,16 @@ impl Hosts {
     }
 }
 
-/// What one replica is meant to be.
+/// The intended state of one replica.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seat {
     pub(super) side: Side,
     pub(super) version: u16,
-    /// Its process is meant to be down, or has not been started yet.
+    /// Its process should be down, or has not been started yet.
     pub(super) away: bool,
 }
 
-/// The start of a process.
+/// The record of one process start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Move {
     pub(super) at: Instant,
@@ -66,30 +67,32 @@ pub(super) struct Move {
     pub(super) version: u16,
 }
 
-/// The replicas, the load on them, and what was found wrong so far. A place is the number of a replica less one.
+/// The replicas, the load on them, and the problems found so far. A `place` is a zero-based index:
+/// the replica's number minus one.
 pub(super) struct Fleet<'a> {
     pub(super) cluster: Cluster,
     pub(super) hosts: &'a Hosts,
     interrupted: &'a AtomicBool,
     pub(super) seats: Vec<Seat>,
-    /// Places of the members of the present configuration.
+    /// The places of the members of the current configuration.
     pub(super) members: Vec<usize>,
     pub(super) traffic: Traffic,
     pub(super) sampler: Sampler,
     pub(super) directories: Vec<Directory>,
-    /// What the directories say was decided.
+    /// The decided values found in the directories.
     pub(super) ledger: Ledger,
     /// The proxies between the replicas, where the plan needs them.
     pub(super) network: Option<Network>,
-    /// Replicas as the others know them.
+    /// The addresses at which the replicas reach each other. With proxies, these are the proxies'
+    /// ports.
     advertised: Vec<Member>,
-    /// For who looks on.
+    /// The progress shown in the live terminal view.
     pub(super) board: Arc<Board>,
     pub(super) moves: Vec<Move>,
     pub(super) problems: Findings,
-    /// How long a replica is down while its program is exchanged.
+    /// How long a replica is down while its program is replaced.
     pub(super) swap_time: Duration,
-    /// Requests that must be served before a step that changed something is over.
+    /// The number of requests that must be served to complete a step that changed something.
     pub(super) served: u64,
     _leases: Vec<PortLease>,
 }
@@ -103,8 +106,8 @@ pub(super) fn number(status: &Value, field: &str) -> u64 {
 }
 
 impl<'a> Fleet<'a> {
-    /// Starts the replicas of a plan, each in an empty directory below `dir`. Before version 4 those outside the first members
-    /// wait until a set [takes them in](Self::admit).
+    /// Starts the replicas of a plan, each in an empty directory under `dir`. Before version 4,
+    /// replicas that are not initial members start only when they are [admitted](Self::admit).
     pub(super) fn start(
         plan: &Plan,
         hosts: &'a Hosts,
@@ -166,7 +169,7 @@ impl<'a> Fleet<'a> {
                 member: member.clone(),
                 dir: own,
                 version: plan.version,
-                // One that waits to be added still has to know itself.
+                // A replica that is not a member yet still needs its own entry.
                 members: if outside { vec![fleet.advertised[place].clone()] } else { listed.clone() },
                 control_port: lease.first(),
                 log_dir: logs.clone(),
@@ -196,7 +199,7 @@ impl<'a> Fleet<'a> {
         self.cluster.host(place).id()
     }
 
-    /// As reports name it.
+    /// The replica's name in reports: its number and id.
     pub(super) fn name(&self, place: usize) -> String {
         format!("{} ({})", place + 1, self.id(place))
     }
@@ -205,13 +208,13 @@ impl<'a> Fleet<'a> {
         self.cluster.host(place).settings().dir.clone()
     }
 
-    /// Members as the commands take them.
+    /// Formats a member list for control commands.
     pub(super) fn list(&self, places: &[usize]) -> String {
         let members = places.iter().map(|place| self.advertised[*place].clone());
         Member::list(&members.collect::<Vec<_>>())
     }
 
-    /// A command and its answer.
+    /// Sends a command to a replica and returns the answer.
     pub(super) fn ask(&mut self, place: usize, command: &str) -> Result<Value, String> {
         let answer = self.cluster.control(place).and_then(|control| control.ask(command, PATIENCE));
         if answer.is_err() {
@@ -220,24 +223,24 @@ impl<'a> Fleet<'a> {
         answer.map_err(text)
     }
 
-    /// Nothing while the replica is away.
+    /// A replica's status, or `None` if it is down or does not answer.
     pub(super) fn status(&mut self, place: usize) -> Option<Value> {
         if self.seats[place].away { None } else { self.cluster.status(place).ok() }
     }
 
-    /// Where a replica stands.
+    /// Queries and parses a replica's status.
     pub(super) fn replica(&mut self, place: usize) -> Result<Replica, String> {
         let status = self.cluster.status(place).map_err(text)?;
         Replica::read(&status)
     }
 
-    /// The serving primary of this moment.
+    /// The current serving primary, if there is one.
     pub(super) fn primary_now(&mut self) -> Option<usize> {
         let running = (0..self.seats.len()).filter(|place| !self.seats[*place].away);
         self.cluster.primary_among(running)
     }
 
-    /// Waits for one.
+    /// Waits for a serving primary.
     pub(super) fn primary(&mut self) -> Result<usize, String> {
         let mut found = None;
         self.until("a primary", PATIENCE, |fleet| {
@@ -247,7 +250,7 @@ impl<'a> Fleet<'a> {
         found.ok_or_else(|| "no primary".to_owned())
     }
 
-    /// Waits until `done`, looking after the processes and the load meanwhile.
+    /// Polls until `done` returns true, supervising the processes and the load meanwhile.
     pub(super) fn until(
         &mut self,
         what: &str,
@@ -271,13 +274,14 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// Restarts who asked for it; an error when a process or the load ended otherwise.
+    /// Restarts hosts that exited with code 0. Fails if a host exited otherwise, or the load
+    /// stopped.
     fn watch(&mut self) -> Result<(), String> {
         self.cluster.watch().map_err(text)?;
         self.traffic.failure().map_or(Ok(()), |why| Err(format!("load: {why}")))
     }
 
-    /// One replica in an error text.
+    /// Describes a replica's state for an error message.
     fn shown(&mut self, place: usize) -> String {
         let name = self.name(place);
         match self.status(place) {
@@ -291,7 +295,8 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// Waits until the set has served more requests, if there is load.
+    /// Waits until the set has served `requests` more requests. While the load is paused, waits
+    /// only for a primary.
     pub(super) fn serve(&mut self, requests: u64) -> Result<(), String> {
         if self.traffic.is_resting() {
             return self.primary().map(drop);
@@ -305,7 +310,8 @@ impl<'a> Fleet<'a> {
         self.moves.iter().any(|start| start.place == place)
     }
 
-    /// Starts those of a new set that waited for it, with a list of all who are in the set or will be.
+    /// Starts the replicas in `set` that have never run. Their member list has all current and
+    /// joining members.
     pub(super) fn admit(&mut self, set: &[usize]) -> Result<(), String> {
         let waiting: Vec<usize> = set.iter().copied().filter(|place| !self.has_run(*place)).collect();
         let known = self.members.iter().chain(&waiting);
@@ -317,7 +323,7 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// Starts these replicas as a set of their own.
+    /// Starts these replicas as a new set.
     pub(super) fn begin_anew(&mut self, set: Vec<usize>) -> Result<(), String> {
         let list: Vec<Member> = set.iter().map(|place| self.advertised[*place].clone()).collect();
         for place in &set {
@@ -343,8 +349,8 @@ impl<'a> Fleet<'a> {
         self.board.seat(place, self.id(place), side, version);
     }
 
-    /// Waits until a replica has executed what the others had executed when the wait began. One outside the set only
-    /// has to answer.
+    /// Waits until a replica has executed everything that the others had executed when the wait
+    /// began. A non-member only has to answer.
     pub(super) fn caught_up(&mut self, place: usize) -> Result<(), String> {
         self.caught_up_within(place, PATIENCE)
     }
@@ -364,7 +370,8 @@ impl<'a> Fleet<'a> {
         })
     }
 
-    /// Waits until the running members agree, one of them is primary, and those outside are inactive; gives the members.
+    /// Waits until the running members agree, one of them is primary, and non-members are inactive.
+    /// Returns the members' states.
     pub(super) fn settle(&mut self) -> Result<Vec<(usize, Replica)>, String> {
         let mut settled = Vec::new();
         self.until("the members to agree", PATIENCE, |fleet| {
@@ -385,7 +392,7 @@ impl<'a> Fleet<'a> {
         Ok(settled)
     }
 
-    /// Waits until those of these replicas that run and are not in the set are inactive.
+    /// Waits until every running non-member in `places` is inactive.
     pub(super) fn leave(&mut self, mut places: Vec<usize>) -> Result<(), String> {
         places.retain(|place| !self.members.contains(place) && !self.seats[*place].away);
         places.into_iter().try_for_each(|place| {

@@ -1,5 +1,5 @@
-//! The rehearsal as one HTML page without anything from outside: pictures of roles, requests and decrees over time, and
-//! the tables, for a change request.
+//! Renders a rehearsal as a self-contained HTML page, suitable for a change request. It has tables,
+//! and charts of roles, requests and decrees over time.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -8,14 +8,14 @@ use super::checks::{Check, Verdict};
 use super::report::{AtEnd, Rehearsal};
 use super::sampler::{Sample, Seen, without_primary};
 
-/// The drawing, in units of the picture.
+/// The chart layout, in SVG units.
 const LEFT: f64 = 80.0;
 const WIDTH: f64 = 1000.0;
 const LANE: f64 = 26.0;
 const CHART: f64 = 130.0;
-/// Bars of the chart of requests.
+/// The number of bars in the request chart.
 const BARS: u32 = 160;
-/// Points of a line, at most.
+/// The maximum number of points per line.
 const POINTS: usize = 400;
 
 const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;color:#1c2430;background:#fff;max-width:1120px;margin:24px auto;\
@@ -52,7 +52,7 @@ fn seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }
 
-/// Time to place.
+/// Maps times to x coordinates.
 struct Scale {
     began: Instant,
     total: f64,
@@ -69,7 +69,7 @@ impl Scale {
         LEFT + since / self.total * (WIDTH - LEFT - 10.0)
     }
 
-    /// Full seconds for marks, about ten of them.
+    /// The positions and labels of about ten axis ticks, at round times.
     fn marks(&self) -> impl Iterator<Item = (f64, String)> + '_ {
         let steps = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 120.0, 300.0, 600.0, 1800.0];
         let step = steps.into_iter().find(|step| self.total / step <= 12.0).unwrap_or(3600.0);
@@ -82,7 +82,7 @@ impl Scale {
     }
 }
 
-/// The page.
+/// Renders the whole page.
 pub(super) fn page(rehearsal: &Rehearsal) -> String {
     let scale = Scale::of(rehearsal);
     let title = format!("Upgrade rehearsal: {}", escape(&rehearsal.name));
@@ -157,7 +157,7 @@ fn cards(page: &mut String, rehearsal: &Rehearsal) {
     *page += "</div>\n";
 }
 
-/// Opens a picture with the steps as bands and the seconds below.
+/// Opens an SVG chart, with the steps as background bands and a time axis below.
 fn picture(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64, label: &str) {
     let total = height + 34.0;
     *page += &format!("<svg viewBox=\"0 0 {WIDTH} {total}\" role=\"img\" aria-label=\"{label}\">\n");
@@ -178,7 +178,7 @@ fn picture(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64,
             "<rect x=\"{from:.1}\" y=\"14\" width=\"{width:.1}\" height=\"{height}\" fill=\"{fill}\"><title>{number}. \
              {name}</title></rect>"
         );
-        // Numbers that would cover each other are left out.
+        // Skip step numbers that would overlap.
         if from - last_label > 14.0 {
             let _ = writeln!(page, "<text x=\"{from:.1}\" y=\"10\">{number}</text>");
             last_label = from;
@@ -240,7 +240,7 @@ fn bar(page: &mut String, (from, to): (f64, f64), y: f64, height: f64, fill: &st
     );
 }
 
-/// Samples of the same kind behind each other, as one.
+/// Merges consecutive samples with the same state into intervals.
 fn stretches(samples: &[Sample], end: Instant) -> Vec<(Seen, Instant, Instant)> {
     let mut all: Vec<(Seen, Instant, Instant)> = Vec::new();
     for (index, sample) in samples.iter().enumerate() {

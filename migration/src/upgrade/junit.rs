@@ -3,10 +3,12 @@
 use super::checks::Check;
 use super::report::Rehearsal;
 
-/// Characters of a failure's `message`; all of the text is inside the element.
+/// The maximum length of a failure's `message` attribute, in characters. The element holds the full
+/// text.
 const SUMMARY: usize = 200;
 
-/// Text for an attribute or an element. XML has no way to write control characters and a few others.
+/// Escapes text for an attribute or an element. Control characters and a few others that XML cannot
+/// represent are replaced.
 fn escape(text: &str) -> String {
     let allowed = |one: char| !matches!(one, '\0'..='\x08' | '\x0B' | '\x0C' | '\x0E'..='\x1F' | '\x7F'..='\u{9F}' | '\u{FFFE}' | '\u{FFFF}');
     let text: String = text.chars().map(|one| if allowed(one) { one } else { '\u{FFFD}' }).collect();
@@ -17,7 +19,7 @@ fn escape(text: &str) -> String {
         .replace('\r', "&#13;")
 }
 
-/// The first line, cut to what a list of failures shows.
+/// The first line of `text`, shortened for a list of failures.
 fn summary(text: &str) -> String {
     let line = text.trim_start().lines().next().unwrap_or_default();
     match line.char_indices().nth(SUMMARY) {
@@ -42,7 +44,7 @@ fn case(suite: &str, name: &str, seconds: f64, failure: Option<&str>) -> String 
     }
 }
 
-/// The document.
+/// Renders the JUnit document.
 pub(super) fn document(rehearsal: &Rehearsal) -> String {
     let suite = format!("rsl upgrade {}", rehearsal.name);
     let mut cases = String::new();
@@ -62,7 +64,7 @@ pub(super) fn document(rehearsal: &Rehearsal) -> String {
     suite_of(&suite, rehearsal.steps.len() + Check::ALL.len(), failures, seconds, &cases)
 }
 
-/// The document of a rehearsal that could not be played.
+/// Renders the document for a rehearsal that could not be run.
 pub(super) fn not_played(name: &str, why: &str) -> String {
     let suite = format!("rsl upgrade {name}");
     suite_of(&suite, 1, 1, 0.0, &case(&suite, "the rehearsal is played", 0.0, Some(why)))

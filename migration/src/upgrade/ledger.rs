@@ -1,4 +1,4 @@
-//! What the logs of all replicas say was decided: once a decree is decided, every directory must say the same for ever.
+//! Checks that a decided decree has the same value in every replica's log, and never changes.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,13 @@ use migration::inspect::survey::Show;
 use rsl_core::types::{Decree, MemberSet};
 use rsl_core::wire::{Checksum, Message, Vote};
 
-/// The last vote of each decree in one directory.
+/// Maps each decree in one directory to the hash of its last vote's value.
 #[derive(Debug, Default)]
 pub(super) struct Votes(BTreeMap<u64, u64>);
 
 impl Votes {
-    /// Leaves only the decrees that a restart executes, for which the directory says that they were decided.
+    /// Keeps only the decrees that a restart would execute, because the directory shows those as
+    /// decided.
     pub(super) fn keep_decided(&mut self, behind: u64, through: u64) {
         self.0.retain(|decree, _| (behind + 1..=through).contains(decree));
     }
@@ -51,7 +52,8 @@ impl Show for Votes {
     }
 }
 
-/// What is decided by a vote, whatever its ballot and version: requests, or members.
+/// Hashes a vote's value, that is, its requests or members. The ballot and version do not affect
+/// the hash.
 fn value(vote: &Vote) -> u64 {
     let mut sum = Checksum::new();
     if let Some(set) = vote.reconfiguration() {
@@ -73,26 +75,27 @@ fn members(sum: &mut Checksum, set: &MemberSet) {
     sum.update(&set.cookie);
 }
 
-/// What was found decided so far, in all directories.
+/// The decided values seen so far in all directories.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     decided: BTreeMap<u64, (u64, String)>,
-    /// Through which decree each replica, by place, has executed when it was looked at last.
+    /// The last executed decree of each replica, by place, as of its latest examination.
     reached: BTreeMap<usize, u64>,
 }
 
 impl Ledger {
-    /// How many decrees are known as decided.
+    /// The number of decrees known to be decided.
     pub(super) fn len(&self) -> usize {
         self.decided.len()
     }
 
-    /// The files of a replica were taken away or damaged on purpose: they may say less than before.
+    /// Forgets a replica's progress after its files were deliberately removed or damaged, because
+    /// they may now end earlier.
     pub(super) fn forget(&mut self, place: usize) {
         self.reached.remove(&place);
     }
 
-    /// Compares a directory with all that was seen before; gives what it contradicts.
+    /// Compares a directory with everything seen before, and returns the contradictions.
     pub(super) fn add(&mut self, place: usize, who: &str, votes: Votes, executed: u64) -> Vec<String> {
         let mut problems = Vec::new();
         let before = self.reached.insert(place, executed).unwrap_or_default();
@@ -114,7 +117,7 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    /// [PROTO-10] A decree that was decided says the same in every directory, before and after a swap.
+    /// A decided decree has the same value in every directory, before and after a swap [PROTO-10].
     #[test]
     fn a_decided_decree_never_changes() {
         let mut ledger = Ledger::default();

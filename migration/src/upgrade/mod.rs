@@ -1,19 +1,20 @@
-//! `rsl upgrade`: a rolling upgrade rehearsed with real processes under load, judged by what they executed.
+//! `rsl upgrade`: rehearses a rolling upgrade with real processes under load, and checks what they
+//! executed.
 //!
 //! | file | duty |
 //! |---|---|
-//! | `plan.rs`, `plan_check.rs` | plans in TOML, and what makes one wrong |
-//! | `builtin.rs` | those that come with the program |
-//! | `rehearse.rs` | a plan from the first process to the verdict |
+//! | `plan.rs`, `plan_check.rs` | TOML plans and their validation |
+//! | `builtin.rs` | the built-in plans |
+//! | `rehearse.rs` | runs a plan, from starting the processes to the verdict |
 //! | `scenario.rs` | the same for `rsl demo --scenario` |
-//! | `fleet.rs`, `swap.rs` | the processes and the load on them; how they are swapped in place |
-//! | `course.rs` | the steps one after another |
-//! | `operations.rs`, `faults.rs` | what they do to the set, and to one replica |
-//! | `directory.rs`, `ledger.rs` | a working directory between two processes; what all of them say was decided |
-//! | `sampler.rs` | what every replica was, all the time |
-//! | `view.rs` | the same on a terminal, while it runs |
-//! | `verdict.rs`, `checks.rs` | the judge, and what is judged |
-//! | `report.rs`, `html.rs`, `junit.rs` | what is printed and written |
+//! | `fleet.rs`, `swap.rs` | the processes, the load on them, and in-place swaps |
+//! | `course.rs` | runs the steps in order |
+//! | `operations.rs`, `faults.rs` | operations on the set, and fault injection |
+//! | `directory.rs`, `ledger.rs` | checks of each directory, and of decided values across all |
+//! | `sampler.rs` | polls each replica's status |
+//! | `view.rs` | the live terminal view |
+//! | `verdict.rs`, `checks.rs` | the final checks, and the list of all checks |
+//! | `report.rs`, `html.rs`, `junit.rs` | reports as text, JSON, HTML and JUnit XML |
 
 mod builtin;
 mod checks;
@@ -120,7 +121,7 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// What ends the command early.
+/// An error that ends the command early.
 enum Failure {
     /// The command line or the plan is invalid.
     Usage(String),
@@ -129,7 +130,7 @@ enum Failure {
 }
 
 impl Args {
-    /// Plays the plan and prints the verdict.
+    /// Runs the plan and prints the verdict.
     pub(crate) fn run(self) -> ExitCode {
         let (code, error) = match self.try_run() {
             Ok(true) => return ExitCode::SUCCESS,
@@ -140,7 +141,7 @@ impl Args {
         if self.json {
             output::print_line(serde_json::json!({ "ok": false, "error": error }));
         }
-        // An error in a plan has several lines.
+        // An error in a plan can span several lines.
         error.lines().for_each(|line| output::print_error(format_args!("rsl upgrade: {line}")));
         ExitCode::from(code)
     }
@@ -220,7 +221,7 @@ impl Args {
         Ok(ok)
     }
 
-    /// The plan that is meant, and where its further steps come from.
+    /// Loads the named plan. For `soak`, also returns the generator of its random steps.
     fn plan(&self, name: &str) -> Result<(Plan, Option<Soak>), String> {
         if name == "soak" {
             let seed =
@@ -234,7 +235,7 @@ impl Args {
         Ok((plan.map_err(|why| format!("plan {name}: {}", why.trim_end()))?, None))
     }
 
-    /// The command that draws the same steps again.
+    /// The command line that reproduces the same random steps.
     fn replay(&self, seed: u64) -> String {
         let mut command = format!("rsl upgrade soak --seconds {} --seed {seed}", self.seconds);
         let protocol = self.protocol.map(|version| version.to_string());
@@ -245,7 +246,7 @@ impl Args {
         let hosts = [("--old", &self.old), ("--new", &self.new)].into_iter().chain(maps);
         let all = options.iter().filter_map(|(name, text)| Some((*name, text.as_ref()?))).chain(hosts);
         for (name, text) in all {
-            // A text with a zero byte cannot come from a command line.
+            // Quoting fails only on a zero byte, which a command-line argument cannot contain.
             let quoted = shlex::try_quote(text).unwrap_or_default();
             command += &format!(" {name} {quoted}");
         }
@@ -272,7 +273,7 @@ impl Args {
     }
 }
 
-/// A built-in plan, or a file.
+/// Returns the text of the built-in plan or the file with this name.
 fn read_plan(name: &str) -> Result<String, String> {
     if let Some(text) = builtin::find(name) {
         return Ok(text.to_owned());

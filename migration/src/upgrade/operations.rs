@@ -1,4 +1,5 @@
-//! What the steps of a plan do to the set: checkpoints, configurations, versions, offices.
+//! The steps that operate on the set: checkpoints, and changes of configuration, version or
+//! primary.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +8,9 @@ use serde_json::Value;
 use super::fleet::{Fleet, PATIENCE, number};
 use super::plan::Side;
 
-/// A command that came to nothing is given again after this time.
+/// A command that has had no effect is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// Between two attempts to make another replica primary.
+/// The interval between attempts to change the primary.
 const ELECT_AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), String> {
@@ -23,13 +24,14 @@ pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), S
     })
 }
 
-/// Asks the primary for a checkpoint until one is asked for, and waits until every running member has it.
+/// Requests a checkpoint from the primary, retrying until the request is executed. Then waits until
+/// every running member has it.
 pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let mut wanted = None;
     fleet.until("a checkpoint on every member", PATIENCE, |fleet| {
         let Some(decree) = wanted else {
             if let Some(primary) = fleet.primary_now() {
-                // The primary can go away with the command under way.
+                // The primary may fail while the command is in flight.
                 let answer = fleet.ask(primary, "checkpoint");
                 if let Ok(answer) = answer
                     && answer["executed"] == 1
@@ -73,7 +75,9 @@ pub(super) fn copy_checkpoint(fleet: &mut Fleet<'_>, place: usize) -> Result<(),
     })
 }
 
-/// Changes the set; `wait`: until every new member works in it and those removed are inactive, otherwise until one knows of it.
+/// Changes the membership. With `wait`, waits until every new member is stable in the new
+/// configuration and removed members are inactive. Otherwise waits only until one member has the
+/// new configuration.
 pub(super) fn change_set(
     fleet: &mut Fleet<'_>,
     set: &[usize],
@@ -91,7 +95,7 @@ pub(super) fn change_set(
         let statuses: Vec<Option<Value>> = to.iter().map(|place| fleet.status(*place)).collect();
         let arrived = statuses.iter().flatten().any(|status| configuration(status) > old);
         if !arrived && asked.is_none_or(|at| at.elapsed() > ASK_AGAIN) {
-            // A primary that has just lost its office refuses; the next one is asked.
+            // A primary that was just deposed refuses. The next poll asks its successor.
             if let Some(primary) = fleet.primary_now() {
                 let answer = fleet.ask(primary, &command)?;
                 asked = (answer["rc"] == "RSLSuccess").then(Instant::now);
@@ -99,7 +103,7 @@ pub(super) fn change_set(
         }
         let works = |status: &Value| {
             let state = status["state"].as_str().unwrap_or_default();
-            // One more where the change was asked for again while it was under way.
+            // The number rises by two if the change was repeated while it was in progress.
             configuration(status) > old && (state == "StablePrimary" || state == "StableSecondary")
         };
         Ok(arrived && !wait || statuses.iter().all(|status| status.as_ref().is_some_and(works)))
@@ -129,7 +133,8 @@ pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
         let now = fleet.primary_now();
         // The request is easily lost, and the same replica may be elected again.
         if now == Some(primary) && asked.is_none_or(|at| at.elapsed() > ELECT_AGAIN) {
-            // Its process may end before it answers; that another one takes over is what counts.
+            // The process may exit before it answers. All that matters is that another replica
+            // takes over.
             let _ = fleet.ask(primary, "relinquish");
             asked = Some(Instant::now());
         }
@@ -141,15 +146,15 @@ pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
 
 pub(super) fn promote(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
     let mut asked: Option<Instant> = None;
-    // An old replica takes no votes while it asks the others for their status. Under load they are ahead of it then, and its
-    // one attempt is over [PROTO-122].
+    // Pause the load for an old replica, which accepts no votes while it queries the others'
+    // status. Under load they would get ahead of it, and its single attempt would fail [PROTO-122].
     let rests = fleet.traffic.is_resting();
     fleet.traffic.rest(rests || fleet.seats[place].side == Side::Old);
     let promoted = fleet.until("the promoted replica to be primary", PATIENCE, |fleet| {
         if fleet.primary_now() == Some(place) {
             return Ok(true);
         }
-        // The request is easily lost: during an election, a callback, or in a queue [HARD-332].
+        // The request is easily lost during an election or a callback, or in a queue [HARD-332].
         if asked.is_none_or(|at| at.elapsed() > ELECT_AGAIN) {
             fleet.ask(place, "promote")?;
             asked = Some(Instant::now());

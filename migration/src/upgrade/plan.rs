@@ -1,4 +1,4 @@
-//! Plans: what is done to a set, read from TOML.
+//! Rehearsal plans, read from TOML.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ impl fmt::Display for Side {
     }
 }
 
-/// The replica of a step. Replicas are numbered from 1 on.
+/// The replica that a step applies to. Replicas are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Target {
@@ -30,7 +30,7 @@ pub(super) enum Target {
     Role(Role),
 }
 
-/// A replica by what it is when the step begins.
+/// Selects replicas by their role when the step begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Role {
@@ -38,25 +38,26 @@ pub(super) enum Role {
     Primary,
     /// The running member with the lowest number that is not primary.
     Secondary,
-    /// One after another: all running members that are no primary when their turn comes.
+    /// Each running member in turn, except the one that is primary at that time.
     Secondaries,
-    /// One after another: all running replicas, by number.
+    /// Each running replica in turn, by number.
     Each,
-    /// All running replicas at once: the last one is stopped before the first one starts again.
+    /// All running replicas at once. All are stopped before any is started again.
     All,
 }
 
-/// What is done.
+/// One step of a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum Step {
-    /// Stops a replica and starts the new host on its directory; one that runs the new host already is left alone.
+    /// Stops a replica and starts the new host on its directory. Skips a replica that already runs
+    /// the new host.
     Upgrade {
         replica: Target,
         #[serde(default)]
         kill: bool,
     },
-    /// As an upgrade, to the old host.
+    /// Like an upgrade, but to the old host.
     RollBack {
         replica: Target,
         #[serde(default)]
@@ -75,39 +76,40 @@ pub(super) enum Step {
         #[serde(default)]
         kill: bool,
     },
-    /// Waits until all members speak a version.
+    /// Waits until all running members use this protocol version.
     AwaitVersion { version: u16 },
-    /// Kills a replica, which stays away.
+    /// Kills a replica and leaves it down.
     Kill { replica: Target },
-    /// Starts a replica that stays away.
+    /// Starts a replica that is down.
     Start { replica: Target },
-    /// Stops a process in its tracks (SIGSTOP) and lets it go on after a while, not knowing that time has passed.
+    /// Freezes a process with SIGSTOP and resumes it later. The process gets no notice of the
+    /// pause.
     Freeze { replica: Target, seconds: u64 },
-    /// Stops the loop of a replica through the API, while its process keeps running.
+    /// Pauses a replica through the API, while its process keeps running.
     Pause { replica: Target, seconds: u64 },
-    /// Removes the files of a replica that stays away.
+    /// Removes the files of a replica that is down.
     LoseDisk { replica: Target },
-    /// Damages the last record in the newest log of a replica that stays away.
+    /// Damages the last record in the newest log of a replica that is down.
     CorruptDisk { replica: Target },
     /// Cuts all links between replicas of different groups, both ways.
     Partition { groups: Vec<Vec<usize>> },
-    /// Cuts the links of a replica: both ways, or only what it says (`out`) or hears (`in`).
+    /// Cuts a replica's links in both directions, or only outbound (`out`) or inbound (`in`).
     Isolate {
         replica: Target,
         #[serde(default)]
         way: Way,
     },
-    /// Delays everything that a replica says and hears.
+    /// Delays all traffic to and from a replica.
     Delay { replica: Target, milliseconds: u64 },
-    /// Lets every n-th packet of each link of a replica arrive twice.
+    /// Duplicates every nth packet on each link of a replica.
     Duplicate { replica: Target, every: u64 },
-    /// Ends all that was done to links.
+    /// Removes all link faults.
     Heal,
-    /// Requests go on or pause.
+    /// Resumes or pauses the load.
     Load { on: bool },
-    /// Waits until so many more requests were served.
+    /// Waits until this many more requests have been served.
     Serve { requests: u64 },
-    /// Waits until something is so.
+    /// Waits up to `within` seconds for a condition.
     Await {
         until: Condition,
         replica: Option<usize>,
@@ -116,16 +118,18 @@ pub(super) enum Step {
     },
     /// Takes a checkpoint on every replica.
     Checkpoint,
-    /// Makes the state so many mebibytes larger.
+    /// Pads the state to this many mebibytes.
     Grow { mebibytes: u64 },
-    /// Copies the checkpoint of another replica through the API; `wait = false`: the next step begins meanwhile.
+    /// Makes a replica copy another's checkpoint through the API. With `wait = false`, the next
+    /// step starts during the copy.
     CopyCheckpoint {
         replica: Target,
         #[serde(default = "default_wait")]
         wait: bool,
     },
-    /// Changes the configuration, and waits until all its members work in it and those removed are inactive; `within`: seconds
-    /// until the members work. `wait = false`: the next step begins meanwhile.
+    /// Changes the configuration, and waits until all its members are stable in it and removed
+    /// members are inactive. `within` is the timeout in seconds for the members to become stable.
+    /// With `wait = false`, the next step starts during the change.
     Members {
         set: Vec<usize>,
         #[serde(default = "default_within")]
@@ -133,16 +137,16 @@ pub(super) enum Step {
         #[serde(default = "default_wait")]
         wait: bool,
     },
-    /// All replicas end, and only the directory of `replica` is left. Others, which have not served yet, continue from it as a new
-    /// set.
+    /// Kills all replicas and keeps only the directory of `replica`. The replicas in `set`, which
+    /// have not served yet, continue from it as a new set.
     Recover { replica: usize, set: Vec<usize> },
     /// Bootstraps replicas that were started without members.
     Bootstrap { set: Vec<usize> },
-    /// The primary gives up its office.
+    /// Makes the primary step down.
     Relinquish,
     /// Makes a replica primary.
     Promote { replica: Target },
-    /// Lets time pass.
+    /// Waits for a fixed time.
     Sleep { seconds: u64 },
 }
 
@@ -154,31 +158,32 @@ const fn default_wait() -> bool {
     true
 }
 
-/// Which directions of a replica's links are meant.
+/// The directions of a replica's links that a fault applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Way {
     #[default]
     Both,
-    /// What others say to it.
+    /// Traffic to the replica.
     In,
-    /// What it says.
+    /// Traffic from the replica.
     Out,
 }
 
-/// What can be waited for.
+/// A condition that a step can wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Condition {
-    /// A primary serves; with a replica: this one.
+    /// Any replica, or the given one, serves as primary.
     Primary,
-    /// Another replica than this one serves as primary.
+    /// A replica other than the given one serves as primary.
     AnotherPrimary,
-    /// The replica, or every member, has executed what all had executed when the step began.
+    /// The given replica, or every member, has executed what the others had executed when the step
+    /// began.
     UpToDate,
 }
 
-/// What a rehearsal does.
+/// The setup and steps of a rehearsal.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Plan {
@@ -186,26 +191,29 @@ pub(super) struct Plan {
     pub(super) title: String,
     /// How many replicas there are.
     pub(super) replicas: usize,
-    /// The first members; all replicas when it is missing, none before a bootstrap when it is empty. The others start without
-    /// a member list and wait; before version 4, which needs a list, the `members` step that adds them starts them.
+    /// The initial members. If omitted, all replicas are members. If empty, none is until a
+    /// bootstrap. Non-members start without a member list and wait. Versions before 4 require a
+    /// list, so there the `members` step that adds a replica also starts it.
     pub(super) members: Option<Vec<usize>>,
-    /// The protocol version they start with.
+    /// The initial protocol version.
     #[serde(default = "default_version")]
     pub(super) version: u16,
-    /// What each replica runs at the beginning; the old host when it is missing.
+    /// The initial host of each replica. The default is the old host.
     #[serde(default)]
     pub(super) hosts: Vec<Side>,
     /// Arguments for every host.
     #[serde(default)]
     pub(super) arguments: Vec<String>,
-    /// How long a replica is down while its program is exchanged. Longer than the election delay (4 s in tests), and the
-    /// others elect a primary meanwhile; shorter, and an old primary may take its office again.
+    /// How long a replica is down while its program is replaced. If this exceeds the election delay
+    /// (4 s in tests), the others elect a primary meanwhile. Otherwise the previous primary may be
+    /// re-elected.
     #[serde(default)]
     pub(super) swap_seconds: u64,
-    /// Requests that must be served before a step that changed a replica, the set or its primary is over.
+    /// The number of requests that must be served to complete a step that changed a replica, the
+    /// set or its primary.
     #[serde(default = "default_served")]
     pub(super) served: u64,
-    /// Puts proxies between the replicas although no step of the plan needs them.
+    /// Puts proxies between the replicas even if no step needs them.
     #[serde(default)]
     pub(super) proxies: bool,
     #[serde(default)]
@@ -221,7 +229,7 @@ pub(super) const fn default_served() -> u64 {
 }
 
 impl Plan {
-    /// Reads a plan; `protocol` replaces its first version.
+    /// Parses and validates a plan. `protocol` overrides its initial version.
     pub(super) fn parse(text: &str, protocol: Option<u16>) -> Result<Plan, String> {
         let mut plan: Plan = toml::from_str(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
@@ -234,12 +242,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The members at the beginning.
+    /// The numbers of the initial members.
     pub(super) fn first_members(&self) -> Vec<usize> {
         self.members.clone().unwrap_or_else(|| (1..=self.replicas).collect())
     }
 
-    /// Whether links are disturbed, for which the replicas need proxies between them.
+    /// Whether the plan injects link faults, which requires proxies between the replicas.
     pub(super) fn disturbs_links(&self) -> bool {
         let disturbs = |step: &Step| {
             matches!(
@@ -250,7 +258,7 @@ impl Plan {
         self.proxies || self.step.iter().any(disturbs)
     }
 
-    /// What a replica runs at the beginning.
+    /// The host that a replica runs initially.
     pub(super) fn first_host(&self, number: usize) -> Side {
         self.hosts.get(number - 1).copied().unwrap_or(Side::Old)
     }

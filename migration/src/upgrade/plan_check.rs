@@ -1,10 +1,11 @@
-//! Plans are checked before anything starts: numbers, versions, and what each step needs.
+//! Validates a plan before anything starts: replica numbers, versions, and the requirements of each
+//! step.
 
 use super::plan::{Condition, Plan, Role, Step, Target};
 
-/// Most replicas of a plan.
+/// The maximum number of replicas in a plan.
 const MAX_REPLICAS: usize = 9;
-/// Most mebibytes by which a state grows.
+/// The maximum size of a `grow` step, in mebibytes.
 const MAX_GROWTH: u64 = 512;
 /// Configurations can be changed from this version on.
 const FIRST_WITH_CHANGES: u16 = 3;
@@ -14,7 +15,7 @@ pub(super) const FIRST_WITHOUT_LIST: u16 = 4;
 pub(super) const FIRST_WITH_RELINQUISH: u16 = 5;
 
 impl Plan {
-    /// Why the plan cannot be played, if it cannot.
+    /// Validates the plan. The error says why it cannot be run.
     pub(super) fn check(&self) -> Result<(), String> {
         if !(1..=MAX_REPLICAS).contains(&self.replicas) {
             return Err(format!("replicas is {}, expected 1 to {MAX_REPLICAS}", self.replicas));
@@ -38,7 +39,8 @@ impl Plan {
         Ok(())
     }
 
-    /// `version`: the highest that the set can speak by then.
+    /// Validates one step. `version` tracks the highest version that the set can have reached by
+    /// this step.
     fn check_step(&self, step: &Step, version: &mut u16) -> Result<(), String> {
         let needs = |first: u16| {
             if *version < first { Err(format!("needs version {first} or later")) } else { Ok(()) }
@@ -112,7 +114,7 @@ impl Plan {
         }
     }
 
-    /// The target of a step that is not played for several replicas.
+    /// Validates the target of a step that applies to exactly one replica.
     fn one(&self, target: Target) -> Result<(), String> {
         match target {
             Target::Role(Role::Secondaries | Role::Each | Role::All) => {

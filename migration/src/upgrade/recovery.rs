@@ -1,16 +1,17 @@
-//! A set that has lost its majority for good continues as another one: `rsl recover`, as an operator uses it.
+//! The `recover` step: runs `rsl recover` as an operator would after a set has permanently lost its
+//! majority.
 
 use std::fs;
 use std::process::Command;
 
 use super::fleet::Fleet;
 
-/// Ends all replicas. Those in `set` then begin with what the directory of the survivor holds.
+/// Kills all replicas, then starts those in `set` as a new set from the survivor's directory.
 pub(super) fn recover(fleet: &mut Fleet<'_>, survivor: usize, set: &[usize]) -> Result<(), String> {
     let to: Vec<usize> = set.iter().map(|number| number - 1).collect();
     let rests = fleet.traffic.is_resting();
     fleet.traffic.rest(true);
-    // What the survivor lacks would be lost.
+    // Let all members catch up first, because anything that the survivor lacks would be lost.
     fleet.settle()?;
     for place in 0..fleet.seats.len() {
         if !fleet.seats[place].away {

@@ -1,4 +1,4 @@
-//! One rehearsal: the processes start, the steps are played, the result is judged.
+//! Runs one rehearsal: starts the processes, runs the steps, and checks the result.
 
 use std::hash::{BuildHasher as _, Hasher as _};
 use std::path::Path;
@@ -20,8 +20,8 @@ use super::verdict;
 use super::view::{Board, View};
 use crate::client::Load;
 
-/// Plays a plan in `dir` with requests of `size` bytes, and the steps of a soak after it; `watched`: somebody looks at the
-/// terminal meanwhile.
+/// Runs a plan in `dir` with requests of `size` bytes, followed by the steps of a soak if there is
+/// one. `watched` enables the live terminal view.
 pub(super) fn rehearse(
     (name, plan, soak): (&str, &Plan, Option<Soak>),
     hosts: &Hosts,
@@ -94,10 +94,10 @@ pub(super) fn rehearse(
     })
 }
 
-/// This moment in UTC, to the second.
+/// The current time in UTC, to the second.
 fn date() -> String {
     let mut date = String::new();
-    // A clock that cannot be written down leaves it empty.
+    // If the time cannot be formatted, the date stays empty.
     let _ = SystemTime.format_time(&mut Writer::new(&mut date));
     date.truncate(19);
     date.replace('T', " ") + " UTC"

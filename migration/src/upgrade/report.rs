@@ -1,4 +1,4 @@
-//! What a rehearsal prints: a table for people, one JSON object for programs.
+//! The report of a rehearsal, as text tables or one JSON object.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -17,13 +17,13 @@ use super::sampler::{Sample, without_primary};
 use crate::client::Batch;
 use crate::demo::report::Replica;
 
-/// A replica at the end.
+/// The final state of a replica.
 pub(super) struct AtEnd {
     pub(super) side: Side,
     pub(super) replica: Replica,
 }
 
-/// Everything about a rehearsal.
+/// The full results of a rehearsal.
 pub(super) struct Rehearsal {
     pub(super) name: String,
     pub(super) title: String,
@@ -45,18 +45,18 @@ pub(super) struct Rehearsal {
     pub(super) acknowledged: u64,
     pub(super) executed: u64,
     pub(super) directories: Vec<Directory>,
-    /// How many decrees the logs of all replicas were compared in.
+    /// The number of decrees compared across the replicas' logs.
     pub(super) decided: usize,
-    /// What the proxies did, where there were any.
+    /// The proxies' counters, if the plan used proxies.
     pub(super) network: Option<Traffic>,
-    /// Requests in the history of all replicas.
+    /// The number of requests in the replicas' common history.
     pub(super) history: u64,
     pub(super) problems: Findings,
 }
 
-/// The price of a step.
+/// The impact of a step on availability.
 pub(super) struct Price {
-    /// No replica was seen as serving primary.
+    /// The time during which no replica was seen as the serving primary.
     pub(super) without_primary: Duration,
     /// The longest time without an acknowledged request.
     pub(super) longest_gap: Duration,
@@ -72,12 +72,12 @@ fn seconds(duration: Duration) -> String {
 }
 
 impl Rehearsal {
-    /// Whether everything is as it must be.
+    /// Whether all checks passed.
     pub(super) fn ok(&self) -> bool {
         self.problems.is_empty()
     }
 
-    /// What a check looked at, and how it ended.
+    /// The number of items that a check covered, and its verdict.
     pub(super) fn verdict(&self, check: Check) -> (u64, Verdict) {
         let running = self.directories.iter().filter(|found| found.state == State::Running).count();
         let looked_at = match check {
@@ -91,7 +91,7 @@ impl Rehearsal {
         (looked_at, Verdict::of(looked_at, self.problems.of(check).next().is_some()))
     }
 
-    /// What a step cost.
+    /// Computes the impact of a step on availability.
     pub(super) fn price(&self, step: &Played) -> Price {
         let within: Vec<Batch> = self
             .answered
@@ -189,7 +189,7 @@ impl Rehearsal {
         })
     }
 
-    /// The result for people.
+    /// The result as human-readable text.
     pub(super) fn text(&self, kept: Option<&Path>) -> String {
         let mut text = format!(
             "{}: {}\nold: {}\nnew: {}\n",

@@ -1,4 +1,4 @@
-//! What every replica was, all the time: its status, asked for again and again from a thread per replica.
+//! Polls each replica's status throughout a rehearsal, with one thread per replica.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +9,12 @@ use migration::host::Control;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-/// Between two looks.
+/// The interval between polls.
 const LOOK: Duration = Duration::from_millis(20);
-/// An answer that takes longer counts as none.
+/// A replica that takes longer to answer counts as down.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// What a replica was at a moment.
+/// The observed state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seen {
     /// No process, or no answer.
@@ -23,16 +23,16 @@ pub(super) enum Seen {
     Initializing,
     Preparing,
     Secondary,
-    /// Elected; the votes of others before it are not all executed.
+    /// Elected, but still executing votes from earlier primaries.
     Elected,
     /// It serves requests.
     Primary,
-    /// It says that it is primary, and the others cannot hear it or it cannot hear them.
+    /// It claims to be primary, but is cut off from the others in at least one direction.
     CutOff,
 }
 
 impl Seen {
-    /// As reports name it.
+    /// The state's name in reports.
     pub(super) const fn word(self) -> &'static str {
         match self {
             Seen::Down => "down",
@@ -59,7 +59,7 @@ impl Seen {
     }
 }
 
-/// One look at one replica.
+/// The result of polling one replica once.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
@@ -70,18 +70,18 @@ pub(super) struct Sample {
 
 pub(super) type Samples = Arc<Mutex<Vec<Sample>>>;
 
-/// The threads. Dropped, they end soon.
+/// The polling threads. They stop shortly after this is dropped.
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
     stop: Arc<AtomicBool>,
     replicas: Vec<Samples>,
-    /// Replicas that are cut off from a majority.
+    /// For each replica, whether it is cut off from a majority.
     cut_off: Vec<Arc<AtomicBool>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Sampler {
-    /// Looks at one more replica from now on.
+    /// Starts polling another replica.
     pub(super) fn add(&mut self, id: &str, control_port: u16) {
         let samples = Samples::default();
         let (stop, into, id) = (Arc::clone(&self.stop), Arc::clone(&samples), id.to_owned());
@@ -91,23 +91,24 @@ impl Sampler {
         self.threads.push(std::thread::spawn(move || look(&id, control_port, &stop, &cut_off, &into)));
     }
 
-    /// From now on a replica is cut off from a majority, or is no longer: what it says of itself counts accordingly.
+    /// Marks a replica as cut off from a majority, or clears the mark. A marked replica does not
+    /// count as the serving primary.
     pub(super) fn cut_off(&self, place: usize, cut: bool) {
         if let Some(cut_off) = self.cut_off.get(place) {
             cut_off.store(cut, Ordering::Relaxed);
         }
     }
 
-    /// What is seen of each replica, for who looks on; the latest look is the last.
+    /// Returns shared handles to each replica's samples, oldest first, for the live view.
     pub(super) fn watch(&self) -> Vec<Samples> {
         self.replicas.clone()
     }
 
-    /// Ends; gives what was seen, replica by replica, each in order.
+    /// Stops polling and returns each replica's samples, oldest first.
     pub(super) fn end(&mut self) -> Vec<Vec<Sample>> {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // It has no way to fail, and its samples so far are good.
+            // The thread cannot fail, and its samples so far are valid either way.
             let _ = thread.join();
         }
         self.replicas.iter().map(|samples| samples.lock().clone()).collect()
@@ -140,8 +141,8 @@ fn look(id: &str, port: u16, stop: &AtomicBool, cut_off: &AtomicBool, into: &Mut
     }
 }
 
-/// For how long no replica was seen as serving primary between two moments. A look counts until the next one of the same
-/// replica.
+/// The total time between `from` and `to` in which no replica was seen as the serving primary. Each
+/// sample holds until the next one of the same replica.
 pub(super) fn without_primary(replicas: &[Vec<Sample>], from: Instant, to: Instant) -> Duration {
     let mut served: Vec<(Instant, Instant)> = Vec::new();
     for samples in replicas {

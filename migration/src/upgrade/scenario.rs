@@ -1,4 +1,4 @@
-//! The scenarios of `rsl demo`: plans with new replicas only, reported as the demo reports.
+//! The scenarios of `rsl demo`: plans that use only new replicas and produce the demo's report.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::rehearse::rehearse;
 use crate::demo::report::Outcome;
 
-/// Problems in the error of a scenario that was not played to its end.
+/// The maximum number of problems in the error message of an unfinished scenario.
 const SHOWN: usize = 10;
 
 /// A sequence of events under constant load.
@@ -35,7 +35,7 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// Plays it in `dir`; `watched`: somebody looks at the terminal meanwhile.
+    /// Runs the scenario in `dir`. `watched` enables the live terminal view.
     pub(crate) fn play(
         self,
         template: &Template,
@@ -62,7 +62,8 @@ impl Scenario {
         let played = rehearse((&name, &plan, None), &hosts, size, dir, interrupted, watched)?;
         let problems: Vec<String> = played.problems.lines().map(str::to_owned).collect();
         let replicas: Vec<_> = played.members.into_iter().map(|member| member.replica).collect();
-        // A scenario that was not played to its end has no replicas to show. Why comes first, and thousands can follow it.
+        // An unfinished scenario has no replicas to show. The first problem is the cause, and
+        // thousands may follow from it.
         let why = || problems.iter().take(SHOWN).cloned().collect::<Vec<_>>().join("; ");
         let version = replicas.first().ok_or_else(why)?.version;
         let steps = played.steps.into_iter().map(|step| (step.name, step.ended - step.began));

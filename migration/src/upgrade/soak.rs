@@ -1,4 +1,4 @@
-//! `rsl upgrade soak`: steps drawn from a seed, one after another until the time is over.
+//! `rsl upgrade soak`: generates random steps from a seed until the time is up.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -6,29 +6,29 @@ use std::time::{Duration, Instant};
 use super::plan::{Condition, Plan, Role, Step, Target, Way, default_served};
 use super::plan_check::FIRST_WITH_RELINQUISH;
 
-/// Replicas there are; the set has between three of them and all.
+/// The number of replicas. At least three of them are members at any time.
 const REPLICAS: usize = 5;
 const SMALLEST_SET: usize = 3;
-/// The first version with everything that a soak does.
+/// The first version that supports everything a soak does.
 const FIRST_VERSION: u16 = 4;
 
-/// Where the steps come from.
+/// The generator of random steps.
 #[derive(Debug)]
 pub(super) struct Soak {
     random: u64,
-    /// How long steps are drawn.
+    /// How long to generate steps.
     time: Duration,
-    /// When that is over; from the first step on.
+    /// When to stop. Set when the first step is generated.
     deadline: Option<Instant>,
     version: u16,
-    /// The present members, as numbers.
+    /// The replica numbers of the current members.
     members: Vec<usize>,
-    /// Steps that belong to one that was drawn before.
+    /// Pending follow-ups of an earlier step.
     queued: VecDeque<Step>,
 }
 
 impl Soak {
-    /// A soak and the plan that it starts with.
+    /// Creates the generator and its initial plan.
     pub(super) fn new(seed: u64, seconds: u64, protocol: Option<u16>) -> Result<(Soak, Plan), String> {
         let mut soak = Soak {
             random: seed,
@@ -77,7 +77,7 @@ impl Soak {
             3..5 => Step::RollBack { replica, kill },
             5 => Step::Checkpoint,
             6 => {
-                // Away for a while, then back.
+                // Kill the replica, serve some requests, then start it again.
                 self.queued.push_back(Step::Serve { requests: 500 });
                 self.queued.push_back(Step::Start { replica });
                 Step::Kill { replica }
@@ -87,7 +87,7 @@ impl Soak {
             8 => Step::Promote { replica: Target::Role(Role::Secondary) },
             9 => self.disturb(),
             _ => {
-                // One member goes or one comes: a majority always has the history.
+                // Add or remove only one member, so that a majority always has the history.
                 if self.members.len() > SMALLEST_SET && kill {
                     let leaves = self.below(self.members.len());
                     self.members.remove(leaves);
@@ -101,7 +101,7 @@ impl Soak {
 }
 
 impl Soak {
-    /// Something that a member suffers for a while, the primary more often than others. The rest is a majority.
+    /// Picks a temporary fault for one member, favouring the primary. The others remain a majority.
     fn disturb(&mut self) -> Step {
         let replica = if self.below(2) == 0 {
             Target::Role(Role::Primary)
@@ -127,7 +127,7 @@ impl Soak {
 impl Iterator for Soak {
     type Item = Step;
 
-    /// The next step; none when the time is over and nothing is unfinished.
+    /// Returns the next step, or `None` once the time is up and no follow-up is pending.
     fn next(&mut self) -> Option<Step> {
         if let Some(step) = self.queued.pop_front() {
             return Some(step);

@@ -1,4 +1,5 @@
-//! Processes that are stopped, swapped and started again on their own directories, each of which is looked at meanwhile.
+//! Stops replicas, swaps their program and restarts them on the same directory, checking each
+//! directory along the way.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +11,14 @@ use super::fleet::{Fleet, LOOK, PATIENCE, Seat, number};
 use super::ledger::Votes;
 use super::plan::Side;
 
-/// A host that was asked to end gets this long.
+/// How long a host may take to exit when asked to.
 const STOP: Duration = Duration::from_secs(20);
-/// Looks at the directory of a running process until what it was writing is whole.
+/// The maximum number of attempts to examine the directory of a running process, which may be in
+/// the middle of a write.
 const LOOKS: u32 = 500;
 
 impl Fleet<'_> {
-    /// Stops a process: in good order, or at once.
+    /// Stops a process cleanly, or kills it if `kill` is set.
     pub(super) fn stop(&mut self, place: usize, kill: bool) {
         if kill {
             self.cluster.kill(place);
@@ -28,7 +30,7 @@ impl Fleet<'_> {
         }
     }
 
-    /// Looks at the directory of a process that is down, for the host that is to take it over.
+    /// Examines the directory of a stopped process, for the host that will take it over.
     pub(super) fn verify(&mut self, place: usize, for_side: Side, killed: bool) -> Result<Directory, String> {
         let state = if killed { State::Killed } else { State::Stopped };
         let (found, votes) = self.examine(place, for_side, state)?;
@@ -36,7 +38,7 @@ impl Fleet<'_> {
         Ok(found)
     }
 
-    /// Looks at the directory of a process that runs and has just been started.
+    /// Examines the directory of a running process that has just been started.
     fn verify_running(&mut self, place: usize) -> Result<(), String> {
         let side = self.seats[place].side;
         let mut left = LOOKS;
@@ -53,7 +55,7 @@ impl Fleet<'_> {
                     return Ok(());
                 }
                 Err(why) if left == 0 => return Err(why),
-                // The replica wrote meanwhile.
+                // The replica was probably writing. Try again.
                 Ok(_) | Err(_) => std::thread::sleep(LOOK),
             }
         }
@@ -65,7 +67,7 @@ impl Fleet<'_> {
     }
 
     fn enter(&mut self, place: usize, found: &Directory, votes: Votes) {
-        // One that would not start tells no decree.
+        // A directory that would not start has no executed decree to compare.
         let contradictions = match found.refused {
             None => self.ledger.add(place, &found.replica, votes, found.executed),
             Some(_) => Vec::new(),
@@ -76,8 +78,8 @@ impl Fleet<'_> {
         self.directories.push(found.clone());
     }
 
-    /// Stops replicas, all before the first one is started again as its `Seat` says, each on its own directory; waits until they
-    /// work and the set serves.
+    /// Stops all the given replicas, then restarts each on its own directory as its `Seat`
+    /// specifies. Waits until they have caught up and the set serves requests.
     pub(super) fn swap(&mut self, changes: &[(usize, Seat)], kill: bool) -> Result<(), String> {
         for (place, _) in changes {
             self.stop(*place, kill);
@@ -109,9 +111,9 @@ impl Fleet<'_> {
         self.serve(self.served)
     }
 
-    /// A replica knows after its start all that its directory held.
+    /// Checks that a replica started with at least the decree and ballot that its directory held.
     fn compare_start(&mut self, place: usize, found: &Directory) -> Result<(), String> {
-        // It may have copied a checkpoint by now, and be starting again.
+        // It may have copied a checkpoint by now and be restarting.
         let mut status = Value::Null;
         self.until("the new process to answer", PATIENCE, |fleet| {
             status = fleet.status(place).unwrap_or_default();
@@ -131,7 +133,7 @@ impl Fleet<'_> {
         Ok(())
     }
 
-    /// Stops everything and looks at every directory once more.
+    /// Stops all replicas and examines every directory a final time.
     pub(super) fn close(&mut self) {
         for place in (0..self.seats.len()).filter(|place| self.has_run(*place)).collect::<Vec<_>>() {
             let killed = self.seats[place].away || self.cluster.host(place).pid().is_none();

@@ -1,4 +1,5 @@
-//! The judge: one history on all replicas, computed again from the requests that were submitted.
+//! The final checks: all replicas share one history, which is recomputed from the submitted
+//! requests.
 
 use migration::exec_log::{self, History};
 use migration::host_state::{HostState, PAD, SAVE};
@@ -9,17 +10,17 @@ use super::fleet::Fleet;
 use crate::client::Load;
 use crate::demo::report::Replica;
 
-/// What the logs say.
+/// The result of checking the exec logs.
 pub(super) struct Judgement {
     /// How many requests of the load were executed.
     pub(super) executed: u64,
     /// How many requests were executed in all.
     pub(super) history: u64,
-    /// Everything that must not be.
+    /// The violations found.
     pub(super) problems: Findings,
 }
 
-/// Judges the exec logs of all replicas, and what the members report about their state at the end.
+/// Checks the exec logs of all replicas, and the final state that each member reports.
 pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]) -> Judgement {
     let mut problems = Findings::default();
     let mut history = History::default();
@@ -37,13 +38,13 @@ pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]
     Judgement { executed, history: history.len() as u64, problems }
 }
 
-/// Executes the history again: the first row whose hash does not follow from the requests before it.
+/// Re-executes the history, and reports the first row whose hash does not follow from the requests.
 fn recompute(history: &History, load: &Load) -> Option<String> {
     let mut expected = HostState::default();
     let (save, pad) = (hex::encode(SAVE), hex::encode(PAD));
     for row in history.rows() {
         let request = if row.head == save || row.head.starts_with(&pad) {
-            // A command of the plan: it is not longer than what the log shows of it.
+            // A command sent by the plan. It is short enough that its head is the whole request.
             hex::decode(&row.head).ok()
         } else {
             load.find(&row.head)
@@ -62,7 +63,7 @@ fn recompute(history: &History, load: &Load) -> Option<String> {
     None
 }
 
-/// What a replica says about itself against what the logs say.
+/// Compares the state that a replica reports with the exec logs, and returns any mismatch.
 fn claim(history: &History, replica: &Replica) -> Option<String> {
     let expected = history.last().map_or_else(|| HostState::default().hash, |row| row.hash);
     let same = (replica.hash, replica.count) == (expected, history.len() as u64);
@@ -83,7 +84,8 @@ mod tests {
 
     use super::*;
 
-    /// The history of a batch of three requests, and the books about it.
+    /// Returns a load with one acknowledged batch of three requests, and the matching exec log
+    /// rows.
     fn executed() -> (Load, Vec<Row>) {
         let mut load = Load::new(5, 40);
         let command = load.next_command(3);

@@ -1,4 +1,4 @@
-//! A rehearsal on a terminal while it runs: the step, the load, and a line for each replica.
+//! The live terminal view of a rehearsal: the current step, the load, and a line for each replica.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::plan::Side;
 use super::sampler::{Samples, Seen};
 
-/// Between two pictures.
+/// The interval between redraws.
 const FRAME: Duration = Duration::from_millis(200);
 
-/// What is going on, for who looks.
+/// The progress of a rehearsal, shared with the view.
 #[derive(Debug, Default)]
 pub(super) struct Board {
     step: Mutex<String>,
@@ -25,13 +25,13 @@ pub(super) struct Board {
 }
 
 impl Board {
-    /// A step begins.
+    /// Records the start of a step.
     pub(super) fn announce(&self, step: &str) {
         step.clone_into(&mut self.step.lock());
         *self.number.lock() += 1;
     }
 
-    /// A process is started.
+    /// Records the start of a replica's process.
     pub(super) fn seat(&self, place: usize, id: &str, side: Side, version: u16) {
         let mut seats = self.seats.lock();
         if seats.len() <= place {
@@ -41,7 +41,7 @@ impl Board {
     }
 }
 
-/// The picture. Dropped, it is gone.
+/// The running view. Dropping it clears it from the terminal.
 #[derive(Debug)]
 pub(super) struct View {
     stop: Arc<AtomicBool>,
@@ -49,7 +49,8 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Shows the board, what is seen of each replica, and the requests acknowledged so far.
+    /// Starts showing the board, each replica's latest sample, and the number of acknowledged
+    /// requests.
     pub(super) fn start(
         board: Arc<Board>,
         replicas: Vec<Samples>,
@@ -66,7 +67,7 @@ impl Drop for View {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A picture that failed has nothing to say.
+            // A failure of the view does not affect the rehearsal.
             let _ = thread.join();
         }
     }
@@ -76,7 +77,7 @@ fn show(board: &Board, replicas: &[Samples], acknowledged: &impl Fn() -> u64, st
     let all = MultiProgress::new();
     let line = || {
         let bar = all.add(ProgressBar::new_spinner());
-        // The template is a constant.
+        // The template is a constant, so this cannot fail.
         if let Ok(style) = ProgressStyle::with_template("{msg}") {
             bar.set_style(style);
         }

@@ -1,4 +1,4 @@
-//! A checkpoint file as a legacy replica opens and loads it [STOR-37] [STOR-45].
+//! Models how a legacy replica opens and loads a checkpoint file [STOR-37] [STOR-45].
 
 use std::io;
 use std::path::Path;
@@ -12,15 +12,15 @@ use crate::inspect::checkpoint::{BodyReader, Checkpoint, HeaderError, VoteError,
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::log::ChecksumState;
 
-/// Above this length the memory for a vote cannot be had [HARD-8].
+/// Legacy cannot allocate memory for a vote longer than this [HARD-8].
 const LARGEST_VOTE: u32 = 0xFFFF_F000;
 
-/// What a checkpoint gives a restart.
+/// The state that a restart takes from a checkpoint.
 pub(super) struct Loaded {
     pub(super) next: Position,
     pub(super) reconfigures: Option<usize>,
     pub(super) max_ballot: Ballot,
-    /// Number and count of members, version 3 on.
+    /// The configuration number and member count, from version 3 on.
     pub(super) configuration: Option<(u32, usize)>,
     pub(super) next_len: u64,
 }
@@ -37,7 +37,8 @@ impl From<io::Error> for Refusal {
     }
 }
 
-/// Whether the application is the reference host, whose verdict on a body is known: a checkpoint looks like its own.
+/// Whether any checkpoint looks like the reference host's. If so, it is known which bodies the
+/// application accepts.
 pub(crate) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
     for &decree in dir.checkpoints.iter().rev() {
         let path = dir.checkpoint(decree);
@@ -54,7 +55,7 @@ pub(crate) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
     Ok(false)
 }
 
-/// A checkpoint as a legacy replica opens and loads it.
+/// Opens and loads a checkpoint as a legacy replica would.
 pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal> {
     let refused = |why: String| Refusal::Refused(why);
     let checkpoint = match Checkpoint::open(path) {
@@ -73,7 +74,7 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
     };
     let next = match &checkpoint.next_vote {
         Ok(next) => next,
-        // Decoded before its checksum is looked at.
+        // Legacy decodes the vote before it verifies the checksum.
         Err(VoteError::Malformed(error)) if kills(error) => {
             return Err(Refusal::Dies(format!("asserts: next vote: {error}")));
         }
@@ -138,13 +139,13 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
     })
 }
 
-/// Whether there are bytes behind the first page, which a header length that rounds to zero makes legacy read into
-/// a buffer of one page.
+/// Whether the file is longer than one page. If the header length rounds to zero, legacy reads the
+/// extra bytes into a one-page buffer.
 fn overruns(path: &Path) -> io::Result<bool> {
     Ok(path.metadata()?.len() > PAGE)
 }
 
-/// Whether a decoding error is an assertion of legacy's [HARD-8] [HARD-9] [HARD-10].
+/// Whether this decoding error is an assertion failure in legacy [HARD-8] [HARD-9] [HARD-10].
 pub(super) fn kills(error: &DecodeError) -> bool {
     match error {
         DecodeError::TrailingBytes(_) | DecodeError::HostNameTooLong(_) => true,

@@ -1,7 +1,8 @@
-//! What a legacy replica does when it starts on a directory: it starts, its initialisation fails, or its process ends.
+//! Predicts whether a legacy replica would start on a directory, fail to initialise, or crash.
 //!
-//! This follows the algorithm of STOR-59 with the reader of STOR-29 and the checks of STOR-37 and STOR-45, assertions
-//! included. It never writes. It is here to tell operators whether the old binary could still be used.
+//! This follows the algorithm of STOR-59 with the reader of STOR-29 and the checks of STOR-37 and
+//! STOR-45, including their assertions. It never writes. It tells operators whether the legacy
+//! binary can still use the directory.
 
 mod checkpoint;
 
@@ -17,9 +18,9 @@ use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record, is_logged
 pub(crate) use checkpoint::is_host_directory;
 use checkpoint::{Loaded, Refusal, has_long_cookie, kills, open_checkpoint, vote_members};
 
-/// The buffer that a record is read into unless it is longer, in bytes.
+/// The size in bytes of legacy's read buffer, used for every record that fits.
 const READ_BUFFER: u64 = 10 << 20;
-/// How the start of a legacy replica ends.
+/// The outcome of starting a legacy replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It runs.
@@ -42,18 +43,18 @@ impl Outcome {
     }
 }
 
-/// A legacy start.
+/// The predicted result of a legacy start.
 #[derive(Clone, Debug)]
 pub struct LegacyRestart {
-    /// How it ends.
+    /// Whether the replica starts.
     pub outcome: Outcome,
-    /// Why it fails or ends, or the most remarkable thing that it passes over.
+    /// Why the start fails or crashes, and notable problems that it skips.
     pub notes: Vec<String>,
-    /// What it holds; complete only when it started.
+    /// The restored state. It is complete only if the replica starts.
     pub state: State,
 }
 
-/// What a legacy replica holds after a restart.
+/// The state of a legacy replica after a restart.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     /// The last executed decree.
@@ -64,7 +65,7 @@ pub struct State {
     pub promised: Ballot,
     /// The checkpoint it loaded.
     pub checkpoint: Option<u64>,
-    /// Number of its configuration.
+    /// Its configuration number.
     pub configuration: u32,
     /// Number of members it knows from its files.
     pub members: usize,
@@ -72,19 +73,19 @@ pub struct State {
     pub logs: Vec<LogRange>,
 }
 
-/// A log as the index of a legacy replica holds it.
+/// One log in a legacy replica's index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogRange {
     /// Decree of the first vote.
     pub min: u64,
     /// Decree of the last vote.
     pub max: u64,
-    /// Bytes of records.
+    /// The total size of the records in bytes.
     pub len: u64,
     has_votes: bool,
 }
 
-/// An end of the start before its end.
+/// Why a start stops early.
 enum Stop {
     Failed(String),
     Dies(String),
@@ -97,8 +98,8 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// Starts a legacy replica on `dir`, in the mind. `members_passed`: the caller of the start gives it a member set (the
-/// old way, and the only one for versions 1 and 2).
+/// Simulates the start of a legacy replica on `dir`. `members_passed` says whether the caller
+/// supplies a member set, which is the old API and the only option for versions 1 and 2.
 ///
 /// # Errors
 /// When a file cannot be read.
@@ -136,7 +137,7 @@ struct Start<'a> {
     state: State,
     /// The members of an accepted reconfiguration vote that is not decided yet.
     pending: Option<usize>,
-    /// The decree that recovery counts from: the number in the name of the checkpoint that was tried last.
+    /// The decree that recovery starts from: the number in the name of the last checkpoint tried.
     reached: u64,
 }
 
@@ -151,7 +152,7 @@ impl Start<'_> {
                 return Err(Stop::Failed(format!("no usable checkpoint, and the logs start at {first}")));
             }
             if logs.is_empty() {
-                // It opens 0.log and is done.
+                // Legacy opens 0.log and has nothing to replay.
                 self.state.logs.push(LogRange::default());
                 return self.finish(members_passed);
             }
@@ -171,7 +172,7 @@ impl Start<'_> {
         self.finish(members_passed)
     }
 
-    /// A replica that took part in something must know its members [STOR-64].
+    /// Fails if the replica has been bootstrapped but does not know its members [STOR-64].
     fn finish(&self, members_passed: bool) -> Result<(), Stop> {
         let accepted = &self.state.accepted;
         let bootstrapped = accepted.ballot.id > 0 || accepted.decree.0 > 1;
@@ -181,12 +182,12 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// Loads the newest checkpoint it can; gives the position of the vote in its header.
+    /// Loads the newest usable checkpoint, and returns the state from its header.
     fn load(&mut self, checkpoints: &[u64], logs: &[u64]) -> Result<Option<Loaded>, Stop> {
         for &number in checkpoints.iter().rev().filter(|&&number| number <= i64::MAX.cast_unsigned()) {
             self.reached = number;
             let above = |log: u64| log > number + 1;
-            // Names decide, before the checkpoint is opened [STOR-61].
+            // Legacy checks this from the file names, before it opens the checkpoint [STOR-61].
             if !logs.is_empty() && logs.iter().all(|&log| above(log)) {
                 return Err(Stop::Failed(format!("no log that starts at {} or below", number + 1)));
             }
@@ -221,7 +222,8 @@ impl Start<'_> {
             if path.exists() {
                 self.replay_log(&path, log)?;
             } else {
-                // The number came from another name; the log is created empty.
+                // The number came from a non-canonical name. Legacy creates the canonical log,
+                // empty.
                 self.notes.push(format!("{log}.log is created empty"));
             }
         }
@@ -249,7 +251,7 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// Takes a record; an error is an assertion that fails.
+    /// Replays one record. An error stands for a failed legacy assertion.
     fn record(&mut self, record: &Record, bytes: u64) -> Result<(), String> {
         let position = record.raw.header.position();
         let Position { decree, ballot } = position;
@@ -271,7 +273,7 @@ impl Start<'_> {
             Body::Message(Message::Prepare(_)) => self.state.promised = self.state.promised.max(ballot),
             Body::Message(Message::ReconfigurationDecision(_)) => self.decision(position)?,
             Body::Message(Message::Vote(vote)) => self.vote(position, vote_members(vote))?,
-            // Too large to be taken apart: a plain vote.
+            // The record is too large to decode, so treat it as an ordinary vote.
             Body::NotListed => self.vote(position, None)?,
             Body::Message(_) | Body::WrongKind | Body::Malformed(_) => {}
         }
@@ -325,11 +327,11 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// The index of the log that is being read.
+    /// Adds a record to the index of the current log.
     fn index(&mut self, record: &Record, bytes: u64) -> Result<(), String> {
         let Some(log) = self.state.logs.last_mut() else { return Ok(()) };
         let said = match &record.body {
-            // The length is that of the decoded message, not the one that was read.
+            // Legacy counts the length of the decoded message, not the length that it read.
             Body::Message(Message::Vote(_)) | Body::NotListed => bytes,
             Body::Message(message) => round_to_page(message.encoded_len()),
             Body::WrongKind | Body::Malformed(_) => bytes,
@@ -351,7 +353,7 @@ impl Start<'_> {
         Ok(())
     }
 
-    /// The vote of the checkpoint goes into a log of its own when it is ahead of all logs.
+    /// If the checkpoint's next vote is ahead of all logs, starts a new log with it.
     fn take_next_vote(&mut self, loaded: Option<Loaded>) {
         let Some(loaded) = loaded.filter(|loaded| loaded.next.decree > self.state.accepted.decree) else {
             return;
@@ -375,7 +377,8 @@ enum Reading<'a> {
     Dies(String),
 }
 
-/// The reader of STOR-29 on one entry; `next` is what follows it, `left` what the file has from its offset on.
+/// Applies the log reader of STOR-29 to one entry. `next` is the following entry, and `left` is the
+/// number of bytes from this entry to the end of the file.
 fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64) -> Reading<'a> {
     let rest_is_zero = match next {
         None => true,
@@ -399,7 +402,8 @@ fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64)
             (Body::Message(_) | Body::NotListed, ChecksumState::Ok) => Reading::Record(record),
         },
         Found::Torn { raw, .. } if !is_logged(raw.id) => Reading::Fails(why),
-        // Rounded up in 32 bits that is nothing, and the rest of the file goes where a record of average size fits.
+        // The length rounds up to zero in 32 bits, so legacy reads the rest of the file into its
+        // default buffer.
         Found::Torn { raw, .. }
             if round_to_page(raw.length.into()) > u64::from(u32::MAX) && left > READ_BUFFER =>
         {
