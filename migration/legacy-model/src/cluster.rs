@@ -1,5 +1,5 @@
-//! A cluster in memory for tests: every member is the engine or the legacy model. The network delivers in one
-//! millisecond, the log is durable at once.
+//! An in-memory test cluster in which each member runs the engine or the legacy model. Messages
+//! take one millisecond, and log writes are durable immediately.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -32,7 +32,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// The role, and whether the application knows that it leads.
+    /// Describes the role, and whether the application has been told that it is primary.
     fn role(&self) -> String {
         let status = self.core.status();
         let leads = if status.is_primary { " and takes requests" } else { "" };
@@ -40,14 +40,14 @@ impl Member {
     }
 }
 
-/// A cluster; a message takes one step of a millisecond.
+/// A simulated cluster. Each step is one millisecond, and a message takes one step.
 pub(super) struct Cluster {
     now: Instant,
     pub(super) members: Vec<Member>,
     wire: VecDeque<(usize, usize, Direction, Message)>,
     fetches: VecDeque<(usize, FetchId, usize, Decree)>,
     pub(super) cut: Option<usize>,
-    /// Directions in which nothing arrives.
+    /// The (sender, receiver) pairs whose messages are lost.
     pub(super) blocked: BTreeSet<(usize, usize)>,
     configuration: Configuration,
     next_token: u64,
@@ -55,7 +55,8 @@ pub(super) struct Cluster {
     transcript: Option<Transcript>,
 }
 
-/// What a restart makes of these records, in a configuration that never changes.
+/// The state that a restart recovers from these records, assuming that the configuration never
+/// changes.
 fn restored(settings: &Settings, configuration: &Configuration, records: &[Record]) -> Recovered {
     let header = Header::new(settings.version, settings.member, Decree::ZERO, 1, Ballot::EMPTY);
     let mut accepted = Vote::new(header, &VoteContent::default()).unwrap();
@@ -101,14 +102,15 @@ pub(super) fn member_set(count: usize) -> Arc<MemberSet> {
 }
 
 impl Cluster {
-    /// Bit i of `models`: member i is a model.
+    /// Creates `count` members. Member i runs the model if bit i of `models` is set.
     pub(super) fn new(count: usize, models: u32, version: ProtocolVersion) -> Cluster {
         let kinds: Vec<_> = (0..count).map(|index| (models >> index & 1 == 1, version)).collect();
         let members = member_set(count);
         Cluster::of(&kinds, Configuration { number: 1, initial_decree: Decree::ZERO, members })
     }
 
-    /// One replica for each of `kinds`: whether it is a model, and its version. All start with this configuration.
+    /// Creates one replica for each entry of `kinds`, which gives whether it runs the model, and
+    /// its version. All start with `configuration`.
     pub(super) fn of(kinds: &[(bool, ProtocolVersion)], configuration: Configuration) -> Cluster {
         let now = Instant(1_000_000_000);
         let members = kinds.iter().enumerate().map(|(index, &(is_model, version))| {
@@ -143,24 +145,24 @@ impl Cluster {
         }
     }
 
-    /// Writes down from here on what the members send, log and execute.
+    /// Starts recording what the members send, log and execute.
     pub(super) fn record(&mut self) {
         self.transcript = Some(Transcript::new(self.now));
     }
 
-    /// What was written down.
+    /// Stops recording and returns the transcript.
     pub(super) fn recorded(&mut self) -> String {
         self.transcript.take().map(Transcript::into_text).unwrap_or_default()
     }
 
-    /// Writes down what a member does.
+    /// Records an action of a member.
     fn note(&mut self, index: usize, what: impl FnOnce() -> String) {
         if let Some(transcript) = &mut self.transcript {
             transcript.add(self.now, number(index), what());
         }
     }
 
-    /// Writes down a message that arrives or is lost.
+    /// Records a message, whether it is delivered or lost.
     fn note_message(&mut self, from: usize, to: usize, what: impl FnOnce() -> String) {
         let reaches = self.reaches(from, to);
         if let Some(transcript) = &mut self.transcript
@@ -176,7 +178,7 @@ impl Cluster {
         self.cut != Some(from) && self.cut != Some(to) && !self.blocked.contains(&(from, to))
     }
 
-    /// The process dies and starts again from its log.
+    /// Simulates a crash and a restart from the member's log.
     pub(super) fn restart(&mut self, index: usize) {
         self.wire.retain(|(from, to, ..)| *from != index && *to != index);
         self.fetches.retain(|(learner, ..)| *learner != index);
@@ -184,7 +186,7 @@ impl Cluster {
         let (now, seed) = (self.now, self.next_seed);
         let member = &mut self.members[index];
         let disk = restored(&member.settings, &self.configuration, &member.records);
-        // What the log does not prove passed is executed again.
+        // Decrees that the log does not prove to be chosen are executed again.
         member.executed.retain(|decree, _| *decree <= disk.executed);
         member.core = Core::recover(member.is_model, member.settings.clone(), disk, seed, now);
         member.inbox.clear();
@@ -193,12 +195,12 @@ impl Cluster {
         self.note(index, || "restarts".to_owned());
     }
 
-    /// A command of the application or the operator.
+    /// Gives a member a command from the application or the operator.
     pub(super) fn command(&mut self, index: usize, command: Command) {
         self.members[index].inbox.push(Input::Command(command));
     }
 
-    /// A request to whoever leads, without waiting for it.
+    /// Submits a request to the current primary without waiting for it.
     pub(super) fn submit(&mut self, text: String) {
         if let Some(primary) = self.primary() {
             self.next_token += 1;
@@ -281,7 +283,8 @@ impl Cluster {
                 self.members[index].records.push(record);
                 self.members[index].inbox.push(Input::Appended { through: seq });
             }
-            // Everything is durable before the step ends in which messages travel.
+            // No need to wait for the append: all appends are durable before the next step delivers
+            // messages.
             Effect::Send { to, message, .. } => {
                 let (to, direction) = match to {
                     Destination::Connection(ConnectionId(connection)) => {
@@ -336,7 +339,7 @@ impl Cluster {
         self.wire.extend(to.iter().map(|to| (from, *to, direction, message.clone())));
     }
 
-    /// Steps for this time.
+    /// Runs the simulation for `time`.
     pub(super) fn run(&mut self, time: Duration) {
         for _ in 0..time.as_millis() {
             self.step();
@@ -347,7 +350,7 @@ impl Cluster {
         self.members[index].core.status()
     }
 
-    /// Steps until it holds.
+    /// Runs until `holds` is true. Panics after `seconds` of simulated time.
     pub(super) fn until(&mut self, what: &str, seconds: u64, holds: impl Fn(&Cluster) -> bool) {
         for _ in 0..seconds * 1000 {
             if holds(self) {
@@ -375,7 +378,8 @@ impl Cluster {
             .find(|index| self.cut != Some(*index) && self.members[*index].core.status().is_primary)
     }
 
-    /// A request through the primary; executed by all that can be reached, when a heartbeat has followed.
+    /// Submits a request and runs until every reachable member has executed it. Secondaries do so
+    /// after the next heartbeat.
     pub(super) fn replicate(&mut self, text: &'static str) {
         self.until("a primary", 120, |cluster| cluster.primary().is_some());
         let primary = self.primary().unwrap();
@@ -398,7 +402,8 @@ impl Cluster {
         self.members[index].executed.values().any(|vote| vote.requests().any(|request| request == text))
     }
 
-    /// [PROTO-11] [PROTO-12]
+    /// Asserts that no member has stopped, and that all executed the same value for each decree
+    /// [PROTO-11] [PROTO-12].
     pub(super) fn agrees(&self) {
         let mut chosen: BTreeMap<Decree, &Vote> = BTreeMap::new();
         for member in &self.members {

@@ -1,4 +1,4 @@
-//! Sections 15 and 16: bootstrap. Changes of the configuration are procedures (section 7).
+//! Sections 15 and 16: bootstrap. Configuration changes are in `procedures.rs` (section 7).
 
 use super::LegacyModel;
 use rsl_core::engine::{Apply, BootstrapResult, Effect, SaveRequest};
@@ -42,7 +42,7 @@ impl LegacyModel {
 
     pub(super) fn send_bootstrap(&mut self, members: &MemberSet) {
         if self.peers.is_empty() {
-            // A connection to a member that is not known as a peer yet.
+            // The members are not peers yet, so connect to them first.
             self.emit(Effect::Peers(first(members)));
         }
         let header = Header { configuration: 0, ..self.header(Decree::ZERO) };

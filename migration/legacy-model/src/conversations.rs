@@ -1,8 +1,9 @@
-//! Whole exchanges as text, in `conversations/`: the quickest way to see how the protocol works.
+//! Tests that record whole protocol exchanges as text in `conversations/`. Reading those is the
+//! quickest way to see how the protocol works.
 //!
-//! Each line has the time in seconds, the members concerned, and a message, a log record or an execution. `7@4.1` is
-//! decree 7 under ballot 4 of member 1. A change of the protocol changes these texts: read the difference, then accept it
-//! with `INSTA_UPDATE=always`.
+//! Each line has the time in seconds, the members involved, and a message, a log record or an
+//! execution. `7@4.1` is decree 7 under ballot 4 of member 1. A protocol change alters these texts:
+//! review the diff, then accept it with `INSTA_UPDATE=always`.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::cluster::{Cluster, member_set};
 use rsl_core::engine::{BootstrapToken, ChangeToken, Command};
 use rsl_core::types::{Configuration, ProtocolVersion};
 
-/// Compares the recorded conversation with the kept one.
+/// Compares the recorded conversation with its snapshot.
 fn check(name: &str, about: &str, cluster: &mut Cluster) {
     cluster.agrees();
     let text = cluster.recorded();
@@ -25,7 +26,8 @@ fn check(name: &str, about: &str, cluster: &mut Cluster) {
     });
 }
 
-/// Three members in version 6, led by the first. Bit i of `models`: member i is a legacy replica.
+/// Three members in version 6, with the first as primary. Member i is a legacy replica if bit i of
+/// `models` is set.
 fn led_by_first(models: u32) -> Cluster {
     let mut cluster = Cluster::new(3, models, ProtocolVersion::V6);
     cluster.replicate("start");

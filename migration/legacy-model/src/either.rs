@@ -7,7 +7,7 @@ use rsl_core::engine::{
 use rsl_core::types::{Ballot, Decree, Instant, Position};
 use rsl_core::wire::Vote;
 
-/// The engine or the model. Its functions are those of [`Consensus`].
+/// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]
 pub enum Core {
     /// The production engine.
@@ -16,7 +16,7 @@ pub enum Core {
     Model(Box<LegacyModel>),
 }
 
-/// Calls the same function of either.
+/// Dispatches a call to the engine or the model.
 macro_rules! either {
     ($core:expr, $known:ident => $call:expr) => {
         match $core {
@@ -54,17 +54,17 @@ impl Core {
         either!(self, core => core.deadline())
     }
 
-    /// Begins a read without log record. The model never returns it.
+    /// Begins a read that needs no log record. The model never completes it.
     pub fn begin_read(&mut self, read: ReadToken) {
         either!(self, core => core.begin_read(read));
     }
 
-    /// The last read whose decree has passed.
+    /// Takes the latest read whose decree has been chosen.
     pub fn take_reads(&mut self) -> Option<(ReadToken, Decree)> {
         either!(self, core => core.take_reads())
     }
 
-    /// A primary says in its next StatusResponse that its newest vote is chosen.
+    /// Makes a primary report in its next StatusResponse that its newest vote is chosen.
     pub fn note_chosen(&mut self, chosen: Position) {
         either!(self, core => core.note_chosen(chosen));
     }
@@ -75,18 +75,18 @@ impl Core {
         either!(self, core => core.set_window(window));
     }
 
-    /// Takes the votes that a restart has found before the newest one.
+    /// Supplies the votes before the newest one that a restart found.
     pub fn restore_votes(&mut self, votes: Vec<Vote>) {
         either!(self, core => core.restore_votes(votes));
     }
 
-    /// What the driver has to record as missing in the directory.
+    /// The position that the driver must record as missing from the directory.
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
         either!(self, core => core.return_mark())
     }
 
-    /// A copy of the state for readers.
+    /// A snapshot of the replica's status.
     #[must_use]
     pub fn status(&self) -> Status {
         either!(self, core => core.status())

@@ -25,10 +25,12 @@ impl LegacyModel {
         self.try_save();
     }
 
-    /// [XFER-33] [XFER-34]: a pending save starts as soon as the vote behind the state is known.
+    /// Starts a pending save as soon as the vote that follows the state is known [XFER-33]
+    /// [XFER-34].
     pub(super) fn try_save(&mut self) {
         let Some((wanted, _)) = self.pending_save else { return };
-        // One that executes a decree which asked for a save does not wait for a later one.
+        // Do not start a second save while one runs, unless the executor is waiting at a decree
+        // that requested it.
         if self.saving && self.save_wanted_behind.is_none() {
             return;
         }
@@ -39,7 +41,7 @@ impl LegacyModel {
             return;
         }
         let at = self.save_wanted_behind.unwrap_or(self.passed);
-        // Behind `at` comes what is queued for execution, else A.
+        // The vote after `at` is the head of the execution queue, or A if the queue is empty.
         let next_vote = if self.passed > at {
             None
         } else if self.accepted.decree().follows(at) {
@@ -93,7 +95,7 @@ impl LegacyModel {
     }
 }
 
-/// The empty vote of a new configuration [PROTO-148].
+/// Whether this is the empty placeholder vote of a new configuration [PROTO-148].
 fn is_placeholder_of_change(vote: &Vote) -> bool {
     vote.ballot() == Ballot::EMPTY && vote.header().configuration == 0
 }

@@ -16,12 +16,14 @@ pub(super) struct Reply {
     from: SocketAddrV4,
 }
 
-/// What comes after a transfer.
+/// What happens when a transfer ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LearnThen {
-    /// SEC when it succeeded, else INIT [XFER-11]; after a copy exit, else INIT [XFER-10].
+    /// After learning: SEC on success, else INIT [XFER-11]. After a copy: exit on success, else
+    /// INIT [XFER-10].
     Go,
-    /// After a Join: the result of learning is ignored; after a copy exit [PROTO-152].
+    /// For a transfer started by a Join. The result of learning is ignored, and a successful copy
+    /// exits [PROTO-152].
     Nothing,
 }
 
@@ -30,7 +32,7 @@ pub(super) enum LearnThen {
 pub(super) struct Transfer {
     fetch: FetchId,
     then: LearnThen,
-    /// `last`: what the next record of the stream is compared with.
+    /// `last`: the position that the next record in the stream must follow.
     last: Option<Position>,
     need: Option<Decree>,
 }
@@ -156,7 +158,7 @@ impl LegacyModel {
         self.transfer = Some(transfer);
     }
 
-    /// What a record of the stream does; the result of LEARN if it ends with it.
+    /// Processes one record of the stream. Returns the result of LEARN if this record ends it.
     fn learn_record(&mut self, transfer: &mut Transfer, record: Record) -> Option<bool> {
         if record.header().configuration != self.configuration.number {
             return Some(false);
@@ -190,7 +192,7 @@ impl LegacyModel {
             return None;
         }
         if !position.is_next(&self.at()) {
-            // The synthetic vote [XFER-16]; an append of its own [HARD-377].
+            // Log the synthetic vote [XFER-16], in a separate append [HARD-377].
             let header = Header { ballot: self.accepted.ballot(), payload: 0, ..*vote.header() };
             let content = VoteContent {
                 cookie: vote.cookie().clone(),

@@ -1,7 +1,9 @@
-//! The legacy model: what a replica of the old library does, as protocol.md and transfer.md state it, for comparison.
+//! The legacy model: a replica that behaves as protocol.md and transfer.md say the legacy library
+//! does. It exists for comparison with the engine.
 //!
-//! It is written from the clauses and shares only codecs and format records with the product: no consensus, no recovery.
-//! Quirks are in; of a HARD clause it does the part marked L. It has the interface of
+//! It is written from the clauses. It shares only codecs and record formats with the product, and
+//! no consensus or recovery code. It includes legacy's quirks, and implements the part of each HARD
+//! clause that is marked L (legacy). It has the same interface as
 //! [`Engine`](rsl_core::engine::Engine), so that the simulator and the drivers can host either.
 //!
 //! | file | section of protocol.md |
@@ -19,14 +21,17 @@
 //! | `restore.rs` | storage.md 3, 5: restart from a directory |
 //! | `either.rs` | the engine or the model behind one type |
 //!
-//! `conversations/` has whole exchanges of engines and models as text; the tests in `conversations.rs` write them.
+//! `conversations/` holds transcripts of whole exchanges between engines and models. The tests in
+//! `conversations.rs` write them.
 //!
-//! Two things differ because of the boundary. What legacy waits for inside a turn (an append, a question to the
-//! application, a transfer) is waited for between two calls of [`LegacyModel::turn`]; until it is over nothing else
-//! happens, except what other threads of legacy do. And demotion does not wait for the execution queue [HARD-328]: the
-//! order of the callbacks is the same, as they go through that queue.
+//! The engine interface causes two differences from legacy. First, legacy blocks inside a turn for
+//! an append, a question to the application or a transfer. The model waits between two calls of
+//! [`LegacyModel::turn`] instead, and meanwhile does only what legacy's other threads do. Second,
+//! demotion does not wait for the execution queue [HARD-328]. The callbacks still come in the same
+//! order, because they go through that queue.
 //!
-//! A failed legacy assertion ("crash") ends the model with [`StopReason::Panicked`] and a text that names the clause.
+//! A failed legacy assertion ("crash") stops the model with [`StopReason::Panicked`] and a message
+//! that names the clause.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -76,14 +81,15 @@ use receive::{Cached, Queued};
 pub use restore::{NoStart, restore};
 use turn::Step;
 
-/// A turn starts when something arrives and at least this often [PROTO-53].
+/// A turn starts when an input arrives, and at least this often [PROTO-53].
 const POLL: Duration = Duration::from_millis(10);
-/// Tact of a candidate and of an outstanding vote [PROTO-175].
+/// The resend timer (`Tact`) of a candidate and of an outstanding vote [PROTO-175].
 const RESEND: Duration = Duration::from_secs(1);
-/// Requests join a queued vote up to this many bytes [PROTO-97].
+/// Requests are batched into a queued vote up to this many bytes [PROTO-97].
 const MAX_BATCH: usize = 10 * 1024 * 1024;
 
-/// One replica of the old library. The symbols are those of protocol.md section 0.1.
+/// One replica of the legacy library. The field comments use the symbols of protocol.md section
+/// 0.1.
 #[derive(Debug)]
 pub struct LegacyModel {
     settings: Settings,
@@ -91,67 +97,68 @@ pub struct LegacyModel {
     now: Instant,
     out: Vec<Effect>,
 
-    /// `V`.
+    /// `V`: the protocol version that this replica sends.
     version: ProtocolVersion,
-    /// `S`.
+    /// `S`: the engine state.
     role: Role,
-    /// `A`.
+    /// `A`: the highest accepted vote.
     accepted: Vote,
-    /// When `A` was received or proposed; `None` = not in this run.
+    /// When `A` was received or proposed, or `None` if that was not in this run.
     received_at: Option<Instant>,
-    /// `P`.
+    /// `P`: the highest ballot promised or accepted.
     promised: Ballot,
-    /// `SB`.
+    /// `SB`: the highest ballot seen in a verified message of this configuration.
     seen: Ballot,
-    /// `N`.
+    /// `N`: the configuration used for consensus.
     configuration: Configuration,
-    /// All configurations since the one of the recovered state, oldest first: `NS` is the last one whose initial
-    /// decree is at most LE + 1.
+    /// All configurations since that of the recovered state, oldest first. `NS`, the configuration
+    /// of the executed state, is the last one whose initial decree is at most LE + 1.
     configurations: Vec<Configuration>,
-    /// `D`.
+    /// `D`: the highest configuration number known to be defunct.
     defunct: u32,
     peers: BTreeMap<MemberId, Peer>,
-    /// `O`.
+    /// `O`: the primary's outstanding vote.
     outstanding: Option<Outstanding>,
-    /// The cookies that hang on A, as it was proposed here: an abort does not strip them [HARD-331].
+    /// The cookies attached to A when this replica proposed it. An abort does not remove them
+    /// [HARD-331].
     cookies: Option<Cookies>,
-    /// `R`.
+    /// `R`: the members that have answered the current Prepare or vote.
     answered: BTreeSet<MemberId>,
-    /// `F`.
+    /// `F`: the freshest vote found by the current Prepare.
     freshest: Option<Vote>,
-    /// `VC`.
+    /// `VC`: votes received but not yet processed.
     vote_cache: VecDeque<Cached>,
-    /// `MQ`.
+    /// `MQ`: other messages received but not yet processed.
     messages: VecDeque<Queued>,
-    /// `SQ`.
+    /// `SQ`: the primary's queue of votes not yet proposed.
     queue: VecDeque<Proposal>,
-    /// `LE`.
+    /// `LE`: the last executed decree.
     executed: Decree,
-    /// `LP`.
+    /// `LP`: the last chosen decree, which legacy calls "passed".
     passed: Decree,
 
-    /// `Tel`; `None` = infinite, as below.
+    /// `Tel`: when to start an election. `None` means never, here and in the next three fields.
     election_at: Option<Instant>,
-    /// `Tact`.
+    /// `Tact`: when to retry the current status round, Prepare or vote.
     action_at: Option<Instant>,
-    /// `Tprep`.
+    /// `Tprep`: when to give up the current Prepare.
     give_up_at: Option<Instant>,
-    /// `Tcp`.
+    /// `Tcp`: when to query the peers for a checkpoint to copy.
     query_at: Option<Instant>,
-    /// `Tjoin`; `None` = 0.
+    /// `Tjoin`: when Join messages were last sent. `None` stands for time 0.
     joins_sent_at: Option<Instant>,
     heartbeat_poll_at: Instant,
     /// The configured election delay, randomized [PROTO-123].
     election_delay: Duration,
 
     is_primary: bool,
-    /// `trans`.
+    /// `trans`: a promotion is in progress, and execution is held back.
     transitioning: bool,
-    /// `force`.
+    /// `force`: a re-election has been requested.
     force: bool,
-    /// `relq`.
+    /// `relq`: a relinquish vote has been proposed.
     relinquishing: bool,
-    /// No further requests [PROTO-99] [PROTO-168].
+    /// New requests are refused [PROTO-99] [PROTO-168].
     shutting_down: bool,
     cookie: PrimaryCookie,
     /// The Prepare being sent, for retransmission.
@@ -164,46 +171,47 @@ pub struct LegacyModel {
     replies: BTreeMap<MemberId, Reply>,
 
     logs: Logs,
-    /// `CK` and the size of its file.
+    /// `CK`: the decree of the newest checkpoint, with its file size.
     checkpoint: (Decree, u64),
-    /// A save is pending at this decree or later; whether the application asked for it.
+    /// The earliest decree for a pending save, and whether the application requested it.
     pending_save: Option<(Decree, bool)>,
-    /// The executor waits behind this decree for a save or a release.
+    /// The executor is waiting after this decree for a save or a release.
     save_wanted_behind: Option<Decree>,
     saving: bool,
     allow_save: bool,
-    /// A copy of a checkpoint of this decree or later is wanted [XFER-29].
+    /// The primary wants to copy a checkpoint of this decree or later [XFER-29].
     wanted_copy: Option<Decree>,
     /// When a time-based checkpoint is due [XFER-32].
     checkpoint_due: Option<Instant>,
-    /// The primary's background copy.
+    /// The primary's background copy of a checkpoint.
     background: Option<FetchId>,
 
-    /// Set by a Bootstrap call or message, not yet persisted.
+    /// The members from a Bootstrap call or message, not yet persisted.
     staged: Option<MemberSet>,
     persisting: bool,
     bootstrap: Option<BootstrapCall>,
 
     appended: AppendSeq,
     durable: AppendSeq,
-    /// Effects behind an append that is not durable yet.
+    /// Effects held back until the preceding appends are durable.
     held: Vec<Effect>,
-    /// The process is to end once that append is durable: the thread that writes holds the lock that the end needs.
+    /// A stop that is deferred until the pending append is durable. In legacy, the writing thread
+    /// holds the lock that shutdown needs.
     ending: Option<StopReason>,
     next_question: u64,
     next_fetch: u64,
-    /// What the turn waits for.
+    /// The question to the application that the turn is waiting for.
     asked: Option<(QuestionId, Asked)>,
     transfer: Option<Transfer>,
-    /// The turn in progress.
+    /// The current step of the turn in progress.
     step: Step,
     batch: VecDeque<Cached>,
     accepted_in_batch: bool,
     last_turn: Option<Instant>,
     wake: bool,
-    /// Heartbeats come from a thread of their own [HARD-344].
+    /// Heartbeats come from a separate thread [HARD-344].
     independent_heartbeat: bool,
-    /// It waits for something that never comes [HARD-329].
+    /// The replica has hit legacy's shutdown deadlock [HARD-329].
     deadlocked: bool,
     stopped: bool,
 }
@@ -234,7 +242,7 @@ struct Proposal {
     change: Option<ChangeToken>,
 }
 
-/// The vote a primary waits for.
+/// The vote for which a primary awaits a majority.
 #[derive(Debug)]
 struct Outstanding {
     vote: Vote,
@@ -242,7 +250,8 @@ struct Outstanding {
     change: Option<ChangeToken>,
 }
 
-/// Cookies of a vote, as numbers: a token cannot be copied, legacy's cookies can.
+/// The cookies of a vote, stored as numbers because legacy copies cookies and tokens cannot be
+/// copied.
 #[derive(Debug)]
 struct Cookies {
     at: Position,
@@ -259,7 +268,7 @@ struct BootstrapCall {
     token: BootstrapToken,
 }
 
-/// What was asked, and what the turn does with the answer.
+/// A pending question to the application, with the data needed to act on the answer.
 #[derive(Debug)]
 enum Asked {
     MayLead,
@@ -270,7 +279,8 @@ enum Asked {
 impl Consensus for LegacyModel {
     const HAS_IDENTITY: bool = false;
 
-    /// A replica as legacy has restored it. `disk.relearn` and `promise.dat` mean nothing to it.
+    /// Creates a replica from the state that legacy restored. The model ignores `disk.relearn` and
+    /// `promise.dat`.
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> LegacyModel {
         let mut prng = Prng::new(seed);
         let limit =
@@ -363,7 +373,8 @@ impl Consensus for LegacyModel {
         self.now = now;
         self.out = std::mem::take(effects);
         for input in inputs {
-            // Calls come from threads of the application: each gets its answer, also once shutdown is declared [PROTO-168].
+            // Calls come from application threads, so each is answered even after shutdown has
+            // begun [PROTO-168].
             let has_caller =
                 matches!(&input, Input::Command(Command::Replicate(_) | Command::ChangeConfiguration { .. }));
             if !self.stopped || has_caller {
@@ -424,29 +435,30 @@ impl Consensus for LegacyModel {
 }
 
 impl LegacyModel {
-    /// The independent mode of heartbeats, at its worst: where that thread can get in between, it does [HARD-344].
+    /// Enables independent heartbeats in their worst case: the heartbeat thread wins every race
+    /// [HARD-344].
     #[must_use]
     pub fn with_independent_heartbeat(mut self) -> LegacyModel {
         self.independent_heartbeat = true;
         self
     }
 
-    /// `Q` [HARD-334]: computed as if this replica were a member.
+    /// `Q`: the majority size, computed as if this replica were a member [HARD-334].
     fn quorum(&self) -> usize {
         self.peers.len().div_ceil(2) + 1
     }
 
-    /// (`A.d`, `A.b`).
+    /// (`A.d`, `A.b`): the decree and ballot of the accepted vote.
     fn at(&self) -> Position {
         self.accepted.position()
     }
 
-    /// (`A.d`, `P`).
+    /// (`A.d`, `P`): the accepted decree with the promised ballot.
     fn at_promise(&self) -> Position {
         Position::new(self.accepted.decree(), self.promised)
     }
 
-    /// `NS` behind `decree`.
+    /// `NS`: the configuration of the state after executing `decree`.
     fn state_configuration(&self, decree: Decree) -> Configuration {
         let known = self.configurations.iter().rev().find(|known| known.initial_decree <= decree.next());
         known.or(self.configurations.first()).unwrap_or(&self.configuration).clone()
@@ -468,7 +480,7 @@ impl LegacyModel {
             self.prng.randomize_duration(election_delay, election_randomize_percent, max_election_randomize);
     }
 
-    /// A failed assertion: the process is gone.
+    /// Models a failed assertion, which kills the process.
     fn dies(&mut self, why: &str) {
         self.stop(StopReason::Panicked(format!("legacy crash: {why}")));
     }
@@ -480,7 +492,8 @@ impl LegacyModel {
         }
     }
 
-    /// What is not an append or a message happens after the appends before it.
+    /// Emits an effect. Anything but an append, a message or a peer change is held until earlier
+    /// appends are durable.
     fn emit(&mut self, effect: Effect) {
         let waits = self.durable < self.appended && !self.stopped;
         match effect {

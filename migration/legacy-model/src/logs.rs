@@ -1,4 +1,4 @@
-//! The log files as legacy keeps book of them (transfer.md section 5).
+//! Legacy's bookkeeping of its log files (transfer.md section 5).
 
 use super::LegacyModel;
 use rsl_core::engine::{LogFileInfo, Role};
@@ -6,7 +6,7 @@ use rsl_core::format::Record;
 use rsl_core::types::Decree;
 use rsl_core::wire::Vote;
 
-/// The serving list, oldest first, and the limit of the newest file.
+/// The logs that can be served to learners, oldest first, and the size limit of the newest.
 #[derive(Debug)]
 pub(super) struct Logs {
     files: Vec<LogFileInfo>,
@@ -22,7 +22,7 @@ impl Logs {
         self.files.clone()
     }
 
-    /// [XFER-8]: 0 for a file without votes [HARD-372].
+    /// The first decree of the oldest log [XFER-8], or 0 if that file has no votes [HARD-372].
     pub(super) fn min_decree(&self) -> Decree {
         self.files.first().map_or(Decree::ZERO, first_decree)
     }
@@ -39,7 +39,8 @@ impl Logs {
         }
     }
 
-    /// Drops what `needed` and later decrees do not need; the name of the oldest file that is left [XFER-42].
+    /// Drops the logs that are not needed to continue after decree `needed`. Returns the name of
+    /// the oldest remaining file [XFER-42].
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
         // An empty newest file counts as starting at 0 [HARD-373].
         while self.files.get(1).is_some_and(|next| first_decree(next) <= needed.next()) {

@@ -1,5 +1,6 @@
-//! Every split of 3 and 5 members between the model and the engine, in every version. The first primary is cut off and
-//! comes back; all execute the same values, and nothing that was executed is lost.
+//! Tests every mix of models and engines in sets of 3 and 5 members, across the versions. The first
+//! primary is cut off and returns. All members must execute the same values, and nothing executed
+//! may be lost.
 
 use super::cluster::Cluster;
 use rsl_core::engine::Prng;
@@ -39,9 +40,10 @@ fn every_split_of_five() {
     }
 }
 
-/// [SCN-51] [PROTO-11] [PROTO-12]: five members, old and new in every proportion: one-way partitions and kills at random for a
-/// while; then, once all can talk, there is progress. A member that dies of a legacy assertion is started again like one
-/// that was killed. Nothing here reads a wall clock, so its jumps have nothing to act on.
+/// Five members in a random mix of legacy and new suffer random kills and one-way partitions. Once
+/// the network heals, the set makes progress. A member that fails a legacy assertion is restarted
+/// like a killed one. Clock jumps are not tested, because nothing here reads a wall clock [SCN-51]
+/// [PROTO-11] [PROTO-12].
 #[test]
 fn a_mixed_set_survives_kills_and_partitions() {
     for seed in 0..3 {

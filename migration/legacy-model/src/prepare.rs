@@ -78,7 +78,7 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-95]; a Prepare sent again has the checksum that was computed for the log.
+    /// Resends the Prepare, now with the checksum that was computed for the log [PROTO-95].
     pub(super) fn resend_prepare(&mut self) {
         let Some(prepare) = self.prepare.clone() else { return };
         let Some(message) = with_checksum(&Message::Prepare(prepare)) else { return };

@@ -1,4 +1,4 @@
-//! Section 11: the primary; the calls of the application.
+//! Section 11: the primary, and the application's API calls.
 
 use std::time::Duration;
 
@@ -128,15 +128,16 @@ impl LegacyModel {
         if vote.reconfiguration().is_some() {
             let late = self.now.since(self.proposed_at) > self.settings.heartbeat_interval;
             if self.independent_heartbeat && late {
-                // The heartbeat is proposed between the majority and what follows from it, so in the old configuration
-                // [HARD-344].
+                // The heartbeat is proposed after the majority is reached but before the switch, so
+                // it is in the old configuration [HARD-344].
                 self.outstanding = None;
                 let content = VoteContent { cookie: self.cookie.clone(), ..VoteContent::default() };
                 self.propose(self.proposal(content));
             }
             self.decide(&vote);
         } else if vote.relinquish() {
-            // O is cleared before the abort sequence: what joined that vote gets neither callback [HARD-319].
+            // O is cleared before the aborts, so requests batched into that vote are neither
+            // executed nor aborted [HARD-319].
             self.outstanding = None;
             self.shut_down(StopReason::Relinquished);
         } else {
@@ -145,14 +146,14 @@ impl LegacyModel {
         }
     }
 
-    /// At most one vote of SQ [PROTO-102].
+    /// Proposes the next vote in SQ, if there is one [PROTO-102].
     pub(super) fn propose_next(&mut self) {
         if let Some(proposal) = self.queue.pop_front() {
             self.propose(proposal);
         }
     }
 
-    /// The watcher of the heartbeats [PROTO-110..112].
+    /// Queues a heartbeat if the primary has been idle for the heartbeat interval [PROTO-110..112].
     pub(super) fn heartbeat(&mut self) {
         if self.now < self.heartbeat_poll_at {
             return;
@@ -185,7 +186,7 @@ impl LegacyModel {
         self.resend(&message, interval, age, true);
     }
 
-    /// O, then SQ [PROTO-131] [PROTO-168].
+    /// Aborts the requests in O, then those in SQ [PROTO-131] [PROTO-168].
     pub(super) fn abort_all(&mut self, reason: AbortReason) {
         if let Some(outstanding) = self.outstanding.take() {
             if (outstanding.vote.request_count() as usize) > outstanding.tokens.len() {
@@ -212,7 +213,7 @@ impl LegacyModel {
         }
     }
 
-    /// The Bootstrap call in progress [PROTO-159].
+    /// Advances the Bootstrap call in progress [PROTO-159].
     pub(super) fn bootstrapping(&mut self) {
         let Some(call) = self.bootstrap.take() else { return };
         if self.is_bootstrapped() {

@@ -1,4 +1,4 @@
-//! Section 7: the procedures that all rules are made of.
+//! Section 7: the procedures that the protocol rules are built from.
 
 use super::{Asked, Cookies, LegacyModel, Outstanding, Proposal};
 use rsl_core::engine::ChangeToken;
@@ -22,7 +22,7 @@ impl LegacyModel {
         }
     }
 
-    /// StatusQuery to all peers.
+    /// Sends a StatusQuery to all peers.
     pub(super) fn query_all(&mut self) {
         let query = Header { ballot: self.accepted.ballot(), ..self.header(self.accepted.decree()) };
         self.send_all(Message::StatusQuery(query));
@@ -36,7 +36,8 @@ impl LegacyModel {
         self.action_at = None;
     }
 
-    /// ELECT? [PROTO-62] [PROTO-121]; goes on in [`may_lead`](Self::may_lead) when the application is asked.
+    /// ELECT? [PROTO-62] [PROTO-121]. If it asks the application, it continues in
+    /// [`may_lead`](Self::may_lead).
     pub(super) fn maybe_elect(&mut self) {
         let due = self.election_at.is_some_and(|at| self.now >= at);
         if due || self.promised.member == self.settings.member || self.force {
@@ -109,13 +110,14 @@ impl LegacyModel {
         let Some(freshest) = self.freshest.take() else {
             return self.dies("a candidate has a freshest vote");
         };
-        // With the cookies of the time when it was proposed here, also after they were aborted [HARD-331] [HARD-557].
+        // Reuse the cookies from when this replica proposed the vote, even if they were aborted
+        // [HARD-331] [HARD-557].
         let cookies = self.cookies.take().filter(|cookies| cookies.at == freshest.position());
         let (tokens, change) = cookies.map_or((Vec::new(), None), |cookies| {
             let tokens = cookies.tokens.into_iter().map(RequestToken).collect();
             (tokens, cookies.change.map(ChangeToken))
         });
-        // Re-encoded in the own version, whatever it had [HARD-314].
+        // Re-encode the vote in this replica's version, whatever version it had [HARD-314].
         self.propose(Proposal {
             version: self.version,
             content: VoteContent {
@@ -139,7 +141,7 @@ impl LegacyModel {
         self.answered.clear();
         self.proposed_at = self.now;
         if self.relinquishing {
-            // Its cookies leak [HARD-318].
+            // The proposal is dropped, and its cookies leak [HARD-318].
             return;
         }
         let decree = self.accepted.decree();
@@ -242,7 +244,7 @@ impl LegacyModel {
             self.settings.new_leader_grace_period
         };
         let earliest = self.now + grace;
-        // Infinity stays infinity.
+        // An unset election timer stays unset.
         self.election_at = self.election_at.map(|at| at.max(earliest));
     }
 
@@ -278,7 +280,7 @@ impl LegacyModel {
         else {
             return self.dies("a Decision cannot be encoded [HARD-302]");
         };
-        // Sent before the own record is written [PROTO-27 O6].
+        // The Decision is sent before it is logged locally [PROTO-27 O6].
         self.send_all(Message::ReconfigurationDecision(header));
         self.log_decision(header);
     }
@@ -326,8 +328,9 @@ impl LegacyModel {
         }
     }
 
-    /// A := the unlogged empty vote at the first decree of the configuration. After a change its configuration number is
-    /// 0 and its checksum is not computed [WIRE-92]; at bootstrap the checkpoint needs the checksum.
+    /// Sets A to the unlogged empty vote at the configuration's first decree. After a
+    /// reconfiguration the vote has configuration number 0 and no checksum [WIRE-92]. At bootstrap
+    /// it has a checksum, which the checkpoint needs.
     pub(super) fn set_placeholder(&mut self, configuration: u32) -> bool {
         let header = Header { configuration, ..self.header(self.configuration.initial_decree) };
         let vote = Vote::new(header, &VoteContent::default()).ok();
@@ -375,7 +378,7 @@ impl LegacyModel {
         self.note_defunct(number);
     }
 
-    /// NotAccepted(A.d, P).
+    /// Sends NotAccepted(A.d, P).
     pub(super) fn refuse(&mut self, from: rsl_core::engine::Origin, payload: u64) {
         let Position { decree, ballot } = self.at_promise();
         let header = Header { ballot, payload, ..self.header(decree) };

@@ -1,4 +1,4 @@
-//! Sections 5 and 6: what the network thread does with a message, dispatch and verification.
+//! Sections 5 and 6: receiving messages on the network thread, then dispatching and verifying them.
 
 use std::net::SocketAddrV4;
 
@@ -54,7 +54,7 @@ impl LegacyModel {
         }
     }
 
-    /// The network thread [PROTO-35] [PROTO-48..51].
+    /// Handles a message as legacy's network thread does [PROTO-35] [PROTO-48..51].
     fn receive(&mut self, from: Origin, message: Message) {
         let answers = matches!(
             message,
@@ -101,7 +101,7 @@ impl LegacyModel {
         let header = *message.header();
         match message {
             Message::Bootstrap(message) => {
-                // The result of a message is discarded [PROTO-160].
+                // For a Bootstrap message, legacy discards the result [PROTO-160].
                 let _ = self.stage(&message.members);
                 return;
             }
@@ -161,7 +161,8 @@ impl LegacyModel {
         true
     }
 
-    /// A header of a message of this replica: own version, configuration and no ballot.
+    /// A header for an outgoing message, with this replica's version and configuration and an empty
+    /// ballot.
     pub(super) fn header(&self, decree: Decree) -> Header {
         Header::new(
             self.version,
@@ -181,7 +182,7 @@ impl LegacyModel {
         self.send(Destination::Connection(from.connection), message);
     }
 
-    /// Everything is sent behind the appends before it: legacy writes synchronously.
+    /// Sends a message once all earlier appends are durable, because legacy writes synchronously.
     pub(super) fn send(&mut self, to: Destination, message: Message) {
         let after = (self.durable < self.appended).then_some(self.appended);
         self.emit(Effect::Send { to, message, after });

@@ -1,8 +1,8 @@
-//! Restart from a directory as legacy does it: storage.md sections 3 and 5, transfer.md section 6, without what HARD
-//! clauses ask for beyond.
+//! Restores a directory as legacy does (storage.md sections 3 and 5, transfer.md section 6),
+//! without the improvements that the HARD clauses require.
 //!
-//! Shared with the product are codecs, the reader of checkpoint files, the scanner that finds the records of a log
-//! [STOR-29], and the writers. Files of our own (`promise.dat`) mean nothing to it.
+//! It shares with the product the codecs, the checkpoint reader, the log scanner [STOR-29] and the
+//! writers. It ignores the files that only this library writes, such as `promise.dat`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use rsl_core::wire::{Header, Vote, VoteContent};
 /// Why legacy does not start.
 #[derive(Debug)]
 pub enum NoStart {
-    /// Its start fails, and the application hears of it.
+    /// The start fails with an error that the application receives.
     Failed(RestoreError),
-    /// An assertion fails: the process is gone. The text names the clause.
+    /// A failed assertion kills the process. The message names the clause.
     Died(String),
 }
 
@@ -36,7 +36,7 @@ impl From<RestoreError> for NoStart {
 /// Restores a replica as legacy does [STOR-59].
 ///
 /// # Errors
-/// When legacy fails its start, or dies.
+/// When legacy would fail to start, or crash.
 pub fn restore(
     directory: &Directory,
     settings: &RestoreSettings,
@@ -54,17 +54,17 @@ struct Restart<'a> {
     settings: &'a RestoreSettings,
     target: &'a mut dyn RestoreTarget,
     entries: Vec<DirEntry>,
-    /// `CPS` and `LOGS`, ascending.
+    /// `CPS` and `LOGS` in storage.md: the decrees of the checkpoints and logs, ascending.
     checkpoints: Vec<Decree>,
     logs: Vec<Decree>,
-    /// `conf` and `paxosConf`.
+    /// `conf` and `paxosConf`: the configurations of the executed state and of consensus.
     state: Configuration,
     voting: Configuration,
-    /// `acc`, `M`, `exec`.
+    /// `acc`, `M` and `exec`: the accepted vote, the promised ballot and the last executed decree.
     accepted: Vote,
     promised: Ballot,
     executed: Decree,
-    /// `cpVote`, and the newest checkpoint.
+    /// `cpVote`: the next vote in the newest checkpoint's header.
     next_vote: Option<Vote>,
     checkpoint: Option<CheckpointInfo>,
     indexed: Vec<IndexedLog>,
@@ -116,7 +116,7 @@ impl<'a> Restart<'a> {
             indexed: Vec::new(),
             saving_refused: false,
         };
-        // Only matters for a checkpoint that is saved on the way.
+        // Doing this early matters only for a checkpoint that is saved during the replay.
         restart.take_initial_members();
         Ok(restart)
     }
@@ -125,7 +125,7 @@ impl<'a> Restart<'a> {
         self.directory.file(name)
     }
 
-    /// The newest checkpoint that loads; without one, nothing [STOR-61] [STOR-62].
+    /// Loads the newest usable checkpoint, or the empty state if there is none [STOR-61] [STOR-62].
     fn load_checkpoint(&mut self) -> Result<(), NoStart> {
         for decree in self.checkpoints.clone().into_iter().rev() {
             let next = decree.next();
@@ -133,7 +133,7 @@ impl<'a> Restart<'a> {
                 return Err(failed(self.directory.path(), RestoreReason::MissingLog(next)));
             }
             let path = self.path(FileName::Checkpoint(decree));
-            // What the file says its decree is, is not compared [HARD-48].
+            // Legacy does not compare the decree in the header with the file name [HARD-48].
             let Ok(mut reader) = CheckpointReader::open(&**self.directory.disk(), &path) else { continue };
             let has_state = reader.header().state_saved;
             if !self.target.load(has_state.then_some(&mut reader)) {
@@ -184,7 +184,8 @@ impl<'a> Restart<'a> {
                     if let Tail::PartialPage { .. } = end.tail {
                         return Err(failed(&path, RestoreReason::PartialPage));
                     }
-                    // What is behind the last record stays there [HARD-32] [HARD-367].
+                    // Legacy does not truncate the bytes after the last record [HARD-32]
+                    // [HARD-367].
                     indexed.end = end.offset;
                     break;
                 }
@@ -209,7 +210,7 @@ impl<'a> Restart<'a> {
             let one_higher = matches!(record, Record::Prepare(_))
                 && decree == self.executed
                 && self.promised.id.checked_add(1) == Some(ballot.id);
-            // HARD-368, HARD-369: skipped, whatever it promises.
+            // The record is skipped, and any promise in it is lost (HARD-368, HARD-369).
             if self.promised == Ballot::EMPTY || self.promised >= ballot || one_higher {
                 return Ok(());
             }
@@ -255,7 +256,7 @@ impl<'a> Restart<'a> {
         Ok(())
     }
 
-    /// Executes `acc`; true when the application asks for a checkpoint.
+    /// Executes `acc`. Returns whether the application requests a checkpoint.
     fn execute(&mut self) -> Result<bool, NoStart> {
         let decree = self.accepted.decree();
         if decree == self.executed {
@@ -309,12 +310,12 @@ impl<'a> Restart<'a> {
         }
     }
 
-    /// The log to go on with.
+    /// Opens the log that the replica continues to write.
     fn open_log(&mut self) -> Result<LogWriter, NoStart> {
         let ahead = self.next_vote.take().filter(|vote| vote.decree() > self.accepted.decree());
         if let Some(vote) = &ahead {
             self.indexed.clear();
-            // Written from its beginning, whatever is in it [HARD-371].
+            // Legacy writes this log from offset 0, over any existing contents [HARD-371].
             self.open(vote.decree())?;
             self.accepted = vote.clone();
         } else if self.indexed.is_empty() {

@@ -1,4 +1,4 @@
-//! A core driven by hand, for tables that compare model and engine; the model's first steps.
+//! A single-replica fixture for comparing the model with the engine, and the model's basic tests.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
@@ -60,14 +60,15 @@ pub(super) fn settings() -> Settings {
     }
 }
 
-/// A core as member 1, driven by hand; the disk writes at once and decrees are executed at once.
+/// A core that runs as member 1, with inputs supplied by the test. Log writes and execution
+/// complete immediately.
 pub(super) struct TestReplica<C> {
     pub(super) core: C,
     pub(super) now: Instant,
     members: u8,
     /// Messages sent.
     pub(super) said: Vec<Message>,
-    /// Requests that were executed, and those that were aborted.
+    /// The tokens of the executed (`executed`) and the aborted (`aborted`) requests.
     pub(super) executed: Vec<u64>,
     pub(super) aborted: Vec<u64>,
     pub(super) stopped: Option<StopReason>,
@@ -99,7 +100,8 @@ impl<C: Consensus> TestReplica<C> {
             aborted: Vec::new(),
             stopped: None,
         };
-        // These tests play the peers themselves, and answer no inquiry.
+        // The tests act as the peers and do not answer the inquiry of a new directory, so vouch for
+        // it.
         replica.core.vouch();
         replica.give(Vec::new());
         (0..5).for_each(|_| replica.wait(Duration::from_millis(100)));
@@ -160,7 +162,7 @@ impl<C: Consensus> TestReplica<C> {
         self.give(Vec::new());
     }
 
-    /// Lets time pass in steps of 100 ms.
+    /// Advances time in steps of 100 ms.
     pub(super) fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds * 10 {
             self.wait(Duration::from_millis(100));
@@ -175,7 +177,7 @@ impl<C: Consensus> TestReplica<C> {
         })
     }
 
-    /// Member 2 says that it is at the same place.
+    /// Delivers a status from member 2, with the same accepted position as this replica.
     pub(super) fn peer_is_level(&mut self, max_ballot: Ballot) {
         let accepted = self.core.status().accepted;
         let header = header(2, accepted.decree.0, accepted.ballot);
@@ -190,7 +192,7 @@ impl<C: Consensus> TestReplica<C> {
         self.hear(2, Message::StatusResponse(status));
     }
 
-    /// Member 2 promises what was asked last.
+    /// Delivers member 2's promise for the last Prepare.
     pub(super) fn peer_promises(&mut self) {
         let ballot = self.candidacy().unwrap();
         let accepted = self.core.status().accepted;
@@ -199,14 +201,14 @@ impl<C: Consensus> TestReplica<C> {
         self.hear(2, Message::PrepareAccepted(PrepareAccepted { header, vote }));
     }
 
-    /// Member 2 accepts what was proposed last.
+    /// Delivers member 2's acceptance of the last vote.
     pub(super) fn peer_accepts(&mut self) {
         let status = self.core.status();
         let header = header(2, status.accepted.decree.0, status.promised);
         self.hear(2, Message::VoteAccepted(header));
     }
 
-    /// Primary of decree 0 among these.
+    /// A replica that has been elected primary at decree 0, in a set of `members`.
     pub(super) fn elected(members: u8) -> TestReplica<C> {
         let mut replica = TestReplica::<C>::of(members);
         if members > 1 {
@@ -220,7 +222,7 @@ impl<C: Consensus> TestReplica<C> {
         replica
     }
 
-    /// Stands for election again and asks for promises.
+    /// Starts another election and runs it until the Prepare is sent.
     pub(super) fn stand_again(&mut self) {
         self.command(Command::AttemptPromotion);
         self.wait(Duration::from_millis(10));
@@ -254,7 +256,7 @@ pub(super) fn empty_vote(from: u8, decree: u64, ballot: Ballot) -> Vote {
     Vote::new(header(from, decree, ballot), &VoteContent::default()).unwrap()
 }
 
-/// [PROTO-116] [PROTO-128]: a round, an election, promotion after the re-proposal.
+/// A status round, an election, and promotion after the re-proposal [PROTO-116] [PROTO-128].
 #[test]
 fn one_answer_each_elects_in_three() {
     let replica = TestReplica::<LegacyModel>::elected(3);
@@ -262,8 +264,8 @@ fn one_answer_each_elects_in_three() {
     assert_eq!(replica.core.status().accepted.decree, Decree(0));
 }
 
-/// [PROTO-97] [PROTO-168]: a call that comes with the end of the process gets its answer (found by the simulator, mixed
-/// 1646: the model left it without one).
+/// A call that arrives together with the stop still gets its answer [PROTO-97] [PROTO-168]. The
+/// simulator found that the model left it unanswered (mixed 1646).
 #[test]
 fn calls_are_answered_to_the_end() {
     let mut replica = TestReplica::<LegacyModel>::elected(3);
@@ -272,8 +274,8 @@ fn calls_are_answered_to_the_end() {
     assert_eq!((replica.stopped, replica.aborted), (Some(StopReason::Unloaded), vec![7, 8]));
 }
 
-/// [PROTO-168]: the end waits for the write under way; what that holds up is not forgotten (found by the simulator, mixed
-/// 158: an abort was).
+/// A stop waits for the write in progress, and the effects held back by that write are not lost
+/// [PROTO-168]. The simulator found a lost abort (mixed 158).
 #[test]
 fn the_end_waits_for_the_write() {
     let mut replica = TestReplica::<LegacyModel>::elected(3);

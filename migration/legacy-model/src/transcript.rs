@@ -18,7 +18,7 @@ pub(super) struct Transcript {
 struct Line {
     time: Duration,
     from: u8,
-    /// Empty if it is no message.
+    /// The recipients. Empty if the line is not a message.
     to: Vec<u8>,
     what: String,
 }
@@ -28,12 +28,12 @@ impl Transcript {
         Transcript { since: now, lines: Vec::new() }
     }
 
-    /// What a member does.
+    /// Records an action of a member.
     pub(super) fn add(&mut self, now: Instant, member: u8, what: String) {
         self.lines.push(Line { time: now.since(self.since), from: member, to: Vec::new(), what });
     }
 
-    /// A message. The same one to several members takes one line.
+    /// Records a message. Copies sent to several members share one line.
     pub(super) fn add_message(&mut self, now: Instant, from: u8, to: u8, what: String) {
         let time = now.since(self.since);
         let same = |line: &&mut Line| line.time == time && line.from == from && line.what == what;
@@ -55,7 +55,8 @@ impl Transcript {
     }
 }
 
-/// A message: its name, decree and ballot, and what else matters to its receiver.
+/// Describes a message: its name, decree and ballot, and the other fields that matter to its
+/// receiver.
 pub(super) fn describe(message: &Message) -> String {
     let name = format!("{:?}", message.id());
     let header = message.header();
@@ -72,7 +73,7 @@ pub(super) fn describe(message: &Message) -> String {
             let roles = [Role::Inactive, Role::Primary, Role::Secondary, Role::Preparing, Role::Initializing];
             let role = roles.into_iter().find(|role| *role as u32 == status.state).unwrap();
             let mut text = format!("{name} {}, is {role:?}", header.position());
-            // Before the first vote this is the time since the start of the system.
+            // Omit the age before the first vote, when it is only the system's uptime.
             if header.ballot != Ballot::EMPTY {
                 write!(text, ", vote received {} ms ago", status.last_received_ago).unwrap();
             }

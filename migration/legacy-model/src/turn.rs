@@ -6,14 +6,14 @@ use super::{Asked, LegacyModel, POLL};
 use rsl_core::engine::{AbortReason, Answer, Apply, Effect, QuestionId, Role, StopReason};
 use rsl_core::types::Instant;
 
-/// Where the turn in progress is [PROTO-53].
+/// The current step of the turn in progress [PROTO-53].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// No turn is in progress.
     Idle,
     Bootstrap,
     Votes,
-    /// So many messages of MQ are left for this turn.
+    /// The number of messages in MQ left for this turn.
     Messages(usize),
     Roles,
     Timers,
@@ -74,7 +74,8 @@ impl LegacyModel {
         }
     }
 
-    /// Within a turn appends need not be waited for: all that depends on them is held back.
+    /// Whether the turn must pause. Appends do not pause it, because the effects that depend on
+    /// them are held back.
     fn must_stop(&self) -> bool {
         self.stopped || self.deadlocked || self.persisting || self.asked.is_some() || self.transfer.is_some()
     }
@@ -103,7 +104,8 @@ impl LegacyModel {
             }
             if !self.is_primary {
                 self.is_primary = true;
-                // The recovery decree A.d is ahead of the notification in the queue [PROTO-130].
+                // The recovery decree A.d is queued for execution before these notifications
+                // [PROTO-130].
                 self.emit(Effect::Apply(Apply::Status { is_primary: true }));
                 self.emit(Effect::Apply(Apply::PrimaryRecovered));
             }
@@ -135,7 +137,7 @@ impl LegacyModel {
     pub(super) fn shut_down(&mut self, reason: StopReason) {
         self.shutting_down = true;
         if self.transitioning && self.executed < self.passed {
-            // Shutdown waits for execution, execution for promotion [HARD-329].
+            // Shutdown waits for execution, and execution waits for promotion [HARD-329].
             self.deadlocked = true;
             return;
         }
@@ -176,8 +178,8 @@ impl LegacyModel {
         }
     }
 
-    /// When a turn finds something to do that no input announces. Legacy takes a turn every 10 ms; those in between do
-    /// nothing.
+    /// The next time at which a turn has work to do without any input. Legacy runs a turn every 10
+    /// ms, but those before this time do nothing.
     pub(super) fn next_timer(&self) -> Option<Instant> {
         let unsaid = self.role == Role::Primary && self.outstanding.is_none() && !self.queue.is_empty();
         if self.wake || unsaid || self.step != Step::Idle || self.staged.is_some() {
@@ -193,7 +195,7 @@ impl LegacyModel {
         let joins = (self.configuration.number > self.defunct.saturating_add(1))
             .then(|| self.joins_sent_at.map_or(self.now, |at| at + self.settings.join_messages_interval));
         let bootstrap = self.bootstrap.as_ref().map(|call| call.next.min(call.deadline));
-        // These have to be passed, not only reached.
+        // These timers fire only after their deadline, not at it.
         let passed = |at: Option<Instant>| at.map(|at| at + Duration::from_micros(1));
         let timers = [election, passed(self.action_at), passed(self.query_at), heartbeat, joins, bootstrap];
         timers.into_iter().flatten().min()

@@ -19,7 +19,7 @@ impl LegacyModel {
         }
     }
 
-    /// The rest of the batch, until something has to be waited for.
+    /// Processes the rest of the batch, until it is empty or the turn has to wait.
     pub(super) fn votes(&mut self) {
         while let Some(cached) = self.batch.pop_front() {
             self.vote(cached);
@@ -98,7 +98,7 @@ impl LegacyModel {
     }
 }
 
-/// d + 1 < A.d
+/// Whether `decree` is more than one below the accepted decree: d + 1 < A.d.
 pub(super) fn is_far_below(decree: Decree, accepted: Decree) -> bool {
     decree.next() < accepted
 }

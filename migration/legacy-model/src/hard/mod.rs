@@ -1,4 +1,4 @@
-//! What HARD clauses say of legacy and what they ask for: each is shown by the model and not by the engine.
+//! Tests that each legacy fault named by a HARD clause occurs in the model and not in the engine.
 
 mod restart;
 mod running;

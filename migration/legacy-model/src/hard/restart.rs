@@ -1,4 +1,4 @@
-//! Clauses about restart: one directory in memory, restored by legacy's rules and by ours.
+//! HARD clauses about restart: each in-memory directory is restored by legacy's rules and by ours.
 
 use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use rsl_core::wire::{Header, Prepare, Vote, VoteContent};
 const ROOT: &str = "/data";
 const V4: ProtocolVersion = ProtocolVersion::V4;
 
-/// How a start ended.
+/// The outcome of a start.
 enum Outcome {
     Up(Box<Restored>),
     Failed(String),
@@ -27,10 +27,11 @@ enum Outcome {
 }
 
 type Start = fn(&MemDisk) -> Outcome;
-/// Clauses, and whether their fault shows with a way to start.
+/// The clause ids, and a test that returns whether their fault occurs with the given start
+/// function.
 type Case = (&'static str, fn(Start) -> bool);
 
-/// Loads anything, executes anything.
+/// An application that accepts every checkpoint and request.
 struct App;
 
 impl RestoreTarget for App {
@@ -144,7 +145,7 @@ fn empty() -> MemDisk {
     MemDisk::with_directory(Path::new(ROOT))
 }
 
-/// A torn record, shorter ones over its beginning: the rest of it fails the next start.
+/// A shorter record overwrites the start of a torn one. The leftover bytes fail the next start.
 fn stale_bytes_fail_the_start(start: Start) -> bool {
     let disk = empty();
     put(&disk, "0.log", &votes(0..=3));
@@ -160,7 +161,7 @@ fn stale_bytes_fail_the_start(start: Start) -> bool {
     matches!(start(&disk), Outcome::Failed(_))
 }
 
-/// A piece of a page at the end fails the start.
+/// A partial page at the end of the log fails the start.
 fn partial_page_fails_the_start(start: Start) -> bool {
     let disk = empty();
     put(&disk, "0.log", &votes(0..=3));
@@ -170,7 +171,7 @@ fn partial_page_fails_the_start(start: Start) -> bool {
     matches!(start(&disk), Outcome::Failed(_))
 }
 
-/// Promise and vote of decree 0 are forgotten.
+/// The promise and the vote of decree 0 are forgotten.
 fn decree_zero_is_forgotten(start: Start) -> bool {
     let disk = empty();
     put(&disk, "0.log", &[prepare(0, 2), vote(0, 2)]);
@@ -178,7 +179,7 @@ fn decree_zero_is_forgotten(start: Start) -> bool {
     restored.promised == Ballot::EMPTY && restored.accepted.position() == Position::default()
 }
 
-/// A promise with a bootstrap checkpoint is gone after the second restart.
+/// A promise made after a bootstrap checkpoint is lost at the second restart.
 fn promise_behind_a_bootstrap_is_lost(start: Start) -> bool {
     let disk = empty();
     let next = Vote::new(header(V4, 1, Ballot::EMPTY), &VoteContent::default()).unwrap();
@@ -188,7 +189,7 @@ fn promise_behind_a_bootstrap_is_lost(start: Start) -> bool {
     up(start(&disk)).recovered.promised != ballot(3)
 }
 
-/// A checkpoint whose file name lies kills the process.
+/// A checkpoint whose file name has the wrong decree kills the process.
 fn misnamed_checkpoint_is_fatal(start: Start) -> bool {
     let disk = empty();
     put(&disk, "0.log", &votes(0..=4));
@@ -198,7 +199,7 @@ fn misnamed_checkpoint_is_fatal(start: Start) -> bool {
     matches!(start(&disk), Outcome::Died(_))
 }
 
-/// A name without a number fails the start.
+/// A file name without a number fails the start.
 fn foreign_name_fails_the_start(start: Start) -> bool {
     let disk = empty();
     put(&disk, "0.log", &votes(0..=3));
@@ -240,7 +241,7 @@ fn covered_gap_is_fatal(start: Start) -> bool {
     matches!(start(&disk), Outcome::Died(_))
 }
 
-/// A Decision without its vote kills the process, where a failed start is asked for.
+/// A Decision without its vote kills the process, whereas the clauses require a failed start.
 fn lone_decision_is_fatal(start: Start) -> bool {
     let disk = empty();
     let records = [votes(0..=3), vec![Record::Decision(header(V4, 3, ballot(1)))]].concat();
@@ -252,8 +253,9 @@ fn lone_decision_is_fatal(start: Start) -> bool {
     }
 }
 
-/// [HARD-32] [HARD-33] [HARD-36] [HARD-39] [HARD-40] [HARD-41] [HARD-48] [HARD-57] [HARD-367] [HARD-368] [HARD-369]
-/// [HARD-370] [HARD-371] [HARD-374] [HARD-375] Legacy's restart, as the model has it, shows each fault; ours none.
+/// The model of legacy's restart has each fault, and our restart has none [HARD-32] [HARD-33]
+/// [HARD-36] [HARD-39] [HARD-40] [HARD-41] [HARD-48] [HARD-57] [HARD-367] [HARD-368] [HARD-369]
+/// [HARD-370] [HARD-371] [HARD-374] [HARD-375].
 #[test]
 fn each_fault_is_legacys_and_not_ours() {
     let cases: &[Case] = &[

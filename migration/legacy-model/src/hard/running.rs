@@ -1,4 +1,5 @@
-//! Clauses about messages, roles, requests and elections: one core, driven by hand.
+//! HARD clauses about messages, roles, requests and elections, tested by feeding inputs to one
+//! core.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use rsl_core::engine::{ChangeToken, Command, Consensus, Engine, Input, Role, Sto
 use rsl_core::types::{Ballot, Decree, MemberSet};
 use rsl_core::wire::{Message, Prepare, Vote, VoteContent};
 
-/// True when legacy's behaviour shows.
+/// A scenario. It returns whether legacy's fault occurred, and the replica.
 type Shows<C> = fn() -> (bool, TestReplica<C>);
 
 macro_rules! cases {
@@ -34,14 +35,14 @@ fn accepts<C>(replica: &TestReplica<C>) -> usize {
     replica.said.iter().filter(|message| matches!(message, Message::VoteAccepted(_))).count()
 }
 
-/// A stranger's vote with a huge decree hides all later ones.
+/// A non-member's vote with a huge decree hides all later votes.
 fn stranger_masks_votes<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::of(3);
     replica.hear(88, Message::Vote(empty_vote(8, 1 << 40, ballot(5, 3))));
     replica.hear(3, Message::Vote(empty_vote(3, 0, ballot(5, 3))));
     let mut status = header(2, 0, Ballot::EMPTY);
     status.ballot = Ballot::EMPTY;
-    // A peer that heard from a primary lately: no reason to stand for election.
+    // The peer heard from a primary recently, so the replica does not start an election.
     replica.hear(
         2,
         Message::StatusResponse(rsl_core::wire::StatusResponse {
@@ -57,7 +58,7 @@ fn stranger_masks_votes<C: Consensus>() -> (bool, TestReplica<C>) {
     (accepts(&replica) == 0, replica)
 }
 
-/// The highest ballot id leaves none to choose.
+/// After a promise with the maximum ballot id, the next election has no ballot left and crashes.
 fn absurd_ballot_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.hear(3, prepare(3, 0, u32::MAX));
@@ -65,7 +66,7 @@ fn absurd_ballot_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.crashed(), replica)
 }
 
-/// A primary gives up for a DefunctConfiguration of anybody.
+/// A primary steps down on a DefunctConfiguration from any sender.
 fn anybody_deposes<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     let mut notice = header(9, 0, Ballot::EMPTY);
@@ -74,14 +75,14 @@ fn anybody_deposes<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.core.role() == Role::Initializing, replica)
 }
 
-/// A Decision about a vote that changes nothing ends the process.
+/// A Decision for a vote that is not a reconfiguration crashes the process.
 fn false_decision_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.hear(3, Message::ReconfigurationDecision(header(3, 0, ballot(1, 1))));
     (replica.crashed(), replica)
 }
 
-/// A relinquishing primary dies of any vote.
+/// A relinquishing primary crashes when it receives any vote.
 fn vote_kills_relinquishing<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.command(Command::RelinquishPrimary);
@@ -90,7 +91,7 @@ fn vote_kills_relinquishing<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.crashed(), replica)
 }
 
-/// Outbid, it ignores Prepares for ever.
+/// A relinquishing primary that is deposed ignores Prepares forever.
 fn relinquishing_is_deaf<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.command(Command::RelinquishPrimary);
@@ -102,7 +103,7 @@ fn relinquishing_is_deaf<C: Consensus>() -> (bool, TestReplica<C>) {
     (!replica.said.iter().any(|message| matches!(message, Message::PrepareAccepted(_))), replica)
 }
 
-/// A sole member that relinquishes swallows the requests that follow.
+/// A sole member that relinquishes neither executes nor aborts later requests.
 fn sole_member_wedges<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(1);
     replica.command(Command::RelinquishPrimary);
@@ -112,7 +113,7 @@ fn sole_member_wedges<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.executed.is_empty() && replica.aborted.is_empty(), replica)
 }
 
-/// A request that joins the relinquish vote gets neither callback.
+/// A request batched into the relinquish vote is neither executed nor aborted.
 fn relinquish_loses_a_request<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     let commands = [Command::RelinquishPrimary, Command::Replicate(vec![request(1)])];
@@ -125,7 +126,7 @@ fn relinquish_loses_a_request<C: Consensus>() -> (bool, TestReplica<C>) {
     (!replica.executed.contains(&1) && !replica.aborted.contains(&1), replica)
 }
 
-/// A vote that finds no majority for 480 s ends the process.
+/// A vote without a majority for 480 s crashes the process.
 fn outstanding_too_long_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.replicate(1);
@@ -136,7 +137,7 @@ fn outstanding_too_long_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.crashed(), replica)
 }
 
-/// A candidate with a dead ballot does not take the hint of a peer that is behind.
+/// A candidate keeps a superseded ballot, because it ignores the refusal of a lagging peer.
 fn dead_ballot_is_kept<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.replicate(1);
@@ -151,7 +152,7 @@ fn dead_ballot_is_kept<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.candidacy() == Some(dead), replica)
 }
 
-/// The answer to an accepted vote is withheld for a vote that then fails verification.
+/// An accepted vote is not acknowledged if the next vote in the batch fails verification.
 fn answer_is_withheld<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.hear(3, Message::Vote(empty_vote(3, 0, ballot(2, 3))));
@@ -166,7 +167,7 @@ fn answer_is_withheld<C: Consensus>() -> (bool, TestReplica<C>) {
     (accepts(&replica) == 0, replica)
 }
 
-/// A shutdown while the previous primary's request is proposed anew ends in a crash.
+/// A shutdown while re-proposing the previous primary's request crashes the process.
 fn null_cookie_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     let requests = vec![Bytes::from_static(b"of another primary")];
@@ -180,7 +181,7 @@ fn null_cookie_is_fatal<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.crashed(), replica)
 }
 
-/// A request that was aborted is executed with its cookie.
+/// An aborted request is later executed with the same cookie.
 fn cookie_comes_twice<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     replica.replicate(1);
@@ -195,7 +196,7 @@ fn cookie_comes_twice<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.executed.contains(&1), replica)
 }
 
-/// A Decision with the ballot the vote had before it was proposed anew is ignored.
+/// A Decision is ignored if its vote has since been re-proposed under a higher ballot.
 fn older_decision_is_ignored<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     let members = MemberSet { nodes: (1..=2).map(node).collect(), cookie: Bytes::new() };
@@ -208,7 +209,7 @@ fn older_decision_is_ignored<C: Consensus>() -> (bool, TestReplica<C>) {
     (replica.core.status().configuration == 1, replica)
 }
 
-/// An empty log claims to hold everything.
+/// A replica with an empty log reports that it has every decree from 0.
 fn empty_log_claims_everything<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::of(3);
     replica.hear(2, Message::StatusQuery(header(2, 0, Ballot::EMPTY)));
@@ -219,12 +220,13 @@ fn empty_log_claims_everything<C: Consensus>() -> (bool, TestReplica<C>) {
     (answer.unwrap() == Decree::ZERO, replica)
 }
 
-/// A ReconfigurationDecision too late: the heartbeat thread proposes the next decree in the old configuration.
+/// The heartbeat thread proposes the next decree in the old configuration, before the
+/// ReconfigurationDecision takes effect.
 fn heartbeat_outruns_a_decision<C: Consensus>(mut replica: TestReplica<C>) -> bool {
     let members = Arc::new(MemberSet { nodes: (1..=2).map(node).collect(), cookie: Bytes::new() });
     replica.command(Command::ChangeConfiguration { members, token: ChangeToken(1) });
     replica.wait(Duration::from_millis(10));
-    // The vote takes longer than a heartbeat.
+    // The vote stays outstanding for longer than the heartbeat interval.
     replica.wait(Duration::from_millis(2500));
     replica.said.clear();
     replica.peer_accepts();
@@ -235,8 +237,9 @@ fn heartbeat_outruns_a_decision<C: Consensus>(mut replica: TestReplica<C>) -> bo
     replica.said.iter().any(old) && replica.core.status().configuration == 1
 }
 
-/// [HARD-304] [HARD-306] [HARD-307] [HARD-310] [HARD-316] [HARD-317] [HARD-318] [HARD-319] [HARD-323] [HARD-325]
-/// [HARD-327] [HARD-330] [HARD-331] [HARD-337] [HARD-372] [HARD-557] The model has each fault, the engine has none.
+/// The model has each fault, and the engine has none [HARD-304] [HARD-306] [HARD-307] [HARD-310]
+/// [HARD-316] [HARD-317] [HARD-318] [HARD-319] [HARD-323] [HARD-325] [HARD-327] [HARD-330]
+/// [HARD-331] [HARD-337] [HARD-372] [HARD-557].
 #[test]
 fn each_fault_is_the_models_and_not_the_engines() {
     let cases = cases! {
@@ -275,8 +278,9 @@ fn each_fault_is_the_models_and_not_the_engines() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// [HARD-344] With independent heartbeats the model splits the configurations; the engine, whose heartbeats are always
-/// its own, does not, and neither does the model without them.
+/// With independent heartbeats, the model's replicas end up in different configurations. The model
+/// without them does not have this fault. Nor does the engine, which always sends its heartbeats
+/// itself [HARD-344].
 #[test]
 fn a_heartbeat_gets_before_a_decision() {
     let independent = || {
