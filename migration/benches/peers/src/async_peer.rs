@@ -1,5 +1,5 @@
-//! `Replicated` of rsl-core: each client is a task that awaits its answers. Three processes; the clients are in that of the
-//! leader.
+//! Benchmarks `Replicated` of rsl-core in three processes. Each client is a task in the leader's
+//! process that awaits its answers.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -66,7 +66,7 @@ impl Caller for Client {
     }
 }
 
-/// A node without clients, until its standard input is closed.
+/// Runs a node without clients until its standard input is closed.
 pub fn run(id: u64, zeroed_log: bool, dir: &Path) -> Result<(), String> {
     let counter = runtime(1)?.block_on(start(id, zeroed_log, dir))?;
     io::stdin().read_to_end(&mut Vec::new()).map_err(|error| error.to_string())?;

@@ -1,4 +1,5 @@
-//! A closed-loop client in a thread of its own: a window of requests, latencies from submission to acknowledgement.
+//! A single-threaded client, closed-loop or open-loop, that measures latency from submission to
+//! acknowledgement.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -8,7 +9,7 @@ use hdrhistogram::Histogram;
 
 use crate::Load;
 
-/// Nothing is acknowledged for this long: the peer is stuck.
+/// The library counts as stuck if it acknowledges nothing for this long.
 pub const STUCK: Duration = Duration::from_secs(10);
 
 /// One measurement.
@@ -19,7 +20,7 @@ pub struct Sample {
     pub p99_us: u64,
 }
 
-/// Counts latencies.
+/// Records latencies in a histogram.
 pub struct Recorder {
     histogram: Histogram<u64>,
     begin: Instant,
@@ -36,7 +37,7 @@ impl Recorder {
         self.histogram.saturating_record(took.as_micros() as u64);
     }
 
-    /// The time ends now; the latencies were taken before.
+    /// Stops the clock, then records latencies that were collected earlier.
     pub fn finish_with(&mut self, took: impl Iterator<Item = Duration>) -> Sample {
         let elapsed = self.begin.elapsed().as_secs_f64();
         took.for_each(|took| self.record(took));
@@ -60,10 +61,11 @@ pub fn payload(number: u64, size: usize) -> Vec<u8> {
     bytes
 }
 
-/// The part of an open loop that is not measured: leaders are elected, and rsl begins to have several votes in flight.
+/// The unmeasured start of an open loop, during which leaders are elected and rsl starts
+/// pipelining.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// Submits requests when they are due, however many are not acknowledged.
+/// Submits each request when it is due, however many are still unacknowledged.
 fn open_loop(
     load: Load,
     rate: u32,
@@ -100,7 +102,8 @@ fn open_loop(
     Ok(recorder.finish())
 }
 
-/// Keeps the window full. `submit` sends a request; `acknowledged` says how many more are done, in order.
+/// Keeps the window of requests full. `submit` sends a request. `acknowledged` receives the number
+/// of further requests that have completed, in order.
 pub fn closed_loop(
     load: Load,
     mut submit: impl FnMut(Vec<u8>) -> Result<(), String>,

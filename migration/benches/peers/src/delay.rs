@@ -1,4 +1,4 @@
-//! A network between the nodes that delays everything.
+//! A proxy that adds a fixed delay to all traffic between the nodes.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -12,15 +12,16 @@ use rustix::io::retry_on_intr;
 /// The delay in each direction, for all connections of this process.
 pub static DELAY: OnceLock<Duration> = OnceLock::new();
 
-/// The delay, unless there is none.
+/// The delay, or `None` if it is unset or zero.
 pub fn delay() -> Option<Duration> {
     DELAY.get().copied().filter(|delay| !delay.is_zero())
 }
 
-/// The ports that this process forwards already.
+/// The ports that this process already forwards.
 static KNOWN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
 
-/// Forwards connections to the port `from`, or to any free one if it is 0, to the port `to`, until the process ends. Returns the port.
+/// Forwards connections from port `from` to port `to` until the process exits. If `from` is 0,
+/// picks a free port. Returns the listening port.
 pub fn forward(from: u16, to: u16, delay: Duration) -> io::Result<u16> {
     let mut known = KNOWN.lock().expect("nobody panics here");
     if known.contains(&from) {
@@ -31,13 +32,13 @@ pub fn forward(from: u16, to: u16, delay: Duration) -> io::Result<u16> {
     known.push(port);
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            // A server that is not there yet is tried again by the client.
+            // If the server is not up yet, the client retries.
             let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, to)) else { continue };
             let ends = [(client.try_clone(), server.try_clone()), (Ok(server), Ok(client))];
             for (from, to) in ends {
                 let (Ok(from), Ok(to)) = (from, to) else { continue };
                 std::thread::spawn(move || {
-                    // The nodes see an error as the end of their connection.
+                    // The nodes see an error as a closed connection.
                     let _ = pass_on(&from, &to, delay);
                     let _ = to.shutdown(Shutdown::Both);
                 });
@@ -47,7 +48,8 @@ pub fn forward(from: u16, to: u16, delay: Duration) -> io::Result<u16> {
     Ok(port)
 }
 
-/// Carries one direction of a connection. It is one thread, because every wake-up takes processor time from the nodes.
+/// Forwards one direction of a connection. It uses a single thread, because every wake-up takes CPU
+/// time from the nodes.
 fn pass_on(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) -> io::Result<()> {
     to.set_nodelay(true)?;
     let mut buffer = vec![0; 256 << 10];

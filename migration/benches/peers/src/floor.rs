@@ -1,4 +1,4 @@
-//! One round trip and one sync, without any protocol: what the machine itself makes of a load.
+//! The baseline: one round trip and one sync per request, without any consensus protocol.
 
 use std::error::Error;
 use std::sync::mpsc::Sender;

@@ -1,4 +1,5 @@
-//! Measures rsl and its peers on the same machine in the same run: rounds are interleaved, medians and ratios printed.
+//! Benchmarks rsl and other replication libraries on one machine in one run. Interleaves the
+//! rounds, and prints medians and ratios.
 //!
 //! | `--who` | clients | network | persists before it acknowledges |
 //! |---|---|---|---|
@@ -11,12 +12,14 @@
 //! | `openraft-memory`, 0.9 | tasks | calls between three tasks | nothing: its in-memory store |
 //! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
 //!
-//! Linearizable reads at the leader, which persist nothing. Each read in flight is a task that awaits the value.
+//! The following measure linearizable reads at the leader, which persist nothing. Each read in
+//! flight is a task that awaits the value.
 //!
 //! | `--who` | how the leader learns that its state is current |
 //! |---|---|
-//! | `rsl-async-reads` | `Replicated::read`: one round of messages for all reads that wait |
-//! | `raft-reads` | ReadIndex with `ReadOnlyOption::Safe`: one round for all reads that the node finds at once |
+//! | `rsl-async-reads` | `Replicated::read`: one round of messages for all waiting reads |
+//! | `raft-reads` | ReadIndex with `ReadOnlyOption::Safe`: one round for all reads received in a
+//! turn |
 //! | `openraft-memory-reads` | `ensure_linearizable`: one round for each read |
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
@@ -76,7 +79,7 @@ struct Args {
     dir: Option<PathBuf>,
 }
 
-/// A closed loop of one size, or an open one.
+/// The parameters of a closed-loop or open-loop load with one request size.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     inflight: usize,
@@ -138,7 +141,8 @@ fn main() -> ExitCode {
         );
     }
     let args = Args::parse();
-    // Linux lets every sleep end 50 us late, which would count as latency. The nodes inherit the setting; other systems have no such file.
+    // By default Linux extends each sleep by 50 us, which would count as latency. The nodes inherit
+    // this setting. Other systems have no such file.
     let _ = std::fs::write("/proc/self/timerslack_ns", "1");
     delay::DELAY.get_or_init(|| Duration::from_millis(args.delay_ms));
     match run(&args) {
@@ -187,7 +191,7 @@ impl Library {
         matches!(self, Library::RslAsyncReads | Library::RaftReads | Library::OpenraftMemoryReads)
     }
 
-    /// A node other than the first, until that one ends.
+    /// Runs a node other than the first, until the first one exits.
     fn join(self, id: u64, ports: &[u16], dir: &Path) -> Result<(), String> {
         match self {
             Library::Rsl => rsl_peer::run(id, Kind::Usual, dir),
@@ -198,7 +202,7 @@ impl Library {
         }
     }
 
-    /// A node on a mesh until it ends.
+    /// Runs a node on a mesh until it stops.
     fn run(self, mesh: Mesh, dir: &Path, acknowledged: Sender<usize>) -> Result<(), String> {
         let wal = Wal::create(&dir.join(format!("{self}-{}", mesh.id))).map_err(|error| error.to_string())?;
         let ran = match self {
@@ -210,7 +214,8 @@ impl Library {
         ran.map_err(|error| error.to_string())
     }
 
-    /// Three processes; the client is in that of the first node, which leads.
+    /// Measures with three processes. The client runs in the process of the first node, which is
+    /// the leader.
     fn measure(self, load: Load, dir: &Path) -> Result<Sample, String> {
         match self {
             Library::Rsl => return rsl_peer::measure(load, Kind::Usual, dir),
@@ -242,10 +247,10 @@ impl Library {
     }
 }
 
-/// Tasks that read at the node in this process.
+/// Measures read tasks against the node in this process.
 fn read(load: Load, node: &Submit) -> Result<Sample, String> {
     tasks::runtime(1)?.block_on(async {
-        // Answered when the node leads.
+        // This first read is answered once the node is the leader.
         let leads = tokio::time::timeout(STUCK, node.read()).await;
         leads.map_err(|_| "the first node does not lead")??;
         tasks::tasks(load, |_| node.clone()).await

@@ -1,5 +1,5 @@
-//! Three nodes in three processes, connected by TCP over loopback. A node is one thread that waits for its sockets and, in the
-//! first process, for its client: the same shape as a replica of rsl.
+//! Three nodes in three processes, connected by TCP over loopback. Like an rsl replica, each node
+//! is one thread that polls its sockets. The first node also polls its client.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -14,21 +14,21 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
 use tokio::sync::oneshot;
 
-/// Nodes of a set.
+/// The number of nodes in a set.
 pub const NODES: u64 = 3;
 const CLIENT: Token = Token(0);
-/// A process that does not come is given up.
+/// How long to wait for a node's process to connect.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a node hears.
+/// An input to a node.
 pub enum Input {
     Request(Vec<u8>),
-    /// A read, and who awaits the value.
+    /// A read, with the channel for its result.
     Read(oneshot::Sender<u64>),
     Message(Vec<u8>),
 }
 
-/// Submits what clients want of the node in their process.
+/// Submits client requests to the node in the same process.
 #[derive(Clone)]
 pub struct Submit {
     requests: Sender<Input>,
@@ -37,7 +37,7 @@ pub struct Submit {
 }
 
 impl Submit {
-    /// Wakes the node once for all requests that come before it looks.
+    /// Submits a request. All requests that arrive before the node next polls share one wake-up.
     pub fn send(&self, request: Vec<u8>) -> Result<(), String> {
         self.submit(Input::Request(request))
     }
@@ -58,7 +58,7 @@ impl Submit {
         if self.awake.swap(true, Ordering::SeqCst) { Ok(()) } else { self.waker.wake() }
     }
 
-    /// Ends the node when no client has a clone of this; the others end when it is gone.
+    /// Stops the node once no client holds a clone of this. The other nodes stop when it is gone.
     pub fn end(self) -> Result<(), String> {
         let Submit { requests, waker, .. } = self;
         drop(requests);
@@ -83,24 +83,24 @@ pub struct Mesh {
     awake: Arc<AtomicBool>,
 }
 
-/// The other processes. What still runs when this is dropped is ended.
+/// The other nodes' processes. Dropping this kills those that are still running.
 #[derive(Default)]
 pub struct Processes(Vec<Child>);
 
 impl Processes {
-    /// Starts node `id` of `library`; `ports` are those of the nodes before it.
+    /// Starts node `id` of `library`. `ports` are those of the nodes with lower ids.
     pub fn start(&mut self, library: &str, dir: &Path, id: u64, ports: &[u16]) -> io::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["node", "--library", library, "--id", &id.to_string(), "--dir"]).arg(dir);
         let delay = crate::delay::delay().unwrap_or_default();
         command.args(["--delay-ms", &delay.as_millis().to_string()]);
         command.args(ports.iter().map(u16::to_string));
-        // Closed when it is waited for.
+        // Waiting for the child closes its standard input.
         self.0.push(command.stdin(Stdio::piped()).spawn()?);
         Ok(())
     }
 
-    /// Waits until all have ended by themselves.
+    /// Waits until all processes have exited on their own.
     pub fn wait(mut self) -> Result<(), String> {
         for child in &mut self.0 {
             let status = child.wait().map_err(|error| error.to_string())?;
@@ -122,16 +122,17 @@ impl Drop for Processes {
 }
 
 impl Mesh {
-    /// Node 1, which starts the others.
+    /// Creates node 1 and starts the other nodes.
     pub fn found(library: &str, dir: &Path) -> io::Result<(Mesh, Submit, Processes)> {
         let mut processes = Processes::default();
         let (mesh, submit) = Mesh::connect(1, &[], |id, ports| processes.start(library, dir, id, ports))?;
         Ok((mesh, submit, processes))
     }
 
-    /// A later node: connects to `ports`, those of the nodes before it, and waits for the nodes after it.
+    /// Creates a later node. It connects to the earlier nodes at `ports`, and waits for the later
+    /// ones to connect.
     pub fn join(id: u64, ports: &[u16]) -> io::Result<Mesh> {
-        // Nobody submits here.
+        // Only node 1 has a client.
         Mesh::connect(id, ports, |_, _| Ok(())).map(|(mesh, _)| mesh)
     }
 
@@ -178,7 +179,8 @@ impl Mesh {
         Ok((Mesh { id, poll, events: Events::with_capacity(16), links, requests, awake }, submit))
     }
 
-    /// Sends what was said, then waits up to `patience` for something to hear. False: the end.
+    /// Flushes queued messages, then waits up to `patience` for input. Returns false when the node
+    /// should stop.
     pub fn wait(&mut self, patience: Duration, heard: &mut Vec<Input>) -> io::Result<bool> {
         self.flush()?;
         match self.poll.poll(&mut self.events, Some(patience)) {
@@ -203,7 +205,7 @@ impl Mesh {
         Ok(true)
     }
 
-    /// Takes a message into the next write to node `to`.
+    /// Queues a message for node `to`.
     pub fn say(&mut self, to: u64, message: &[u8]) {
         for link in self.links.iter_mut().filter(|link| link.peer == to) {
             link.output.extend_from_slice(&(message.len() as u32).to_le_bytes());
@@ -211,14 +213,14 @@ impl Mesh {
         }
     }
 
-    /// Writes what was said, as far as the sockets take it; the rest goes when they do.
+    /// Writes as much queued output as the sockets accept. The rest waits until they are writable.
     pub fn flush(&mut self) -> io::Result<()> {
         self.links.iter_mut().try_for_each(Link::write)
     }
 }
 
 impl Link {
-    /// False: the peer has ended.
+    /// Reads the available messages. Returns false if the peer has closed the connection.
     fn read(&mut self, heard: &mut Vec<Input>) -> io::Result<bool> {
         let open = match self.stream.read_to_end(&mut self.input) {
             Ok(_) => false,
@@ -244,7 +246,7 @@ impl Link {
             match self.stream.write(&self.output[written..]) {
                 Ok(bytes) => written += bytes,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // It has ended; reading says so.
+                // The peer has closed the connection. The next read reports that.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
                 {

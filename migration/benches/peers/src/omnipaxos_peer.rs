@@ -1,7 +1,7 @@
-//! omnipaxos 0.2, its memory storage behind a write-ahead log with fdatasync.
+//! omnipaxos 0.2, with its memory storage backed by a write-ahead log with fdatasync.
 //!
-//! Its own persistent storage is RocksDB with a sync per call; here all of a turn is synced once, before anything leaves,
-//! which is as safe and faster.
+//! Its own persistent storage is RocksDB with one sync per call. Here all writes of a turn share
+//! one sync before any message is sent, which is equally safe and faster.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -26,12 +26,12 @@ impl Entry for Request {
     type Snapshot = NoSnapshot;
 }
 
-/// One node, until the first one ends.
+/// Runs one node until the first node stops.
 pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(), Box<dyn Error>> {
     let wal = Rc::new(RefCell::new(wal));
     let storage = Durable { memory: MemoryStorage::default(), wal: Rc::clone(&wal) };
     let cluster = ClusterConfig { configuration_id: 1, nodes: (1..=NODES).collect(), flexible_quorum: None };
-    // Node 1 is to lead.
+    // Make node 1 the leader.
     let server = ServerConfig {
         pid: mesh.id,
         election_tick_timeout: 10,
@@ -60,7 +60,7 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
             paxos.tick();
         }
         paxos.take_outgoing_messages(&mut out);
-        // Nothing leaves, and nothing is acknowledged, before it is durable.
+        // Sync before sending or acknowledging anything.
         wal.borrow_mut().sync()?;
         for message in out.drain(..) {
             mesh.say(message.get_receiver(), &postcard::to_stdvec(&message)?);
@@ -76,7 +76,7 @@ pub fn run(mut mesh: Mesh, wal: Wal, acknowledged: &Sender<usize>) -> Result<(),
     Ok(())
 }
 
-/// The memory storage, with a record in the log for all that must survive.
+/// The memory storage, plus a log record for every change that must be durable.
 struct Durable {
     memory: MemoryStorage<Request>,
     wal: Rc<RefCell<Wal>>,
@@ -135,7 +135,7 @@ impl Storage<Request> for Durable {
     }
 
     fn set_decided_idx(&mut self, index: usize) -> StorageResult<()> {
-        // Found again from the other nodes; no reason for a sync.
+        // The decided index can be recovered from the other nodes, so it is not logged.
         self.memory.set_decided_idx(index)
     }
 

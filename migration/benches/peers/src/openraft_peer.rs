@@ -24,7 +24,7 @@ type Node = Raft<TypeConfig>;
 #[derive(Clone, Default)]
 struct Router(Arc<Mutex<BTreeMap<MemNodeId, Node>>>);
 
-/// The way to one node.
+/// A client connection to one node.
 struct Way {
     router: Router,
     to: MemNodeId,

@@ -16,7 +16,7 @@ use crate::tasks::Caller;
 use crate::wal::Wal;
 
 const TICK: Duration = Duration::from_millis(50);
-/// Entries kept in memory behind the applied one.
+/// The number of applied entries kept in memory.
 const KEPT: u64 = 20_000;
 
 struct Node {
@@ -25,11 +25,11 @@ struct Node {
     mesh: Mesh,
     acknowledged: Sender<usize>,
     applied: u64,
-    /// Reads that have come since the last round of heartbeats.
+    /// The reads that have arrived since the last round of heartbeats.
     readers: Readers,
     /// The reads that wait for each round, oldest first.
     rounds: VecDeque<Readers>,
-    /// How many rounds were begun. Each one needs a context of its own.
+    /// The number of rounds started. It gives each round a unique context.
     begun: u64,
 }
 
@@ -42,7 +42,7 @@ impl Caller for Submit {
     }
 }
 
-/// One node, until the first one ends.
+/// Runs one node until the first node stops.
 pub fn run(mesh: Mesh, wal: Wal, acknowledged: Sender<usize>) -> Result<(), Box<dyn Error>> {
     let config = Config {
         id: mesh.id,
@@ -69,10 +69,10 @@ impl Node {
         while self.mesh.wait(TICK, &mut heard)? {
             for input in heard.drain(..) {
                 match input {
-                    // Proposals to a node that does not lead yet are kept until it does.
+                    // Proposals are buffered until this node is the leader.
                     Input::Request(request) => early.push(request),
                     Input::Read(reader) => self.readers.push(reader),
-                    // A message of an older term is no error worth stopping for.
+                    // Ignore errors, such as a message from an older term.
                     Input::Message(message) => drop(self.raft.step(Message::parse_from_bytes(&message)?)),
                 }
             }
@@ -82,7 +82,7 @@ impl Node {
                 }
                 self.confirm_reads();
             } else {
-                // raft has forgotten them. Their callers get an error.
+                // raft has dropped these reads. Their callers get an error.
                 self.rounds.clear();
             }
             if ticked.elapsed() >= TICK {
@@ -94,7 +94,7 @@ impl Node {
         Ok(())
     }
 
-    /// Begins one round of heartbeats for all reads that have come since the last turn.
+    /// Starts one round of heartbeats for all reads that have arrived since the last turn.
     fn confirm_reads(&mut self) {
         // raft drops the reads of a leader that has committed nothing in its term.
         if self.readers.is_empty() || !self.raft.raft.commit_to_current_term() {
@@ -105,12 +105,13 @@ impl Node {
         self.rounds.push_back(std::mem::take(&mut self.readers));
     }
 
-    /// Answers the reads of the oldest rounds. What was committed when a round began is applied by now.
+    /// Answers the reads of the oldest rounds. Everything that was committed when a round started
+    /// has been applied by now.
     fn answer_reads(&mut self, confirmed: &[ReadState]) {
         for state in confirmed {
             assert!(state.index <= self.applied, "the index of a read is not applied");
             for reader in self.rounds.pop_front().into_iter().flatten() {
-                // The client may have ended.
+                // The client may have stopped.
                 let _ = reader.send(self.applied);
             }
         }
@@ -152,7 +153,7 @@ impl Node {
         Ok(())
     }
 
-    /// At once: the leader's entries are on their way while it writes its own log.
+    /// Sends immediately, so that the leader's entries are in flight while it writes its own log.
     fn send(&mut self, messages: Vec<Message>) -> Result<(), Box<dyn Error>> {
         for message in messages {
             self.mesh.say(message.to, &message.write_to_bytes()?);

@@ -11,8 +11,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// The lowest, median and highest value of the rounds. Each figure has its own median: in an open loop, the round with the
-    /// median throughput is an arbitrary one.
+    /// The lowest, median and highest value over the rounds. Each figure gets its own median,
+    /// because in an open loop the round with the median throughput is arbitrary.
     fn range(&self, figure: fn(&Sample) -> f64) -> [f64; 3] {
         let mut values: Vec<f64> = self.samples.iter().map(figure).collect();
         values.sort_by(f64::total_cmp);

@@ -20,10 +20,11 @@ use crate::delay::{delay, forward};
 use crate::mesh::{NODES, Processes};
 
 const PORT: u16 = 23_500;
-/// With a delay, the others reach a replica at its port in the member set, and it listens this much higher.
+/// With a delay, a proxy takes a replica's port in the member set, and the replica listens on that
+/// port plus this offset.
 const BEHIND: u16 = 100;
 
-/// What is special about the replicas.
+/// The variant of rsl to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Usual,
@@ -31,12 +32,12 @@ pub enum Kind {
     Pipelining,
     ZeroedLog,
 }
-/// A set that elects nobody is given up.
+/// How long to wait for a primary.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 struct Counter {
     leads: bool,
-    /// Requests of the decree under way that were submitted here.
+    /// The number of requests in the current decree that were submitted on this replica.
     own: AtomicUsize,
     acknowledged: Sender<usize>,
 }
@@ -54,7 +55,7 @@ impl StateMachine for Counter {
     fn after_execute(&self) {
         let own = self.own.swap(0, Ordering::Relaxed);
         if own > 0 {
-            // The client may have ended.
+            // The client may have stopped.
             let _ = self.acknowledged.send(own);
         }
     }
@@ -95,12 +96,12 @@ fn start(id: u64, kind: Kind, dir: &Path, acknowledged: Sender<usize>) -> Result
         .accept_all_messages(true)
         .pipelining(kind == Kind::Pipelining)
         .zeroed_log(kind == Kind::ZeroedLog);
-    // Node 1 is to lead: the client is in its process.
+    // Only node 1 may become primary, because the client is in its process.
     let machine = Counter { leads: id == 1, own: AtomicUsize::new(0), acknowledged };
     Replica::start(setup, Arc::new(machine)).map_err(|error| error.to_string())
 }
 
-/// A node without a client, until its standard input is closed.
+/// Runs a node without a client until its standard input is closed.
 pub fn run(id: u64, kind: Kind, dir: &Path) -> Result<(), String> {
     let replica = start(id, kind, dir, channel().0)?;
     std::io::stdin().read_to_end(&mut Vec::new()).map_err(|error| error.to_string())?;
@@ -108,7 +109,8 @@ pub fn run(id: u64, kind: Kind, dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Three processes; the client is in that of the first node, which leads.
+/// Measures with three processes. The client runs in the process of the first node, which is the
+/// primary.
 pub fn measure(load: Load, kind: Kind, dir: &Path) -> Result<Sample, String> {
     let library = match kind {
         Kind::Usual => "rsl",

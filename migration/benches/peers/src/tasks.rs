@@ -1,4 +1,5 @@
-//! A closed loop of tasks: each one awaits its answer before it calls again, as the requests of a service do.
+//! A closed loop of tasks. Like a service's request handlers, each awaits its answer before it
+//! calls again.
 
 use std::future::Future;
 use std::hint::black_box;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::Load;
 use crate::client::{Recorder, STUCK, Sample};
 
-/// What a task calls.
+/// The operation that a task repeats.
 pub trait Caller: Send + 'static {
     /// Writes or reads, and returns the value of the answer. `number` counts the calls of this task.
     fn call(&mut self, number: u64) -> impl Future<Output = Result<u64, String>> + Send;
@@ -19,7 +20,8 @@ pub fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, String> {
     builder.worker_threads(threads).enable_all().build().map_err(|error| error.to_string())
 }
 
-/// Measures calls, one task for each call in flight. `caller` gets the number of the task.
+/// Measures calls with one task per call in flight. `caller` creates the caller for each task
+/// number.
 pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
     let mut recorder = Recorder::start()?;
     let end = Instant::now() + load.duration;
@@ -36,7 +38,7 @@ pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result
     Ok(recorder.finish_with(all.iter().flatten().map(|took| Duration::from_micros(u64::from(*took)))))
 }
 
-/// The latencies of one task in microseconds.
+/// Repeats the call until `end`, and returns the latencies in microseconds.
 async fn repeat(mut caller: impl Caller, end: Instant) -> Result<Vec<u32>, String> {
     let mut took: Vec<u32> = Vec::new();
     let mut start = Instant::now();

@@ -1,4 +1,4 @@
-//! A write-ahead log: records are gathered, then written and synced at once.
+//! A write-ahead log that buffers records, then writes and syncs them together.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -15,7 +15,7 @@ impl Wal {
         Ok(Wal { file: File::create_new(path)?, pending: Vec::new() })
     }
 
-    /// Takes a record into the next write: a kind, two numbers and bytes.
+    /// Buffers a record for the next sync: a kind, two numbers and a payload.
     pub fn record(&mut self, kind: u8, numbers: [u64; 2], bytes: &[u8]) {
         self.pending.push(kind);
         self.pending.extend_from_slice(&numbers[0].to_le_bytes());
