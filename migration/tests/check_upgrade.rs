@@ -1,4 +1,5 @@
-//! `rsl check-upgrade` as a process: sound directories, damaged ones, and what is none.
+//! Runs `rsl check-upgrade` on intact directories, damaged ones, and paths that are not a replica's
+//! directory.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -15,7 +16,7 @@ fn check(dir: &Path, more: &[&str]) -> (Option<i32>, Value) {
     (output.status.code(), value)
 }
 
-/// The contents of a directory, to see that nothing was written.
+/// The contents of a directory, for checking that nothing was written.
 fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
     let mut all: Vec<_> = std::fs::read_dir(dir)
         .unwrap()
@@ -27,7 +28,7 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
     all
 }
 
-/// [HARD-558] [HARD-559] [HARD-34] One directory that a replica left, as it is and then damaged.
+/// Checks a replica's directory first intact and then damaged [HARD-558] [HARD-559] [HARD-34].
 #[test]
 fn a_directory_is_judged_without_being_touched() {
     let place = tempfile::tempdir().unwrap();
@@ -49,7 +50,7 @@ fn a_directory_is_judged_without_being_touched() {
     assert!(small["dangers"].to_string().contains("HARD-559"), "{small}");
     assert_eq!(contents(&dir), before, "it wrote");
 
-    // The last record, complete, with a wrong checksum: it may have been acknowledged.
+    // Give the last, complete record a wrong checksum. It may have been acknowledged.
     let log = before.iter().rfind(|(name, _)| name.ends_with(".log")).unwrap();
     let mut bytes = log.1.clone();
     let last_page = bytes.len() - 512;
@@ -58,7 +59,7 @@ fn a_directory_is_judged_without_being_touched() {
     let (code, damaged) = check(&dir, &[]);
     assert_eq!((code, &damaged["ok"]), (Some(1), &false.into()), "{damaged}");
 
-    // All of it.
+    // Overwrite the whole log.
     std::fs::write(&log.0, vec![7; bytes.len()]).unwrap();
     let (code, lost) = check(&dir, &[]);
     assert_eq!((code, &lost["ok"]), (Some(1), &false.into()), "{lost}");

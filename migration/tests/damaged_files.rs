@@ -1,5 +1,5 @@
-//! A bit of each kind of file is wrong at the start of one member. With `--repair-damage` it comes back by itself: with the same
-//! state as the others, and with its vote.
+//! One member starts with a flipped bit in each kind of file in turn. With `--repair-damage` it
+//! recovers on its own, reaches the same state as the others, and votes again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The files of a kind, oldest first.
+/// The files with this extension, oldest first.
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
     let all = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -26,13 +26,13 @@ fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// What happens to the directory of the member.
+/// A name, and a function that damages the member's directory.
 type Damage = (&'static str, fn(&Path));
 
 const DAMAGES: [Damage; 6] = [
     ("the middle of the newest log", |dir| flip(files(dir, "log").last().unwrap(), |size| size / 2)),
     ("the last record", |dir| {
-        // The requests are longer than a page, and this page is full.
+        // The requests are longer than a page, so this offset is in a page full of data.
         flip(files(dir, "log").last().unwrap(), |size| size - 1500);
     }),
     ("a log is gone", |dir| fs::remove_file(files(dir, "log").last().unwrap()).unwrap()),
@@ -82,7 +82,7 @@ fn a_member_with_a_damaged_file_comes_back() {
     let cluster = Cluster::start(&template, settings, PATIENCE).unwrap();
     let mut set = Set { cluster, count: 0 };
     for (name, damage) in DAMAGES {
-        // More than a log file holds, so that there are checkpoints.
+        // Write more than one log file holds, so that there are checkpoints.
         set.serve(250, &[0, 1, 2]);
         let primary = set.cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
         let (damaged, other) = ((primary + 1) % 3, (primary + 2) % 3);
@@ -92,7 +92,7 @@ fn a_member_with_a_damaged_file_comes_back() {
         set.cluster.restart(damaged, PATIENCE).unwrap_or_else(|error| panic!("{name}: {error:#}"));
         set.serve(1, &[0, 1, 2]);
         println!("{name}: back after {} ms", since.elapsed().as_millis());
-        // It votes: the others are no majority without it.
+        // Check that it votes: with `other` down, a majority needs it.
         set.cluster.kill(other);
         set.serve(1, &[primary, damaged]);
         set.cluster.restart(other, PATIENCE).unwrap();

@@ -1,5 +1,6 @@
-//! One member of three starts from a directory in which one number is wrong. Whatever it makes of that, and whatever it tells the
-//! others: they serve on [HARD-391]. Our replica notices most of it; the old library, here its model, believes it and spreads it.
+//! One of three members starts from a directory with one corrupted number. Whatever it then does or
+//! sends, the others must keep serving [HARD-391]. Our replica detects most of this damage. The
+//! legacy library, here its model, trusts the number and spreads it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,9 +12,9 @@ use rsl_core::format::{CheckpointHeader, Promise};
 use rsl_core::types::{Ballot, Decree, Position};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long the others may need to serve without a pause again.
+/// How long the others may take to serve without interruption again.
 const LIMIT: Duration = Duration::from_secs(40);
-/// How long they have to serve then.
+/// How long they must then keep serving.
 const STEADY: Duration = Duration::from_millis(1_500);
 
 /// The newest checkpoint of a directory.
@@ -24,7 +25,7 @@ fn checkpoint(dir: &Path) -> PathBuf {
     checkpoints.max_by_key(number).expect("a checkpoint")
 }
 
-/// The checkpoint with a changed header; everything else stays.
+/// Returns the checkpoint with a modified header and an unchanged body.
 fn with_header(bytes: &[u8], change: impl FnOnce(&mut CheckpointHeader)) -> Vec<u8> {
     let mut header = CheckpointHeader::decode(&Bytes::copy_from_slice(bytes)).unwrap();
     let length = header.encode().unwrap().len();
@@ -45,7 +46,8 @@ fn with_promise(bytes: &[u8], id: impl FnOnce(u32) -> u32) -> Vec<u8> {
     with_header(bytes, |header| header.promised.id = id(header.promised.id))
 }
 
-/// A file, and its bytes from those that are there; none there are none.
+/// A file name, and a function from its current bytes to the damaged ones. A missing file counts as
+/// empty.
 type Damage = (&'static str, fn(&[u8]) -> Vec<u8>);
 
 const CHECKPOINT: &str = "";
@@ -69,7 +71,7 @@ fn promise(id: u32, missing: Option<Decree>) -> Vec<u8> {
     Promise { promised: ballot, relearn }.encode().into()
 }
 
-/// Serves a few requests, whoever leads.
+/// Whether the current primary executes a few requests.
 fn serves(cluster: &mut Cluster) -> bool {
     let Some(primary) = cluster.primary() else { return false };
     let answer =
@@ -88,7 +90,7 @@ fn one_damaged_number_stops_nobody() {
     let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
     let damaged = (primary + 1) % 3;
     let dir = cluster.host(damaged).settings().dir.clone();
-    // More than a log file holds: the secondaries save checkpoints.
+    // Write more than one log file holds, so that the secondaries save checkpoints.
     for _ in 0..3 {
         let answer = cluster.control(primary).unwrap().ask("replicate-random 60 20000 10", PATIENCE).unwrap();
         assert_eq!(answer["executed"], 60);
@@ -112,7 +114,7 @@ fn one_damaged_number_stops_nobody() {
         let path = if *file == CHECKPOINT { checkpoint(&dir) } else { dir.join(file) };
         let before = fs::read(&path).ok();
         fs::write(&path, change(before.as_deref().unwrap_or_default())).unwrap();
-        // It may refuse to start, too.
+        // Refusing to start is acceptable too.
         let started = cluster.restart(damaged, Duration::from_secs(5)).is_ok();
         let (deadline, mut since) = (Instant::now() + LIMIT, None);
         while since.is_none_or(|since: Instant| since.elapsed() < STEADY) {

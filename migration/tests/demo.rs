@@ -1,4 +1,4 @@
-//! `rsl demo` as a process: a set of our own, wrong arguments, hosts that do not work, Ctrl-C.
+//! Runs `rsl demo` with our replicas, with wrong arguments, with broken hosts, and with Ctrl-C.
 
 #![cfg(unix)]
 
@@ -16,7 +16,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// Versions that the golden data does not hold; the README's command runs version 6.
+/// Covers the versions that the golden data lacks. The README's command covers version 6.
 #[test]
 fn a_killed_primary_loses_nothing_at_versions_2_and_5() {
     for version in ["2", "5"] {
@@ -90,7 +90,7 @@ fn ctrl_c_ends_every_process() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // The events of a host name its process.
+    // A host's event log contains its process id.
     let pid_of = |id: &str| {
         let events = std::fs::read_to_string(kept.join(format!("logs/{id}.events.txt"))).ok()?;
         Some(events.split_once("pid=")?.1.lines().next()?.to_owned())

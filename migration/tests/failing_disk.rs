@@ -1,5 +1,5 @@
-//! Full disks and failing log writes, as processes: the replica stops loudly, the others go on, nothing acknowledged is
-//! lost.
+//! Process tests of full disks and failing log writes. The replica stops with an error, the others
+//! continue, and nothing acknowledged is lost.
 
 #![cfg(unix)]
 
@@ -41,7 +41,7 @@ impl Set {
                     members: members.clone(),
                     control_port: leases[3 + place].first(),
                     log_dir: dir.to_owned(),
-                    // One log file, so that it reaches the limit.
+                    // Keep everything in one log file, so that it reaches the size limit.
                     extra: ["--maxLogLenMB", "100"].map(str::to_owned).to_vec(),
                 };
                 Host::start(templates[place], settings).unwrap()
@@ -86,7 +86,7 @@ impl Set {
         }
     }
 
-    /// Submits a batch of requests that were never submitted before; true when all were acknowledged.
+    /// Submits a batch of new requests. Returns whether all were acknowledged.
     fn submit(&mut self, place: usize) -> bool {
         let seed = self.next_seed;
         self.next_seed += 2;
@@ -100,7 +100,7 @@ impl Set {
         all
     }
 
-    /// Waits until all hosts have executed the same, then reads one history from their logs.
+    /// Waits until all hosts have the same state, then merges their exec logs into one history.
     fn settled_history(&mut self) -> History {
         let deadline = Instant::now() + LONG;
         loop {
@@ -138,7 +138,7 @@ fn rsl() -> Template {
     Template::rsl_replica(Path::new(env!("CARGO_BIN_EXE_rsl")))
 }
 
-/// `rsl replica`, unable to make a file larger than this: the write fails, as on a full disk.
+/// `rsl replica` with a file size limit. Writes beyond it fail, as on a full disk.
 fn rsl_with_file_limit(kib: u32) -> Template {
     let shell = format!("trap \"\" XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", kib * 2);
     let text = format!(
@@ -149,7 +149,8 @@ fn rsl_with_file_limit(kib: u32) -> Template {
     Template::parse(&text).unwrap()
 }
 
-/// Loads the set until `failing` has stopped by itself; it must say why. Then the others must go on.
+/// Applies load until `failing` stops on its own. Checks that it says why, and that the others keep
+/// serving.
 fn fails_alone(set: &mut Set, failing: usize) {
     let deadline = Instant::now() + 2 * LONG;
     while set.hosts[failing].exit_status().is_none() {
@@ -159,7 +160,7 @@ fn fails_alone(set: &mut Set, failing: usize) {
     }
     let status = set.hosts[failing].wait_exit(LONG).unwrap();
     assert!(!status.success(), "{status}");
-    // What it printed is copied by threads of ours, which may be late.
+    // Background threads copy its output to the file, and may lag.
     let log = || std::fs::read_to_string(set.hosts[failing].settings().output()).unwrap();
     while !log().contains("log") && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(20));
@@ -167,7 +168,7 @@ fn fails_alone(set: &mut Set, failing: usize) {
     let printed = log();
     assert!(printed.contains("log"), "it does not say why it stopped: {printed}");
     assert!(!set.acknowledged.is_empty(), "nothing was acknowledged before");
-    // Five batches, whoever of them leads.
+    // The others must acknowledge five more batches, whichever of them is primary.
     let (wanted, deadline) = (set.acknowledged.len() + 5, Instant::now() + LONG);
     while set.acknowledged.len() < wanted {
         let others = set.primary();
@@ -205,7 +206,7 @@ fn a_primary_that_cannot_write_its_log_stops_and_is_replaced() {
     set.assert_nothing_lost();
 }
 
-/// [PROTO-30] So does a secondary.
+/// A secondary whose log write fails also stops, and nothing is lost [PROTO-30].
 #[test]
 fn a_secondary_that_cannot_write_its_log_stops_alone() {
     let dir = tempfile::tempdir().unwrap();
@@ -218,7 +219,7 @@ fn a_secondary_that_cannot_write_its_log_stops_alone() {
     set.assert_nothing_lost();
 }
 
-/// A file system of its own, unmounted when dropped.
+/// A small tmpfs, unmounted when dropped.
 struct SmallDisk<'a>(&'a Path);
 
 impl SmallDisk<'_> {
@@ -232,12 +233,13 @@ impl SmallDisk<'_> {
 
 impl Drop for SmallDisk<'_> {
     fn drop(&mut self) {
-        // Also while a process of the set still has files open there.
+        // Unmount lazily, because a replica may still have files open there.
         let _ = std::process::Command::new("umount").arg("-l").arg(self.0).status();
     }
 }
 
-/// [PROTO-30] The same with a disk that is really full; room is made by moving to a larger one.
+/// A primary on a disk that is really full stops, and recovers after moving to a larger disk
+/// [PROTO-30].
 #[test]
 #[ignore = "needs the right to mount"]
 fn a_primary_on_a_full_disk_stops_and_is_replaced() {

@@ -1,4 +1,5 @@
-//! `rsl check-upgrade` over directories that legacy replicas left: as they are, and damaged in the recorded ways.
+//! Runs `rsl check-upgrade` on directories of legacy replicas, both intact and with the recorded
+//! kinds of damage.
 //!
 //! Without golden data every test counts as ignored.
 
@@ -36,7 +37,7 @@ fn trials(golden: &Path) -> Vec<Trial> {
     trials
 }
 
-/// The directories in a directory, sorted; an unreadable one gives a trial that fails.
+/// The sorted subdirectories of `dir`. An unreadable one leads to a failing trial.
 fn below(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut dirs: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
@@ -66,7 +67,7 @@ fn contents(dir: &Path) -> Result<BTreeMap<String, Vec<u8>>, Failed> {
     Ok(all)
 }
 
-/// What the manifest says of a replica's files.
+/// What the manifest records about a replica's files.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Recorded {
     accepted: u64,
@@ -86,7 +87,8 @@ impl Recorded {
                 let message = &message["msg"];
                 let number = |value: &Value| value.as_u64().unwrap_or_default();
                 recorded.version = recorded.version.max(number(&message["version"]));
-                // Behind the decision of a configuration a replica that leaves it goes on with a placeholder [WIRE-92].
+                // After a reconfiguration decision, a replica that leaves continues with a
+                // placeholder vote at the next decree [WIRE-92].
                 let behind = u64::from(message["type"] == "ReconfigurationDecision");
                 recorded.ballot = recorded.ballot.max(number(&message["ballot"][0]) + behind);
                 if message["type"] == "Vote" || behind == 1 {
@@ -98,8 +100,9 @@ impl Recorded {
     }
 }
 
-/// Trial: [STOR-59] [HARD-558] [HARD-559]: every directory of a legacy run can be taken over where it stopped, is not
-/// touched, and can be given back; a message limit that is too small for the set is dangerous.
+/// Trial: every directory of a legacy run can be taken over where it stopped and can be rolled
+/// back, and the check does not modify it. A message limit that is too small for the set is
+/// reported as a danger [STOR-59] [HARD-558] [HARD-559].
 fn sound(version: &Path) -> Result<(), Failed> {
     let manifest = json(&version.join("manifest.json"))?;
     let replicas = below(version);
@@ -124,7 +127,8 @@ fn sound(version: &Path) -> Result<(), Failed> {
         if code != Some(0) || found["wayBack"] != true || told != recorded {
             return Err(format!("{name}: {found}; recorded {recorded:?}").into());
         }
-        // What the replica had executed is executed again, and nothing behind the last vote.
+        // A restart executes at least what the replica had executed, and nothing beyond the last
+        // vote.
         let executed = start["executed"].as_u64().unwrap_or_default();
         let rows = fs::read_to_string(dir.join("exec.txt"))?;
         let last = rows.lines().last().and_then(|row| row.split(' ').next()?.parse().ok()).unwrap_or(0);
@@ -142,8 +146,9 @@ fn sound(version: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Where a log just ends, or ends in zeros as before it is written, nothing tells that there was more. That no log goes on
-/// behind the checkpoint is noted, and is so after every copy.
+/// Damage that cannot be detected: a log that simply ends, or ends in zeros like unwritten space,
+/// shows no sign of lost votes. A missing log after the checkpoint gets only a note, because that
+/// is normal after a copy.
 const UNSEEN: [&str; 6] = [
     "log tail: last vote removed at its boundary",
     "log tail: last vote zeroed",
@@ -153,9 +158,10 @@ const UNSEEN: [&str; 6] = [
     "all logs deleted, checkpoints present",
 ];
 
-/// Trial: [STOR-30] [HARD-34] [HARD-374]: of a damaged directory it says what a legacy replica was seen to do with it; the
-/// way back is open only where that one starts; and whoever would start with less than was accepted is warned, unless the
-/// end of the last record had not been written, or cannot know it.
+/// Trial: for a damaged directory, the check predicts what a legacy replica was observed to do, and
+/// allows a rollback only if legacy starts. It warns whenever a start would lose accepted votes,
+/// unless the last record was incomplete or the loss cannot be detected [STOR-30] [HARD-34]
+/// [HARD-374].
 fn damaged(dir: &Path, version: u16) -> Result<(), Failed> {
     let recorded = json(&dir.join(format!("corruption_v{version}.json")))?;
     let base = Files::read(&dir.join(format!("base_v{version}")))?;

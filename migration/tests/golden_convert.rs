@@ -1,5 +1,5 @@
-//! `rsl convert` on directories that legacy replicas left: what a dry run says is what is done; afterwards `rsl verify` is
-//! content and a legacy replica would start from the same history.
+//! Runs `rsl convert` on directories of legacy replicas. The dry run must match the real run.
+//! Afterwards `rsl verify` must pass, and a legacy replica must start with the same history.
 //!
 //! Without golden data the tests count as ignored.
 
@@ -41,7 +41,7 @@ fn rsl(words: &[&str]) -> Result<Output, Failed> {
     Ok(Command::new(env!("CARGO_BIN_EXE_rsl")).args(words).output()?)
 }
 
-/// Runs `rsl convert --json`; gives exit code and object.
+/// Runs `rsl convert --json`, and returns the exit code and the JSON object.
 fn convert(dir: &Path, words: &[&str]) -> Result<(Option<i32>, Value), Failed> {
     let dir = dir.to_str().ok_or("no UTF-8")?;
     let output = rsl(&[&["convert", "--json", dir], words].concat())?;
@@ -54,7 +54,7 @@ fn verify(dir: &Path) -> Result<(), Failed> {
     require(output.status.success(), || format!("rsl verify: {output:?}"))
 }
 
-/// Every file below a directory with its bytes.
+/// Every file in a directory, with its contents.
 fn content(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>, Failed> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
@@ -66,7 +66,7 @@ fn content(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>, Failed> {
     Ok(files)
 }
 
-/// Without the files of our own lock.
+/// Only the logs and checkpoints, which leaves out this library's lock files.
 fn data(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>, Failed> {
     let mut files = content(dir)?;
     files.retain(|path, _| {
@@ -96,7 +96,8 @@ fn restart(dir: &Path) -> Result<(String, String), Failed> {
     Ok((ours, restart.legacy.outcome.name().to_owned()))
 }
 
-/// Converts; a dry run before says the same and writes nothing, and there is nothing left to do behind it.
+/// Converts and verifies the result. Checks first that a dry run reports the same changes and
+/// writes nothing.
 fn convert_and_check(dir: &Path, words: &[&str]) -> Result<Value, Failed> {
     let before = content(dir)?;
     let (code, dry) = convert(dir, &[words, &["--dry-run"]].concat())?;
@@ -109,8 +110,8 @@ fn convert_and_check(dir: &Path, words: &[&str]) -> Result<Value, Failed> {
     Ok(done)
 }
 
-/// Zeroes that were reserved, a part of a page, and a torn record are cut; the log is again, byte for byte, what the
-/// legacy replica left. A damaged last record is none of our business, and nothing is written then.
+/// Preallocated zeroes, a partial page and a torn record are truncated, which restores the legacy
+/// log byte for byte. A damaged last record is refused, and nothing is written.
 /// Trial: [STOR-10] [STOR-81] [HARD-33] [DEC-20]
 fn tails_are_cut(disk: &Path) -> Result<(), Failed> {
     for replica in ["steady/v1/r101", "election/v3/r102", "reconfig/v6/ralpha", "bootstrap/v4/ralpha"] {
@@ -123,7 +124,7 @@ fn tails_are_cut(disk: &Path) -> Result<(), Failed> {
         let torn =
             bytes.get(..512).ok_or("a short log")?.iter().chain(&bytes[..100]).copied().collect::<Vec<u8>>();
         let mut record = torn;
-        // Its length field says more than is there.
+        // Make its length field exceed the bytes that are present.
         record[2..6].copy_from_slice(&5000_u32.to_le_bytes());
         for tail in [vec![0; 1 << 20], vec![0; 100], record] {
             fs::write(log, [&bytes[..], &tail].concat())?;
@@ -153,8 +154,9 @@ fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
-/// Checkpoints of versions 1 and 3 become ones of version 4, and back to 3; members are exchanged. The state stays, the
-/// next vote too, and replicas start from them. Without members version 1 is refused.
+/// Checkpoints of versions 1 and 3 are converted to version 4 and then to 3, and their members are
+/// replaced. The state and the next vote are unchanged, and replicas start from the result. Version
+/// 1 is refused without members.
 /// Trial: [STOR-71] [STOR-72] [STOR-73] [HARD-55] [HARD-538]
 fn versions_change(disk: &Path) -> Result<(), Failed> {
     let list = "101@127.0.0.1:7001,102@127.0.0.1:7011,103@127.0.0.1:7021";
@@ -188,7 +190,7 @@ fn versions_change(disk: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// The newest checkpoint: its path, its state, its next vote.
+/// The path, state and next vote of the newest checkpoint.
 fn state(dir: &Path) -> Result<(PathBuf, Vec<u8>, Vec<u8>), Failed> {
     let files = data(dir)?;
     let path = files.keys().rfind(|path| !is_log(path)).ok_or("no checkpoint")?.clone();
@@ -199,7 +201,8 @@ fn state(dir: &Path) -> Result<(PathBuf, Vec<u8>, Vec<u8>), Failed> {
     Ok((path, state, vote))
 }
 
-/// The members of a logged reconfiguration are exchanged, and nothing else of the log; a decree without one is refused.
+/// The members of a logged reconfiguration are replaced, and the rest of the log is unchanged. A
+/// decree that is not a reconfiguration is refused.
 /// Trial: [STOR-74] [HARD-58]
 fn logged_sets_change(disk: &Path) -> Result<(), Failed> {
     let dir = copy(&disk.join("reconfig/v3/r101"))?;

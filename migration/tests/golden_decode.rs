@@ -29,7 +29,7 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials.into()).exit_code()
 }
 
-/// Runs `rsl decode` over lines; one answer for each.
+/// Runs `rsl decode` on these lines, and returns one answer for each.
 fn decode(lines: &[Value]) -> Result<Vec<Value>, Failed> {
     let mut child = Command::new(env!("CARGO_BIN_EXE_rsl"))
         .arg("decode")
@@ -57,7 +57,7 @@ fn decode(lines: &[Value]) -> Result<Vec<Value>, Failed> {
     Ok(answers)
 }
 
-/// A line of input and what is expected: the fields, or a refusal.
+/// An input line and the expected fields, or `None` if it must be refused.
 struct Case {
     line: Value,
     fields: Option<Value>,
@@ -99,7 +99,7 @@ fn vectors(dir: &Path) -> Result<(), Failed> {
     summary(cases.len(), &problems)
 }
 
-/// The lines for a vector: the message, and the packet when there is one.
+/// The cases for a vector: its message, and its packet if it has one.
 fn cases_of(vector: &Value, dir: &Path) -> Result<Vec<Case>, Failed> {
     let kind = vector["kind"].as_str().unwrap_or_default();
     if kind != "message" && kind != "disk" {
@@ -121,15 +121,15 @@ fn cases_of(vector: &Value, dir: &Path) -> Result<Vec<Case>, Failed> {
     if let Some(packet) = read("packetHex", "packet")? {
         cases.push(Case {
             line: json!({ "name": format!("{name} in a packet"), "kind": "packet", "hex": packet }),
-            // The requests of the learn port are unknown in packets.
+            // Learn port requests are not valid in packets.
             fields: Some(fields).filter(|_| ![0, 8, 9].contains(&id.as_u64().unwrap_or(0))),
         });
     }
     Ok(cases)
 }
 
-/// The fields of a vector, which its writer had, as a reader of its version finds them. How legacy kept the bytes in
-/// memory is no field, and requests described by a formula are written out.
+/// Converts the fields that a vector's writer had to those that a reader of its version sees. Drops
+/// legacy's in-memory buffer count, and expands requests that are given as a formula.
 fn as_read(fields: &Value) -> Result<Value, Failed> {
     let version = fields["version"].as_u64().ok_or("no version")?;
     let mut read = Map::new();
@@ -173,7 +173,7 @@ fn written_out(request: &Value) -> Result<Value, Failed> {
     Ok(json!({ "len": length, "hex": hex::encode(bytes) }))
 }
 
-/// What the codec, which has golden tests of its own, writes for the message of a line.
+/// The codec's encoding of the message on a line. The codec has its own golden tests.
 fn written_by_the_codec(line: &Value) -> Result<String, Failed> {
     let bytes = Bytes::from(hex::decode(line["hex"].as_str().ok_or("no hex")?)?);
     let message = if line["kind"] == "packet" { bytes.slice(20..) } else { bytes };
@@ -189,7 +189,8 @@ fn written_by_the_codec(line: &Value) -> Result<String, Failed> {
     })
 }
 
-/// The legacy verdict, in a packet: an error where the legacy process dies.
+/// Each malformed message, wrapped in a packet, gets the same verdict as in legacy. Where legacy
+/// crashes, the verdict is an error.
 fn malformed(dir: &Path) -> Result<(), Failed> {
     let mut cases = Vec::new();
     let mut lines = Vec::new();

@@ -1,4 +1,4 @@
-//! `rsl demo --from`: a set started from what a legacy set left behind, and driven on.
+//! `rsl demo --from`: starts a set from the directories of a legacy set and continues under load.
 //!
 //! Runs over every scenario directory of the golden data; without golden data the tests are ignored.
 
@@ -10,7 +10,8 @@ use serde_json::Value;
 
 fn main() {
     let mut arguments = Arguments::from_args();
-    // Three processes each; an election must not wait for the processor.
+    // Each trial runs three processes. Limit the parallelism, so that elections are not starved of
+    // CPU time.
     arguments.test_threads = arguments.test_threads.or(Some(2));
     let trials = match compat_tests::golden::dir() {
         None => {
@@ -37,7 +38,7 @@ fn directories(golden: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Trial: the state after the start is that of the legacy exec logs, and the history goes on from there.
+/// Trial: the restored state matches the legacy exec logs, and the history continues from there.
 fn drive_on(dir: &Path) -> Result<(), Failed> {
     let from = dir.to_string_lossy();
     let output = Command::new(env!("CARGO_BIN_EXE_rsl"))
@@ -48,7 +49,7 @@ fn drive_on(dir: &Path) -> Result<(), Failed> {
     if !output.status.success() || result["ok"] != true {
         return problem("not ok");
     }
-    // SAV is a request too; whatever the legacy set had executed comes on top.
+    // Expect the legacy set's requests, the 200 new ones, and the SAV request for the checkpoint.
     let count = result["replicas"][0]["count"].as_u64().unwrap_or_default();
     let legacy = u64::try_from(executed_before(dir)?)?;
     if count < legacy + 201 {

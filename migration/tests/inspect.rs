@@ -1,4 +1,4 @@
-//! `rsl inspect` and `rsl verify` as commands: exit codes, one JSON value, and what a person reads.
+//! Tests the exit codes, JSON output and text output of `rsl inspect` and `rsl verify`.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -13,7 +13,7 @@ fn rsl(arguments: &[&str], path: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_rsl")).args(arguments).arg(path).output().unwrap()
 }
 
-/// The pages of an empty vote.
+/// An empty vote as a padded log record.
 fn vote(decree: u64) -> Vec<u8> {
     let member = MemberId::from_number(1);
     let header = Header::new(ProtocolVersion::V4, member, Decree(decree), 1, Ballot::new(1, member));
@@ -23,7 +23,8 @@ fn vote(decree: u64) -> Vec<u8> {
     bytes
 }
 
-/// A sound directory: exit code 0, silence from `verify`, one JSON value from `inspect --json`.
+/// For an intact directory, the exit code is 0, `verify` is silent, and `inspect --json` prints one
+/// JSON value.
 #[test]
 fn sound_files_pass() {
     let dir = tempfile::tempdir().unwrap();
@@ -48,7 +49,7 @@ fn sound_files_pass() {
     );
 }
 
-/// Damage: exit code 1, and the place is named.
+/// Damage gives exit code 1, and the output names its location.
 #[test]
 fn damage_is_named() {
     let dir = tempfile::tempdir().unwrap();
@@ -70,7 +71,7 @@ fn damage_is_named() {
     assert_eq!((output.status.code(), &value["ok"]), (Some(1), &false.into()));
 }
 
-/// What `inspect --json`, `inspect` and `verify --json` say, with their exit codes.
+/// The exit codes and output of `inspect --json`, `inspect` and `verify --json`.
 fn examined(dir: &Path) -> [(Option<i32>, String); 3] {
     [&["inspect", "--json"][..], &["inspect"], &["verify", "--json"]].map(|command| {
         let output = rsl(command, dir);
@@ -83,7 +84,8 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
-/// [V7-25] Which set and member a directory belongs to, as far as that is settled. A directory without the file is sound.
+/// The tools show a directory's set and member, and whether the set is settled. A directory without
+/// an identity file is intact [V7-25].
 #[test]
 fn the_identity_is_shown() {
     let dir = tempfile::tempdir().unwrap();
@@ -124,8 +126,8 @@ fn the_identity_is_shown() {
     }
 }
 
-/// [V7-25] Every damaged identity file is named, with what follows; the history is shown all the same. One that cannot be read
-/// refuses a start, and the tools say so. Nothing is changed.
+/// A damaged identity file is reported with its consequence, and the history is still shown. An
+/// unreadable one prevents a start, and the tools say so. Nothing is modified [V7-25].
 #[test]
 fn a_damaged_identity_is_named_with_what_follows() {
     let dir = tempfile::tempdir().unwrap();
@@ -172,13 +174,13 @@ fn a_damaged_identity_is_named_with_what_follows() {
     std::fs::remove_dir(&path).unwrap();
     #[cfg(unix)]
     {
-        // Unreadable for everybody, also for an administrator.
+        // A link to itself is unreadable even for an administrator.
         std::os::unix::fs::symlink("identity.dat", &path).unwrap();
         refused();
     }
 }
 
-/// What is not there, or no file of ours: exit code 2 and nothing on stdout.
+/// A missing path, or a file that is not a replica's, gives exit code 2 and nothing on stdout.
 #[test]
 fn unreadable_paths_are_refused() {
     let dir = tempfile::tempdir().unwrap();

@@ -10,8 +10,8 @@ use migration::host::{Host, HostSettings, Member, Template, ports};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// [API-55] [PROTO-170] An interrupted replica unloads: the last callback comes, the exit code is 0, and what it was told
-/// last is there when it comes back.
+/// An interrupted replica unloads: the final callback runs and the exit code is 0 [API-55]
+/// [PROTO-170].
 #[test]
 fn an_interrupt_is_an_orderly_end() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,6 @@
-//! `--journal`: replicas are killed under load, and lose what was not synced to their logs, as after a power failure. Nothing
-//! acknowledged is lost, and an orderly end leaves a directory that a legacy replica can take over.
+//! `--journal`: replicas are killed under load and lose their unsynced log writes, as in a power
+//! failure. Nothing acknowledged is lost, and a clean shutdown leaves a directory that a legacy
+//! replica can take over.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,13 +21,14 @@ fn newest_log(dir: &Path) -> PathBuf {
     dir.join(FileName::Log(*logs.last().unwrap()).to_string())
 }
 
-/// Whether `rsl verify` finds nothing wrong, and what it says.
+/// Whether `rsl verify` succeeds, and its output.
 fn verified(dir: &Path) -> (bool, String) {
     let output = Command::new(RSL).arg("verify").arg(dir).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
-/// The number of executed requests that all replicas have reached.
+/// Waits until all replicas have the same state with at least `least` requests, and returns their
+/// number.
 fn agreed(cluster: &mut Cluster, least: u64) -> u64 {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -48,14 +50,15 @@ fn a_power_failure_of_all_replicas_loses_nothing() {
     lose_power(&["--journal"]);
 }
 
-/// The journal is mapped, as in persistent memory.
+/// The journal is memory-mapped, as it is in persistent memory.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_power_failure_loses_nothing_in_persistent_memory() {
     lose_power(&["--simulated-memory", "--memory-journal"]);
 }
 
-/// `options` ends in the one that takes the directory of the journal.
+/// Simulates power failures. The last of `options` must be the one that takes the journal's
+/// directory.
 fn lose_power(options: &[&str]) {
     let base = tempfile::tempdir().unwrap();
     let (mut all, _leases) = HostSettings::three_on_loopback(base.path(), 6, &[]).unwrap();
@@ -68,7 +71,7 @@ fn lose_power(options: &[&str]) {
     let mut cluster = Cluster::start(&rust, all, READY).unwrap();
     let mut acknowledged = 0;
     for round in 0..3 {
-        // A start syncs what it finds.
+        // A start syncs the existing log, so the current length is durable.
         let synced: Vec<u64> = dirs.iter().map(|dir| fs::metadata(newest_log(dir)).unwrap().len()).collect();
         let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
         let answer = cluster.control(primary).unwrap().ask("replicate-random 300 100 16", PATIENCE).unwrap();

@@ -1,4 +1,5 @@
-//! Directories that a replica of ours left behind, kept in `directories/`: every later version has to open them whole.
+//! Every later version must fully open the directories in `directories/`, which earlier versions of
+//! this library wrote.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What `settled/identity.dat` holds.
+/// The set and directory ids in `settled/identity.dat`.
 const SET: &str = "270358b7c52e880b69be0aa7165bfb90";
 const DIRECTORY: &str = "53d3eddd29e8f33cf079398213e3dc48";
 /// State hash of the seven requests in `settled`.
@@ -41,7 +42,7 @@ fn inspected(dir: &Path) -> Value {
     value
 }
 
-/// Starts the first of `members` on a directory; nobody listens at the ports of the others.
+/// Starts the first of `ids` on a directory. Nothing listens on the other members' ports.
 fn start(dir: PathBuf, log_dir: &Path, ids: &[&str]) -> (Cluster, Vec<PortLease>) {
     let leases = lease(ids.len() + 1).unwrap();
     let members: Vec<Member> =
@@ -71,7 +72,8 @@ fn until(cluster: &mut Cluster, done: impl Fn(&Value) -> bool) -> Value {
     }
 }
 
-/// [V7-25] The sole member of a set comes back with its state, its identity and that of its set, and serves.
+/// The sole member of a set restarts with its state, its identity and its set's identity, and
+/// serves [V7-25].
 #[test]
 fn a_directory_with_an_identity_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -94,7 +96,8 @@ fn a_directory_with_an_identity_opens() {
     }
 }
 
-/// [HARD-398] The directory opens whole, and its progress file still shows a log that was cut.
+/// The directory opens with its full state, and its progress file still detects a truncated log
+/// [HARD-398].
 #[test]
 fn a_directory_with_a_progress_file_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -110,7 +113,8 @@ fn a_directory_with_a_progress_file_opens() {
     assert!(dir.join("promise.dat").exists(), "the start marks the directory");
 }
 
-/// [V7-21] A log with votes of version 7: the replica has its state, and continues in the same way without being told to.
+/// A replica restores its state from a log with version 7 votes, and keeps pipelining without the
+/// option [V7-21].
 #[test]
 fn a_directory_with_several_votes_in_flight_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -142,7 +146,8 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     assert!(dir.join("11.copied").exists());
 }
 
-/// After a power failure, the newest records are in the journal alone. The replica starts without being told of it.
+/// After a power failure, the newest records are only in the journal. The replica finds it without
+/// the `--journal` option.
 #[test]
 fn a_directory_with_a_journal_opens() {
     let base = tempfile::tempdir().unwrap();
@@ -155,7 +160,8 @@ fn a_directory_with_a_journal_opens() {
     assert!(!dir.join("journal.dat").exists());
 }
 
-/// A copy of `journal-with-notes`, whose journal file is kept without its zeroes.
+/// A copy of `journal-with-notes`. Its journal file is stored without the trailing zeroes, so this
+/// restores them.
 fn journal_with_notes(base: &Path) -> PathBuf {
     let dir = copy("journal-with-notes", base);
     fs::File::options().write(true).open(dir.join("shared/1.journal")).unwrap().set_len(32 << 20).unwrap();
@@ -169,7 +175,7 @@ fn a_directory_whose_journal_has_notes_opens() {
     assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
 }
 
-/// No tool takes the logs for the whole history while the journal has more, or is gone.
+/// No tool treats the logs as the whole history while the journal has more records or is missing.
 #[test]
 fn tools_do_not_overlook_a_journal() {
     for is_gone in [false, true] {
@@ -193,8 +199,8 @@ fn tools_do_not_overlook_a_journal() {
     }
 }
 
-/// A member that came back without its disk, and had not heard from all others when it ended, still waits for them (HARD-395)
-/// and keeps the mark that says so.
+/// A member returned with an empty disk and stopped before it had heard from all others. After a
+/// restart it still waits for them (HARD-395), and keeps the mark that records this.
 #[test]
 fn a_directory_of_a_returning_member_still_waits() {
     let base = tempfile::tempdir().unwrap();

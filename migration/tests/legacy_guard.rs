@@ -1,5 +1,5 @@
-//! A legacy program does not start on a directory whose acknowledged votes it might not find, and changes nothing there. The way
-//! back opens again with an orderly end, or when a repair is finished [HARD-57].
+//! A legacy program must not start on, or modify, a directory whose acknowledged votes it might
+//! miss. A rollback is possible again after a clean shutdown or a completed repair [HARD-57].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,8 @@ fn check_upgrade(dir: &Path) -> String {
     String::from_utf8(Command::new(RSL).arg("check-upgrade").arg(dir).output().unwrap().stdout).unwrap()
 }
 
-/// Expects that the legacy model refuses the directory of a stopped member, and that `rsl check-upgrade` gives the reason.
+/// Asserts that the legacy model refuses the directory of a stopped member, and that `rsl
+/// check-upgrade` gives the reason.
 fn expect_refusal(cluster: &mut Cluster, place: usize, reason: &str) {
     let dir = cluster.host(place).settings().dir.clone();
     let before = files(&dir);
@@ -75,7 +76,7 @@ fn a_journal_and_its_repair_keep_legacy_out() {
         let mut bytes = fs::read(dir.join(damaged)).unwrap();
         bytes[20] ^= 1;
         fs::write(dir.join(damaged), bytes).unwrap();
-        // Nobody answers, so the repair cannot finish.
+        // The other members are down, so the repair cannot finish.
         cluster.restart(2, PATIENCE).unwrap();
         assert!(dir.join(format!("{damaged}.unreachable")).exists());
         end_in_order(&mut cluster, 2);

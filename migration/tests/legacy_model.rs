@@ -1,4 +1,5 @@
-//! `rsl legacy-model` as processes: it follows the host contract, and dies where the old library dies.
+//! Process tests of `rsl legacy-model`: it follows the host contract, and crashes where the legacy
+//! library does.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use migration::host::{Cluster, HostError, HostSettings, Member, Template};
 const READY: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Two hosts of one template; a vote may be outstanding for three seconds.
+/// Starts two hosts from one template, with a limit of three seconds for an outstanding vote.
 fn pair(template: &Template, base: &Path) -> (Cluster, Vec<PortLease>) {
     let leases = lease(4).unwrap();
     let members: Vec<Member> =
@@ -26,7 +27,7 @@ fn pair(template: &Template, base: &Path) -> (Cluster, Vec<PortLease>) {
     (Cluster::start(template, all.collect(), READY).unwrap(), leases)
 }
 
-/// Has twenty requests executed; gives who leads.
+/// Replicates twenty requests and returns the index of the primary.
 fn twenty(cluster: &mut Cluster) -> usize {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -35,12 +36,12 @@ fn twenty(cluster: &mut Cluster) -> usize {
         if answer["executed"] == 20 {
             return primary;
         }
-        // The other one has outbid it.
+        // The other replica deposed it. Try again.
         assert!(Instant::now() < deadline, "{answer}");
     }
 }
 
-/// Looks after the processes for that long, or until one ends.
+/// Supervises the processes for `patience`, or until one fails.
 fn watch(cluster: &mut Cluster, patience: Duration) -> Result<(), HostError> {
     let deadline = Instant::now() + patience;
     while Instant::now() < deadline {
@@ -56,8 +57,8 @@ fn status(rsl: &Path, address: &str) -> serde_json::Value {
     answer["replicas"][0].clone()
 }
 
-/// [HARD-323] [API-118] A vote finds no majority for too long: the model's process ends with 1 and says why; ours steps
-/// down and lives.
+/// When a vote has no majority for too long, the model's process says why and exits with code 1.
+/// Our replica steps down and keeps running [HARD-323] [API-118].
 #[test]
 fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
     let rsl = Path::new(env!("CARGO_BIN_EXE_rsl"));
@@ -65,7 +66,7 @@ fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
 
     let (mut cluster, _leases) = pair(&Template::rsl_legacy_model(rsl), dir.path());
     let primary = twenty(&mut cluster);
-    // As the old library, it announces nothing and its directory has no identity.
+    // Like the legacy library, the model sends no announcement and writes no identity file.
     let member = &cluster.host(primary).settings().member;
     let said = status(rsl, &member.learn_address().to_string());
     assert!(said["role"] == "primary" && said["identity"].is_null(), "{said}");
@@ -75,7 +76,7 @@ fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
     assert_eq!(status.code(), Some(1));
     let settings = cluster.host(primary).settings().clone();
     drop(cluster);
-    // What it printed is copied by threads of ours, which may be late.
+    // Background threads copy its output to the file, and may lag.
     let printed = || std::fs::read_to_string(settings.output()).unwrap();
     let deadline = Instant::now() + PATIENCE;
     while !printed().contains("HARD-323") && Instant::now() < deadline {
@@ -83,7 +84,7 @@ fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
     }
     let said = printed();
     assert!(said.contains("Assert -- ") && said.contains("HARD-323"), "{said}");
-    // Nothing is called back in a process that is gone.
+    // A crashed process runs no further callbacks.
     let events = std::fs::read_to_string(settings.events()).unwrap();
     let (_, since) = events.rsplit_once("NotifyStatus isPrimary=1").expect("it was primary");
     assert!(!events.contains("ShutDown") && !since.contains("NotifyStatus isPrimary=0"), "{events}");

@@ -1,4 +1,4 @@
-//! Two of three members are gone for good: `rsl recover` makes a new set from what the third one has.
+//! Two of three members are permanently lost, and `rsl recover` builds a new set from the third.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -15,7 +15,7 @@ use serde_json::Value;
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Starts as many of the members as there are control ports.
+/// Starts one member for each control port.
 fn start(base: &Path, members: &[Member], controls: &[u16], options: &[&str]) -> Cluster {
     let all = members.iter().zip(controls).map(|(member, control)| HostSettings {
         member: member.clone(),
@@ -36,7 +36,7 @@ fn replicate(cluster: &mut Cluster) {
     assert_eq!(answer["executed"], 40);
 }
 
-/// Count and hash of a replica, once it has executed so many requests.
+/// Waits until a replica has executed `count` requests, and returns its count and hash.
 fn state(cluster: &mut Cluster, place: usize, count: u64) -> (Value, Value) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -82,15 +82,16 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     replicate(&mut cluster);
     let wanted = state(&mut cluster, 2, 80);
     (0..3).for_each(|place| cluster.kill(place));
-    // It was learning votes again that it had lost. Nobody is left who has them.
+    // The survivor was relearning votes that it had lost, and no remaining member has them.
     let missing = Position::new(Decree(1 << 20), Ballot::new(9, "101".parse().unwrap()));
     let promise = Promise { promised: missing.ballot, relearn: Some(missing) };
     std::fs::write(old_base.join("103/promise.dat"), promise.encode()).unwrap();
-    // It wrote its log over zeroes, and only the second page of its last record has arrived.
+    // Its log was preallocated with zeroes, and only the second page of its last record reached the
+    // disk.
     let log = old_base.join("103/0.log");
     let torn = [std::fs::read(&log).unwrap(), vec![0; 512], vec![7; 512], vec![0; 4096]].concat();
     std::fs::write(log, torn).unwrap();
-    // The first member was a copy of little use, and the second one is not even there.
+    // The first member's directory is empty, and the second one's is not available at all.
     std::fs::remove_dir_all(old_base.join("101")).unwrap();
     std::fs::create_dir(old_base.join("101")).unwrap();
 
@@ -121,7 +122,8 @@ fn a_new_set_goes_on_from_the_member_that_is_left() {
     assert!(after.iter().all(|state| *state == after[0]), "{after:?}");
 }
 
-/// Both tools keep the links of a change of members, and two of the three new members are enough [V7-21].
+/// `rsl recover` and `rsl convert` both preserve the vote links across a membership change, and two
+/// of the three new members are enough to serve [V7-21].
 #[test]
 fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight() {
     let base = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Every `rsl` command with standard output and standard error that nobody reads, or on a full disk [HARD-581].
+//! Runs every `rsl` command with standard output and standard error on a closed pipe or a full disk
+//! [HARD-581].
 
 #![cfg(target_os = "linux")]
 
@@ -22,7 +23,7 @@ fn full() -> Stdio {
     OpenOptions::new().write(true).open("/dev/full").unwrap().into()
 }
 
-/// A log whose first record is damaged, so that every tool has something to say.
+/// A directory whose first log record is damaged, so that every tool prints something.
 fn damaged_directory() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("0.log"), [0x55; 1024]).unwrap();
@@ -36,7 +37,8 @@ fn rsl(words: &[&str], dir: &Path) -> Command {
     command
 }
 
-/// A tool ends with its own exit code when nobody reads it. On a full disk it says so, and never ends with 0.
+/// A tool keeps its exit code when its output pipe is closed. On a full disk it reports the error,
+/// and never exits with 0.
 #[test]
 fn tools_end_without_a_panic() {
     let dir = damaged_directory();
@@ -82,7 +84,7 @@ fn tools_end_without_a_panic() {
         assert_eq!(run(closed(), Stdio::piped()), (code, 0, errors.clone()), "{words:?}, nobody reads");
         assert_eq!(run(closed(), closed()).0, code, "{words:?}, nobody reads anything");
         let (full_code, _, complaint) = run(full(), Stdio::piped());
-        // A replica has the exit codes of its contract.
+        // `rsl replica` is exempt, because the host contract fixes its exit codes.
         if printed > 0 && words[0] != "replica" {
             assert_eq!(full_code, if code == 0 { 2 } else { code }, "{words:?}, disk full");
             let expected = "rsl: cannot write to standard output: No space left on device";
@@ -92,7 +94,7 @@ fn tools_end_without_a_panic() {
     }
 }
 
-/// A replica serves on, whatever becomes of what it prints.
+/// A replica keeps serving even if its output cannot be written.
 #[test]
 fn a_replica_needs_no_reader() {
     for (name, stream) in [("closed", closed as fn() -> Stdio), ("full", full)] {
@@ -124,7 +126,7 @@ struct Stopped(Child);
 
 impl Drop for Stopped {
     fn drop(&mut self) {
-        // It may have ended.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,5 +1,5 @@
-//! `--pipelining`: the set begins to have several votes in flight when the last legacy member is gone, not before. Replicas are
-//! killed then, and nobody forgets a request.
+//! `--pipelining`: the set starts to have several votes in flight only after the last legacy member
+//! is gone. Killing replicas after that loses no request.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,7 +24,7 @@ fn replicate(cluster: &mut Cluster, requests: u32) {
     }
 }
 
-/// Waits until all replicas have executed the same requests; gives their number.
+/// Waits until all replicas have executed the same requests, and returns their number.
 fn agreed(cluster: &mut Cluster) -> u64 {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -72,7 +72,7 @@ fn the_last_legacy_member_has_to_go_first() {
         replicate(&mut cluster, 300);
         least += 300;
         let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
-        // The last requests are on their way when it ends.
+        // Kill it while these requests are in flight.
         let last = "replicate-random 2000 100 64 10000";
         cluster.control(primary).unwrap().send(last, PATIENCE).unwrap();
         std::thread::sleep(Duration::from_millis(30));

@@ -1,4 +1,5 @@
-//! Processes whose directories are new or have lost something: when they vote, and what they say meanwhile [HARD-395].
+//! Process tests of replicas whose directories are new or have lost data: when they vote, and what
+//! they report until then [HARD-395].
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,8 @@ use tempfile::TempDir;
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Three hosts. The first has founded a set alone and is its primary; the others are not started.
+/// Three hosts. The first has founded a single-member set and is its primary. The others are not
+/// started.
 struct Set {
     cluster: Cluster,
     members: Vec<Member>,
@@ -45,7 +47,7 @@ impl Set {
         }
     }
 
-    /// Replicates five requests in five decrees. Returns the number of all that were executed.
+    /// Replicates five requests in five decrees. Returns the total number of executed requests.
     fn replicate(&mut self) -> u64 {
         self.until("the set serves", |cluster| {
             let Some(primary) = cluster.primary() else { return false };
@@ -56,7 +58,7 @@ impl Set {
         self.cluster.status(primary).unwrap()["count"].as_u64().unwrap()
     }
 
-    /// Lets the first host change the set to the first `count` members.
+    /// Asks the first host to change the set to the first `count` members.
     fn grow(&mut self, count: usize) -> Value {
         let line = format!("changeconfig {}", Member::list(&self.members[..count]));
         self.cluster.control(0).unwrap().ask(&line, PATIENCE).unwrap()["rc"].clone()
@@ -74,7 +76,8 @@ impl Set {
     }
 }
 
-/// An added member that ran before the change does not wait for one that never starts.
+/// An added member that was running before the change does not wait for another member that never
+/// starts.
 #[test]
 fn a_known_member_needs_no_other_answer() {
     let mut set = Set::new(&[]);
@@ -84,7 +87,8 @@ fn a_known_member_needs_no_other_answer() {
     assert!(set.replicate() >= 10);
 }
 
-/// One that starts after the change cannot be told from a wiped one. It names the absent member, until an operator vouches.
+/// A member that first starts after the change is indistinguishable from a wiped one. It waits and
+/// names the absent member, until an operator vouches for it.
 #[test]
 fn an_unknown_member_waits_for_the_operator() {
     let mut set = Set::new(&[]);
@@ -98,7 +102,8 @@ fn an_unknown_member_waits_for_the_operator() {
     assert!(!set.cluster.host(1).settings().dir.join("vouched").exists(), "the word counts once");
 }
 
-/// The founder loses its disk and is started as on its first day. The others call it before it founds another set.
+/// The founder loses its disk and restarts with its original arguments. The others contact it
+/// before it founds a second set.
 #[test]
 fn a_wiped_founder_joins_its_set() {
     let mut set = Set::new(&[]);
@@ -117,7 +122,7 @@ fn a_wiped_founder_joins_its_set() {
     assert!(set.replicate() >= count + 5);
 }
 
-/// A sole member whose log is emptied does not begin again [HARD-398].
+/// A sole member whose log was emptied does not restart with an empty history [HARD-398].
 #[test]
 fn an_emptied_log_is_noticed() {
     let mut set = Set::new(&[]);

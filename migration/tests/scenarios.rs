@@ -1,4 +1,4 @@
-//! `rsl demo --scenario` as processes: the scenarios an operator plays, at the versions where they differ.
+//! Runs the scenarios of `rsl demo --scenario`, at the versions where their behaviour differs.
 
 #![cfg(unix)]
 
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Plays a scenario and checks its verdict; gives the result.
+/// Runs a scenario, checks its verdict, and returns the result.
 fn play(scenario: &str, version: &str) -> Value {
     let output = Command::new(env!("CARGO_BIN_EXE_rsl"))
         .args(["demo", "--json", "--scenario", scenario, "--protocol", version])
@@ -30,8 +30,8 @@ fn ids(result: &Value) -> Vec<&str> {
     ids
 }
 
-/// [SCN-4] [SCN-1] [PROTO-163] After Bootstrap all processes are killed; started again with the new interface they serve
-/// without another call.
+/// After Bootstrap all processes are killed. Restarted with the new API, they serve without a
+/// second Bootstrap call [SCN-4] [SCN-1] [PROTO-163].
 #[test]
 fn a_bootstrapped_set_comes_back_by_itself() {
     for version in ["4", "6"] {
@@ -58,7 +58,7 @@ fn a_set_shrinks_to_a_different_three() {
     }
 }
 
-/// [SCN-32] Once in good order, once after it died.
+/// The primary's machine is replaced once after a clean shutdown and once after a crash [SCN-32].
 #[test]
 fn the_machine_of_the_primary_is_replaced() {
     for version in ["3", "6"] {
@@ -110,7 +110,8 @@ fn each_replica_is_promoted() {
     play("promote", "6");
 }
 
-/// [SCN-48] [PROTO-43] Replicas of different versions are one set; the version rises when the last one has come back.
+/// Replicas of different versions work in one set. The version rises once the last one has
+/// restarted [SCN-48] [PROTO-43].
 #[test]
 fn versions_rise_one_replica_at_a_time() {
     let result = play("upgrade", "3");

@@ -1,4 +1,4 @@
-//! `rsl status` as a process: what it asks, what it prints, how it ends.
+//! Tests the query, output and exit code of `rsl status`.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
@@ -14,8 +14,8 @@ fn learn_port(version: ProtocolVersion, id: &str) -> (String, JoinHandle<Vec<u8>
     learn_port_of(version, id, None)
 }
 
-/// A learn port that takes one request and answers with a status in `version`, and with an announcement unless it is that of a
-/// legacy replica. Gives the request.
+/// Starts a fake learn port that answers one request with a status in `version`. Without an
+/// announcement it imitates a legacy replica. Its thread returns the request.
 fn learn_port_of(
     version: ProtocolVersion,
     id: &str,
@@ -56,7 +56,8 @@ fn learn_port_of(
     (address, served)
 }
 
-/// [WIRE-34] [WIRE-106] The answer may be in any version; the question is one that every version reads.
+/// The answer may be in any version. The query uses a version that every replica can read [WIRE-34]
+/// [WIRE-106].
 #[test]
 fn replicas_of_any_version_are_asked_and_shown() {
     let (old, old_request) = learn_port(ProtocolVersion::V1, "101");
@@ -83,8 +84,8 @@ fn replicas_of_any_version_are_asked_and_shown() {
     }
 }
 
-/// [V7-1] Who belongs to which set: two sets behind one list of addresses stand on two lines. A legacy replica has no identity,
-/// and nothing is said about it.
+/// The output groups replicas by set, with one line per set. A legacy replica has no identity and
+/// is not listed there [V7-1].
 #[test]
 fn the_sets_of_the_replicas_are_shown() {
     let announcement = |set: Option<u8>| {
@@ -132,7 +133,7 @@ fn the_sets_of_the_replicas_are_shown() {
 #[test]
 fn a_replica_that_does_not_answer_is_named_and_fails_the_command() {
     let (good, _request) = learn_port(ProtocolVersion::V4, "alpha");
-    // Leased, or another test could listen there.
+    // Lease the port, so that no other test listens on it.
     let lease = ports::lease(1).unwrap().remove(0);
     let closed = format!("127.0.0.1:{}", lease.first());
     let run = |arguments: &[&str]| {

@@ -1,4 +1,4 @@
-//! Sets with TLS as processes: the tools that make one, and who can ask it.
+//! Process tests of sets with TLS: the tools that start one, and which clients can query it.
 
 #![cfg(unix)]
 
@@ -27,7 +27,8 @@ fn a_set_with_tls_survives_a_kill() {
     assert!(output.status.success() && result["ok"] == true && result["kills"] == 1, "{result}");
 }
 
-/// Who has the certificate sees the replica. A start without a usable one ends with the code of the host contract [TLS-7].
+/// Only a client with the certificate can query the replica. A start without a usable certificate
+/// exits with the host contract's code [TLS-7].
 #[test]
 fn a_replica_answers_its_own_kind_only() {
     let dir = tempfile::tempdir().unwrap();

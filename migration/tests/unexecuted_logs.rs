@@ -1,5 +1,5 @@
-//! A secondary executes slowly, so that chosen votes wait in its logs. A checkpoint that it copies meanwhile must not let it
-//! delete them [STOR-56] [STOR-57].
+//! A secondary executes slowly, so that chosen votes wait in its logs. Copying a checkpoint
+//! meanwhile must not make it delete those logs [STOR-56] [STOR-57].
 
 use std::path::Path;
 use std::time::{Duration, Instant};

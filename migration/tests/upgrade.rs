@@ -1,4 +1,4 @@
-//! `rsl upgrade` as a process: plans that come with it, plans of one's own, and hosts that do not do what they should.
+//! Runs `rsl upgrade` with built-in plans, custom plans, and misbehaving hosts.
 
 #![cfg(unix)]
 
@@ -20,7 +20,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// Plays a plan that must succeed; gives its verdict.
+/// Runs a plan that must succeed, and returns its verdict.
 fn play(arguments: &[&str]) -> Value {
     let output = upgrade(&[arguments, &["--json"]].concat());
     let result = json(&output);
@@ -67,8 +67,8 @@ fn replicas_that_are_killed_instead_of_stopped_are_upgraded_as_well() {
     assert!(all_run(&play(&["crash-swap", "--protocol", "2"]), "new"));
 }
 
-/// [HARD-573] Services that answer false whenever there is no checkpoint to load, old and new in one set: each is killed
-/// before it has one, and comes back with all that was decided.
+/// A mixed set runs services that return false when there is no checkpoint to load. Each replica is
+/// killed before its first checkpoint, and restarts with everything that was decided [HARD-573].
 #[test]
 fn services_without_an_initial_state_come_back_from_a_kill() {
     let restart = |step: &str, replica: &str| {
@@ -89,7 +89,8 @@ fn services_without_an_initial_state_come_back_from_a_kill() {
     assert!(all_run(&result, "new"), "{result}");
 }
 
-/// [PROTO-11] [PROTO-131] A primary that hangs through an election and goes on is outbid; nothing that was decided changes.
+/// A primary that is frozen during an election is deposed when it resumes. No decided value changes
+/// [PROTO-11] [PROTO-131].
 #[test]
 fn a_primary_that_hangs_through_an_election_does_no_harm() {
     let result = play(&["frozen-primary"]);
@@ -100,18 +101,19 @@ fn a_primary_that_hangs_through_an_election_does_no_harm() {
         .filter(|step| step["step"].as_str().unwrap().starts_with("freeze"))
         .collect();
     assert_eq!(frozen.len(), 2, "{result}");
-    // Somebody else served before it came back: it was waited for, up to a minute.
+    // Another replica served before the frozen one resumed. The step waits up to a minute for that.
     assert!(frozen.iter().all(|step| step["without_primary_ms"].as_u64() < Some(60_000)), "{result}");
 }
 
-/// [PROTO-11] [PROTO-131] A primary that nobody hears, or that hears nobody, acknowledges nothing that the others do not have;
-/// afterwards it follows them.
+/// A primary that is cut off in either direction acknowledges nothing that the others lack.
+/// Afterwards it follows the new primary [PROTO-11] [PROTO-131].
 #[test]
 fn a_primary_that_is_cut_off_does_no_harm() {
     let result = play(&["partitioned-primary"]);
     assert!(result["network"]["held"].as_u64() > Some(0), "{result}");
     assert_eq!(swaps(&result), 3, "{result}");
-    // It still called itself primary, and does not count. The others may have begun to elect in the step before.
+    // The isolated replica still claimed to be primary, which must not count. The election may span
+    // both steps.
     let steps = result["steps"].as_array().unwrap();
     let without = |step: usize| steps[step]["without_primary_ms"].as_u64().unwrap();
     let isolated =
@@ -128,15 +130,16 @@ fn slow_links_that_deliver_twice_do_no_harm() {
     assert!(all_run(&result, "new"), "{result}");
 }
 
-/// [HARD-34] The replica of a damaged log starts, learns again, and is upgraded like the others.
+/// A replica with a damaged log starts, relearns the lost votes, and is upgraded like the others
+/// [HARD-34].
 #[test]
 fn a_damaged_log_is_learned_again() {
     let result = play(&["damaged-disk"]);
     assert!(all_run(&result, "new") && swaps(&result) == 3, "{result}");
 }
 
-/// [HARD-32] An old replica that lags far enough copies a checkpoint and never overwrites the record that it has skipped. The
-/// rehearsal does not report its own damage.
+/// An old replica that lags far enough copies a checkpoint, and never overwrites the record that it
+/// skipped. The rehearsal must not report damage that it injected itself [HARD-32].
 #[test]
 #[ignore = "long: cargo xtask nightly"]
 fn a_record_that_the_old_host_leaves_does_not_fail_the_rehearsal() {
@@ -150,7 +153,7 @@ fn a_record_that_the_old_host_leaves_does_not_fail_the_rehearsal() {
     assert!(String::from_utf8_lossy(&verified.stdout).contains("! 0.log at "), "{verified:?}");
 }
 
-/// [PROTO-43] [PROTO-44] A version is in force when a primary speaks it.
+/// A version takes effect when a primary uses it [PROTO-43] [PROTO-44].
 #[test]
 fn versions_rise_after_the_code() {
     let result = play(&["versions"]);
@@ -158,7 +161,7 @@ fn versions_rise_after_the_code() {
     assert!(versions.into_iter().all(|version| version == Some(6)), "{result}");
 }
 
-/// The sequence of sets of the legacy migration test.
+/// Runs the same sequence of member sets as the legacy migration test.
 #[test]
 fn mixed_replicas_go_through_the_sets_of_the_legacy_migration_test() {
     let result = play(&["replica-sets"]);
@@ -167,7 +170,8 @@ fn mixed_replicas_go_through_the_sets_of_the_legacy_migration_test() {
     assert_eq!(hosts, ["old", "new", "new"], "{result}");
 }
 
-/// All replicas are down before the first one comes back. One more joins at version 3, where it has to start with a member list.
+/// All replicas are stopped before any restarts. Another one joins at version 3, where it must
+/// start with a member list.
 #[test]
 fn a_whole_set_is_exchanged_at_once() {
     let dir = tempfile::tempdir().unwrap();
@@ -182,7 +186,7 @@ fn a_whole_set_is_exchanged_at_once() {
         result["replicas"].as_array().unwrap().iter().map(|replica| &replica["host"]).collect();
     assert_eq!(hosts, ["new", "new", "old"], "{result}");
     assert_eq!(swaps(&result), 2, "{result}");
-    // Each directory was looked at while no process ran.
+    // Each directory was examined while no process was running.
     let states =
         result["directories"].as_array().unwrap().iter().map(|found| found["state"].as_str().unwrap());
     let stopped = ["stopped", "stopped", "stopped", "running", "running", "running"];
@@ -230,7 +234,8 @@ fn what_cannot_be_used_is_said_with_exit_code_2() {
     }
 }
 
-/// Plays a plan of one upgrade and some time after it, with this new host; it must fail. Gives the verdict.
+/// Runs a plan of one upgrade and a short wait with this new host, expecting failure. Returns the
+/// verdict.
 fn fails_with(new: &str) -> Value {
     let dir = tempfile::tempdir().unwrap();
     let plan = dir.path().join("mine.toml");
@@ -244,7 +249,7 @@ fn fails_with(new: &str) -> Value {
     result
 }
 
-/// Everything that is said to be wrong.
+/// All reported problems, one per line.
 fn problems(result: &Value) -> String {
     let problems = result["problems"].as_array().unwrap_or_else(|| panic!("{result}"));
     problems.iter().map(|problem| problem.as_str().unwrap()).collect::<Vec<_>>().join("\n")
@@ -262,7 +267,7 @@ fn a_host_that_does_not_start_is_named() {
 fn a_host_that_listens_where_the_proxy_does_is_told_why_not() {
     let dir = tempfile::tempdir().unwrap();
     let host = format!("{RSL} replica {}", PLACEHOLDERS.replace("--self {self}", "--trace {dir}.{self}"));
-    // It would try for minutes; the first words come at once.
+    // The host would retry for minutes, but prints its first error immediately.
     let host = format!("timeout 5 {host}");
     let kept = dir.path().join("kept");
     let output = upgrade(&["bad-links", "--json", "--old", &host, "--dir", kept.to_str().unwrap()]);
@@ -276,7 +281,8 @@ fn a_taken_control_port_is_named() {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     let host = format!("{RSL} replica {}", PLACEHOLDERS.replace("{control}", &port.to_string()));
-    // The template has to name the placeholder; an event file is a harmless place for it.
+    // The template must contain the placeholder, and the event file's name is a harmless place for
+    // it.
     let host = host.replace("--events {events}", "--events {events}.{control}");
     let said = problems(&fails_with(&host));
     assert!(said.contains("exit status: 3"), "{said}");
@@ -291,7 +297,7 @@ fn a_host_that_dies_later_is_named_with_its_last_words() {
 
 #[test]
 fn a_host_that_lies_is_found_out() {
-    // It claims another request at decree 3 than the others, and then goes on as if nothing had been.
+    // The host logs a different request at decree 3 than the others, then runs normally.
     let lie = "echo 3 0 5 578be62969f42978 1 68656c6c6f";
     let script = format!("{lie} >> $1; shift; exec {RSL} replica \"$@\"");
     let host = format!("sh -c '{script}' host {{execlog}} {PLACEHOLDERS}");
@@ -301,7 +307,7 @@ fn a_host_that_lies_is_found_out() {
 
 #[test]
 fn a_host_that_computes_another_hash_is_found_out() {
-    // What it executes is written with a wrong hash.
+    // A filter replaces every hash in the host's exec log with a wrong one.
     let change = r"s/^\([0-9]* [0-9]* [0-9]*\) [0-9a-f]*/\1 00000000deadbeef/";
     let script =
         format!("mkfifo $1.pipe; sed -u \"{change}\" < $1.pipe >> $1 & shift; exec {RSL} replica \"$@\"");
@@ -316,7 +322,7 @@ fn a_host_that_computes_another_hash_is_found_out() {
 
 #[test]
 fn a_host_that_refuses_the_directory_of_the_other_is_a_failure_not_a_surprise() {
-    // Damages the only log, as a host with another idea of the format would.
+    // The old host damages the only log, imitating a host with an incompatible format.
     let dir = tempfile::tempdir().unwrap();
     let plan = dir.path().join("mine.toml");
     let text = "title = \"t\"\nreplicas = 3\n[[step]]\ndo = \"serve\"\nrequests = 500\n[[step]]\ndo = \"upgrade\"\nreplica = 2\n";

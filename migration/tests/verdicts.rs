@@ -1,4 +1,5 @@
-//! What a replica would refuse, every tool refuses, in the same words; and what a path is not, all of them say alike.
+//! Every tool refuses what a replica would refuse, with the same message. All tools also report a
+//! bad path in the same way.
 
 use std::fs;
 use std::path::Path;
@@ -25,7 +26,7 @@ fn rsl(arguments: &[&str], path: &Path) -> Output {
     Command::new(env!("CARGO_BIN_EXE_rsl")).args(arguments).arg(path).output().unwrap()
 }
 
-/// The pages of an empty vote.
+/// An empty vote as a padded log record.
 fn vote(decree: u64) -> Vec<u8> {
     let member = MemberId::from_number(1);
     let header = Header::new(ProtocolVersion::V4, member, Decree(decree), 1, Ballot::new(1, member));
@@ -35,7 +36,7 @@ fn vote(decree: u64) -> Vec<u8> {
     bytes
 }
 
-/// A sound `9.codex`.
+/// Writes an intact `9.codex`.
 fn checkpoint(dir: &Path) {
     let node = |number: u8| Node {
         id: MemberId::from_number(number.into()),
@@ -50,7 +51,7 @@ fn checkpoint(dir: &Path) {
     make_checkpoint(&disk, dir, ProtocolVersion::V6, Decree(9), 1, Some(members), &mut |_| Ok(())).unwrap();
 }
 
-/// [HARD-68] A `9.codex` whose configuration number has a wrong bit.
+/// Writes a `9.codex` with a flipped bit in its configuration number [HARD-68].
 fn damaged_checkpoint(dir: &Path) {
     checkpoint(dir);
     let path = dir.join("9.codex");
@@ -59,8 +60,8 @@ fn damaged_checkpoint(dir: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
-/// [HARD-69] [STOR-61] Each directory gets exit code 1 from every tool, with the words in which a start refuses it, or with
-/// those that say that there is nothing to start from.
+/// Every tool exits with code 1 for each directory. It prints the error that a start would report,
+/// or says that there is nothing to start from [HARD-69] [STOR-61].
 #[test]
 fn what_a_start_refuses_every_tool_refuses() {
     type Fill = fn(&Path);
@@ -114,7 +115,8 @@ fn what_a_start_refuses_every_tool_refuses() {
     }
 }
 
-/// [HARD-64] A log or checkpoint that cannot be examined is not absent: here a link that leads nowhere, or to itself.
+/// A log or checkpoint that cannot be examined must not be treated as absent. This uses dangling
+/// and self-referring links [HARD-64].
 #[cfg(unix)]
 #[test]
 fn links_that_lead_nowhere() {
@@ -136,7 +138,8 @@ fn links_that_lead_nowhere() {
     }
 }
 
-/// [HARD-68] A checkpoint that a replica passes over is not sound, although the replica starts without it.
+/// A checkpoint that a replica skips is reported as damaged, even though the replica starts without
+/// it [HARD-68].
 #[test]
 fn a_damaged_header_is_named() {
     let dir = tempfile::tempdir().unwrap();
@@ -155,8 +158,8 @@ fn a_damaged_header_is_named() {
     assert!(text.contains("a legacy replica finds configuration 3, this library 1"), "{text}");
 }
 
-/// [HARD-68] Members of a new set: in the checkpoint, and in a reconfiguration that a start would execute. The directory forgets
-/// whose it was.
+/// `convert --members` replaces the members in the checkpoint and in a reconfiguration that a start
+/// would execute. It also removes the directory's identity [HARD-68].
 #[test]
 fn new_members_are_everywhere() {
     let dir = tempfile::tempdir().unwrap();
@@ -197,7 +200,8 @@ fn new_members_are_everywhere() {
     assert!(rsl(&["verify"], dir.path()).status.success());
 }
 
-/// Exit code 2 and the same reason from every tool where there is no directory.
+/// For a path that does not exist, every tool gives the same reason. The exit code is 2, or 1 for
+/// the demo.
 #[test]
 fn paths_that_are_none() {
     let place = tempfile::tempdir().unwrap();
@@ -218,7 +222,7 @@ fn paths_that_are_none() {
             assert!(text.contains(words) && text.contains(path.to_str().unwrap()), "{tool:?}: {text}");
         }
     }
-    // The tools that work on directories say so of a file.
+    // The tools that need a directory say so when given a file.
     let file = place.path().join("0.log");
     fs::write(&file, vote(0)).unwrap();
     for tool in [&["check-upgrade"][..], &["convert", "--truncate"], &["demo", "--from"]] {

@@ -1,5 +1,6 @@
-//! Logs over zeroes: replicas are killed and come back, and after `rsl convert --truncate` the old library takes their
-//! directories over and teaches a new replica.
+//! Tests logs preallocated with zeroes. Replicas are killed and restarted. After `rsl convert
+//! --truncate`, the legacy library takes over their directories and brings a new replica up to
+//! date.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Count and hash of a replica.
 type State = (Value, Value);
 
-/// Replicates that many requests; gives what all replicas have come to then.
+/// Replicates `requests` requests, and returns the state that all replicas then reach.
 fn replicate(cluster: &mut Cluster, requests: u32) -> State {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -31,12 +32,12 @@ fn replicate(cluster: &mut Cluster, requests: u32) -> State {
             assert_eq!(after.0.as_u64(), before.0.as_u64().map(|count| count + u64::from(requests)));
             return after;
         }
-        // Another one has outbid it.
+        // Another replica deposed the primary. Try again.
         assert!(Instant::now() < deadline, "{answer}");
     }
 }
 
-/// Waits until all replicas have executed the same, or exactly what is given.
+/// Waits until all replicas have the same state, which must equal `wanted` if that is given.
 fn agreed(cluster: &mut Cluster, wanted: Option<&State>) -> State {
     let deadline = Instant::now() + PATIENCE;
     loop {
