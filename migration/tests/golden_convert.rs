@@ -110,9 +110,9 @@ fn convert_and_check(dir: &Path, words: &[&str]) -> Result<Value, Failed> {
     Ok(done)
 }
 
+/// Trial: [STOR-10] [STOR-81] [HARD-33] [DEC-20]
 /// Preallocated zeroes, a partial page and a torn record are truncated, which restores the legacy
 /// log byte for byte. A damaged last record is refused, and nothing is written.
-/// Trial: [STOR-10] [STOR-81] [HARD-33] [DEC-20]
 fn tails_are_cut(disk: &Path) -> Result<(), Failed> {
     for replica in ["steady/v1/r101", "election/v3/r102", "reconfig/v6/ralpha", "bootstrap/v4/ralpha"] {
         let dir = copy(&disk.join(replica))?;
@@ -154,10 +154,10 @@ fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
 
+/// Trial: [STOR-71] [STOR-72] [STOR-73] [HARD-55] [HARD-538]
 /// Checkpoints of versions 1 and 3 are converted to version 4 and then to 3, and their members are
 /// replaced. The state and the next vote are unchanged, and replicas start from the result. Version
 /// 1 is refused without members.
-/// Trial: [STOR-71] [STOR-72] [STOR-73] [HARD-55] [HARD-538]
 fn versions_change(disk: &Path) -> Result<(), Failed> {
     let list = "101@127.0.0.1:7001,102@127.0.0.1:7011,103@127.0.0.1:7021";
     for (run, given) in [("steady/v1", true), ("steady/v3", false)] {
@@ -201,9 +201,9 @@ fn state(dir: &Path) -> Result<(PathBuf, Vec<u8>, Vec<u8>), Failed> {
     Ok((path, state, vote))
 }
 
+/// Trial: [STOR-74] [HARD-58]
 /// The members of a logged reconfiguration are replaced, and the rest of the log is unchanged. A
 /// decree that is not a reconfiguration is refused.
-/// Trial: [STOR-74] [HARD-58]
 fn logged_sets_change(disk: &Path) -> Result<(), Failed> {
     let dir = copy(&disk.join("reconfig/v3/r101"))?;
     let dir = dir.path();

@@ -97,16 +97,16 @@ impl CallbackThread {
             match task {
                 // Without a sender, the start of the replica has failed.
                 None => break,
-                Some(CallbackTask::Ask { question, ask, from }) => {
+                Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
                     let answer = ask_application(&thread.shared, &*thread.machine, &ask, from.as_ref());
                     thread.shared.mailbox.input(Input::Answered { question, answer });
-                }
+                }),
                 Some(CallbackTask::Announce(last)) => thread.announcing = last,
-                Some(CallbackTask::Resolve) => {
+                Some(CallbackTask::Resolve) => thread.survive(|| {
                     let _inside = thread.shared.callbacks.unlocked();
                     thread.groups.resolving.resolve_due(&*thread.machine, &thread.shared.mailbox);
-                }
-                Some(CallbackTask::Start(copy)) => copy.start_or_report(),
+                }),
+                Some(CallbackTask::Start(copy)) => thread.survive(|| copy.start_or_report()),
                 Some(CallbackTask::Finish { reason, last, unloader }) => {
                     let Some(thread) = slot.take() else { break };
                     let ending = Ending { thread, reason, last };
@@ -121,17 +121,17 @@ impl CallbackThread {
         true
     }
 
+    /// Calls the application. After a panic this thread is still needed to end the replica.
+    fn survive(&self, call: impl FnOnce()) {
+        if let Err(text) = catch_panic("rsl callbacks", call) {
+            self.shared.stop(StopReason::Panicked(text));
+        }
+    }
+
     /// Makes the announcements that come before the next task. A task of the workers returns false when it has to wait.
     fn announce(&mut self) -> bool {
         let path = |decree| self.copier.files.checkpoint_path(decree);
-        // After a panic this thread is still needed to end the replica.
-        let tell = |due| {
-            if let Err(text) =
-                catch_panic("rsl callbacks", || announce(&self.shared, &*self.machine, path, due))
-            {
-                self.shared.stop(StopReason::Panicked(text));
-            }
-        };
+        let tell = |due| self.survive(|| announce(&self.shared, &*self.machine, path, due));
         if self.announcing > 0 && self.shared.execution.announce(self.announcing, tell) {
             self.announcing = 0;
         }
