@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
-use x509_parser::prelude::{X509Certificate, X509Extension};
+use x509_parser::prelude::{X509Certificate, X509Extension, X509Version};
 
 use super::files::{Certificates, MAX_CHAIN};
 use super::policy::PeerRole;
@@ -85,6 +85,10 @@ impl Trust {
         self.by_subject.get(&Name::new(certificate.issuer())).map(Vec::as_slice).unwrap_or_default()
     }
 
+    fn is_root(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.roots.contains(certificate) || self.own_roots.contains(certificate)
+    }
+
     /// Checks trust, time, purpose and revocation. An issuer without any list is no error [TLS-19].
     pub(super) fn validate(
         &self,
@@ -97,6 +101,7 @@ impl Trust {
         let mut search = Search { trust: self, sent, role, now, check_revocation, attempts: 0 };
         let parsed = parsed(certificate)?;
         search.check_alone(&parsed)?;
+        check_understood(&parsed)?;
         if is_self_issued(&parsed) && self.roots.contains(certificate) {
             return Ok(());
         }
@@ -122,11 +127,9 @@ impl<'a> Search<'a> {
                 continue;
             }
             let longer = [path, &[issuer]].concat();
-            let result = if self.trust.roots.contains(issuer) || self.trust.own_roots.contains(issuer) {
-                self.check_whole(&longer)
-            } else {
-                self.check_issuer(&parsed(issuer)?, path.len() - 1).and_then(|()| self.extend(&longer))
-            };
+            let result = self.check_issuer(issuer, path).and_then(|()| {
+                if self.trust.is_root(issuer) { self.check_whole(&longer) } else { self.extend(&longer) }
+            });
             match result {
                 Ok(()) => return Ok(()),
                 Err(error) => failure = failure.or(Some(error)),
@@ -140,7 +143,7 @@ impl<'a> Search<'a> {
         }))
     }
 
-    /// What holds for every certificate below the root.
+    /// Time and purpose, which count for every certificate of a chain.
     fn check_alone(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         let subject = certificate.subject().to_string();
         if !is_valid_at(certificate, self.now) {
@@ -156,9 +159,6 @@ impl<'a> Search<'a> {
         };
         for extension in certificate.extensions() {
             let id = extension.oid.to_id_string();
-            if extension.critical && !UNDERSTOOD.contains(&id.as_str()) {
-                return Err(format!("{subject:?} has the unknown critical extension {id}"));
-            }
             let limits_purpose =
                 id == EXTENDED_KEY_USAGE || (id == APPLICATION_POLICIES && extension.critical);
             if limits_purpose && !purposes(extension).iter().any(|purpose| wanted.contains(&purpose.as_str()))
@@ -169,13 +169,26 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// `below`: the number of authorities between it and the peer.
-    fn check_issuer(&self, issuer: &X509Certificate<'_>, below: usize) -> Result<(), String> {
-        self.check_alone(issuer)?;
-        let constraints = issuer.basic_constraints().ok().flatten().map(|extension| extension.value);
-        let is_authority = constraints.is_some_and(|constraints| {
-            constraints.ca && constraints.path_len_constraint.is_none_or(|most| below <= most as usize)
-        });
+    /// `path`: the certificates below it, from that of the peer on.
+    fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
+        let (issuer, is_root) = (parsed(der)?, self.trust.is_root(der));
+        self.check_alone(&issuer)?;
+        // Windows knows more extensions than we do, and whoever has installed a root has accepted those that it has.
+        if !is_root {
+            check_understood(&issuer)?;
+        }
+        // The change of an authority's key does not make a path longer.
+        let below =
+            path[1..].iter().filter(|link| !parse(link).is_some_and(|link| is_self_issued(&link))).count();
+        let is_authority = match issuer.basic_constraints() {
+            Ok(Some(constraints)) => {
+                constraints.value.ca
+                    && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
+            }
+            // Old roots have no constraints. Neither have many self-signed certificates of members, whose keys are here.
+            Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
+            Err(_) => false,
+        };
         let may_sign =
             issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
         if is_authority && may_sign {
@@ -215,6 +228,17 @@ impl<'a> Search<'a> {
 
 fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
     parse(certificate).ok_or_else(|| "malformed certificate".to_owned())
+}
+
+fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), String> {
+    for extension in certificate.extensions().iter().filter(|extension| extension.critical) {
+        let id = extension.oid.to_id_string();
+        if !UNDERSTOOD.contains(&id.as_str()) {
+            let subject = certificate.subject().to_string();
+            return Err(format!("{subject:?} has the unknown critical extension {id}"));
+        }
+    }
+    Ok(())
 }
 
 /// The identifiers in a sequence. Those of application policies each start a sequence of their own.

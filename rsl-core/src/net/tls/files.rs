@@ -12,7 +12,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::formats::{self, Item, Kind};
 use super::revocation::Lists;
-use super::x509::{expiry, is_self_issued, is_signed_by, is_valid_at, parse};
+use super::x509::{expiry, is_self_signed, is_signed_by, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
 
 /// Where certificates are looked for if nobody says otherwise. On Windows as the legacy library does [TLS-9].
@@ -70,9 +70,10 @@ impl CertificateSource {
     /// Reads everything there is.
     pub(super) fn read(&self) -> Result<Content, TlsError> {
         let content = match self {
-            CertificateSource::Directory(path) => read_directory(path).map(Content::Files),
+            CertificateSource::Directory(path) => read_directory(path),
             CertificateSource::File(path) => read_file(path, MAX_FILE).map(|bytes| {
-                Content::Files(vec![File { path: path.clone(), bytes: Ok(bytes), lists_only: false }])
+                let files = vec![File { path: path.clone(), bytes: Ok(bytes), lists_only: false }];
+                Content::Files { files, skipped: Vec::new() }
             }),
             #[cfg(windows)]
             CertificateSource::WindowsStore(name) => {
@@ -94,8 +95,8 @@ pub(super) struct File {
     lists_only: bool,
 }
 
-fn read_directory(directory: &Path) -> io::Result<Vec<File>> {
-    let mut files = Vec::new();
+fn read_directory(directory: &Path) -> io::Result<Content> {
+    let (mut files, mut skipped) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         // Editors, copying programs and macOS keep data of their own under such names.
@@ -112,13 +113,16 @@ fn read_directory(directory: &Path) -> io::Result<Vec<File>> {
             && formats::has_list(&bytes)
         {
             files.push(File { path, bytes: Ok(bytes), lists_only: true });
+        } else if !is_hidden {
+            skipped.push(path);
         }
         if files.len() > MAX_FILES {
             return Err(io::Error::other(format!("more than {MAX_FILES} certificate files")));
         }
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    Ok(files)
+    skipped.sort();
+    Ok(Content::Files { files, skipped })
 }
 
 fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
@@ -177,7 +181,11 @@ impl FromStr for CertificateSource {
 
 /// The bytes of a source at one moment.
 pub(super) enum Content {
-    Files(Vec<File>),
+    Files {
+        files: Vec<File>,
+        /// Files with unknown names and no list. They may have had one before.
+        skipped: Vec<PathBuf>,
+    },
     #[cfg(windows)]
     Store(super::windows_store::Store),
 }
@@ -186,11 +194,12 @@ impl Content {
     /// Changes with the content. Dates and lengths of files do not: a copy can keep both, and a repair of permissions does.
     pub(super) fn digest(&self) -> Thumbprint {
         match self {
-            Content::Files(files) => {
+            Content::Files { files, skipped } => {
                 let line = |File { path, bytes, .. }: &File| {
                     format!("{path:?} {:?}", bytes.as_deref().map(Thumbprint::sha256))
                 };
-                Thumbprint::sha256(files.iter().map(line).collect::<String>().as_bytes())
+                let lines: String = files.iter().map(line).collect();
+                Thumbprint::sha256(format!("{lines}{skipped:?}").as_bytes())
             }
             #[cfg(windows)]
             Content::Store(store) => store.digest(),
@@ -199,8 +208,8 @@ impl Content {
 
     pub(super) fn decode(&self) -> Certificates {
         match self {
-            Content::Files(files) => {
-                let mut found = Found::default();
+            Content::Files { files, skipped } => {
+                let mut found = Found { useless: skipped.clone(), ..Found::default() };
                 files.iter().for_each(|file| found.add(file));
                 found.sort()
             }
@@ -296,7 +305,7 @@ impl Found {
                 let chain = chain(certificate, &self.certificates);
                 sorted.own.push(Arc::new(CertifiedKey::new(chain, Arc::clone(key))));
             }
-            let kind = match (is_self_issued(&parsed), key) {
+            let kind = match (is_self_signed(&parsed), key) {
                 (true, None) => &mut sorted.roots,
                 (true, Some(_)) => &mut sorted.own_roots,
                 (false, _) => &mut sorted.intermediates,

@@ -77,7 +77,11 @@ fn parameters(name: &str) -> CertificateParams {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Authority {
-        Authority::build(name, None, |_| {})
+        Authority::with(name, |_| {})
+    }
+
+    pub(crate) fn with(name: &str, adjust: Adjust) -> Authority {
+        Authority::build(name, None, adjust)
     }
 
     /// An intermediate authority.
@@ -95,6 +99,8 @@ impl Authority {
             Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
             None => parameters.self_signed(&key).unwrap(),
         };
+        // Else rcgen refuses to sign a list that the certificate does not allow.
+        parameters.key_usages.clear();
         Authority {
             issuer: Issuer::new(parameters, key),
             der: certificate.der().to_vec(),

@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 
 use super::files::{CertificateSource, Certificates};
 use super::policy::{PeerRole, Policy, Rules};
-use super::x509::{display_names, expiry, is_valid_at, parse};
+use super::x509::{display_name, expiry, is_valid_at, parse};
 use super::{Thumbprint, TlsError};
 
 /// A certificate gives way to its successor so long before it ends: longer than the time between two choices.
@@ -27,7 +27,7 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
     for rule in rules.subjects.iter().flatten() {
         let start = found.len();
         let has_subject = |own: &Arc<CertifiedKey>| {
-            parse(&own.cert[0]).is_some_and(|parsed| display_names(&parsed).contains(&rule.subject))
+            parse(&own.cert[0]).is_some_and(|parsed| display_name(&parsed).as_ref() == Some(&rule.subject))
         };
         found.extend(own().filter(has_subject));
         found[start..].sort_by_key(|own| Reverse(expiry(&own.cert[0])));

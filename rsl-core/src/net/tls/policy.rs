@@ -7,7 +7,7 @@ use super::chain::Trust;
 use super::files::Certificates;
 #[cfg(windows)]
 use super::windows_store::SystemTrust;
-use super::x509::{display_names, is_signed_by, parse};
+use super::x509::{display_name, is_signed_by, parse};
 
 /// The role of the peer in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,8 @@ impl Policy {
     ) -> Policy {
         #[cfg(windows)]
         if let Some(engine) = &certificates.engine {
-            return Policy { rules, validator: Validator::Windows(SystemTrust::new(engine.clone())) };
+            let trust = SystemTrust::new(engine.clone(), certificates.intermediates.clone());
+            return Policy { rules, validator: Validator::Windows(trust) };
         }
         // Peers do not send their root, and it may be the issuer that a subject asks for.
         let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
@@ -134,10 +135,12 @@ impl Policy {
             }
         }
         let Some(parsed) = parse(certificate) else { return Err("malformed certificate".to_owned()) };
-        let (thumbprint, subjects) = (Thumbprint::sha1(certificate), display_names(&parsed));
+        let (thumbprint, subject) = (Thumbprint::sha1(certificate), display_name(&parsed));
         let mut reason = "matches no configured thumbprint or subject";
         for (rule, name) in self.rules.subjects.iter().zip(["subject A", "subject B"]) {
-            let Some(rule) = rule.as_ref().filter(|rule| subjects.contains(&rule.subject)) else { continue };
+            let Some(rule) = rule.as_ref().filter(|rule| subject.as_ref() == Some(&rule.subject)) else {
+                continue;
+            };
             let is_listed = |issuer: &[u8]| {
                 issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
             };
@@ -155,7 +158,7 @@ impl Policy {
             }
             reason = "has a configured subject, but no listed issuer that is known here has signed it";
         }
-        Err(format!("certificate {thumbprint} of {:?} {reason}", subjects.join(", ")))
+        Err(format!("certificate {thumbprint} of {:?} {reason}", subject.unwrap_or_default()))
     }
 }
 

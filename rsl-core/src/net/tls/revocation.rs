@@ -54,7 +54,11 @@ impl List {
         })
     }
 
+    /// Whether `issuer` may sign lists, and has signed this one.
     fn is_signed_by(&self, issuer: &X509Certificate<'_>) -> bool {
+        if !issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign())) {
+            return false;
+        }
         let key = issuer.public_key();
         if self.signer.get().is_none()
             && CertificateRevocationList::from_der(&self.der)
@@ -122,7 +126,7 @@ impl Lists {
                 && !namesakes.iter().filter_map(parse).any(|key| list.is_signed_by(&key))
             {
                 return Err(format!(
-                    "a revocation list cannot be used: {path}: its issuer has not signed it"
+                    "a revocation list cannot be used: {path}: its issuer has not signed it, or lacks cRLSign"
                 ));
             }
         }

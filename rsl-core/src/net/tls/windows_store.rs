@@ -43,7 +43,7 @@ impl Store {
         Thumbprint::sha256(&self.0.iter().map(CertContext::as_der).collect::<Vec<_>>().concat())
     }
 
-    /// The certificates whose keys can be used. The engine finds all others.
+    /// The certificates whose keys can be used, and all others as possible issuers: the engine does not search every store.
     pub(super) fn decode(&self) -> Certificates {
         let own = |context: &CertContext| {
             // Without a question to a user, whom a service does not have.
@@ -52,8 +52,14 @@ impl Store {
             let chain = std::iter::once(context.as_der().to_vec()).chain(issuers).map(CertificateDer::from);
             Some(Arc::new(CertifiedKey::new(chain.collect(), Arc::new(key))))
         };
-        let own = self.0.iter().filter_map(own).collect();
-        Certificates { own, engine: Some(Engine::default()), ..Certificates::default() }
+        let mut found = Certificates { engine: Some(Engine::default()), ..Certificates::default() };
+        for context in &self.0 {
+            match own(context) {
+                Some(own) => found.own.push(own),
+                None => found.intermediates.push(CertificateDer::from(context.as_der().to_vec())),
+            }
+        }
+        found
     }
 }
 
@@ -61,12 +67,14 @@ impl Store {
 #[derive(Debug)]
 pub(super) struct SystemTrust {
     engine: Engine,
+    /// The certificates without keys in the store. They complete chains, and are not trusted.
+    issuers: Vec<CertificateDer<'static>>,
     unchecked: Mutex<LogLimit<Thumbprint>>,
 }
 
 impl SystemTrust {
-    pub(super) fn new(engine: Engine) -> SystemTrust {
-        SystemTrust { engine, unchecked: Mutex::default() }
+    pub(super) fn new(engine: Engine, issuers: Vec<CertificateDer<'static>>) -> SystemTrust {
+        SystemTrust { engine, issuers, unchecked: Mutex::default() }
     }
 
     fn chain(
@@ -81,8 +89,9 @@ impl SystemTrust {
             PeerRole::Client => Purpose::Client,
             PeerRole::Server => Purpose::Server,
         };
-        let (sent, now) = (sent.iter().map(|der| &der[..]), Duration::from_secs(now.as_secs()));
-        self.engine.chain(certificate, sent, purpose, now, check_revocation, DOWNLOAD)
+        let others = sent.iter().map(|der| &der[..]).chain(self.issuers.iter().map(|der| &der[..]));
+        let now = Duration::from_secs(now.as_secs());
+        self.engine.chain(certificate, others, purpose, now, check_revocation, DOWNLOAD)
     }
 
     /// The certificate that has signed this one.

@@ -2,8 +2,11 @@
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_parser::asn1_rs::Tag;
-use x509_parser::extensions::GeneralName;
+use x509_parser::error::X509Error;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509Name};
+use x509_parser::public_key::PublicKey;
 
 use crate::types::MemberId;
 
@@ -52,22 +55,20 @@ fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
 }
 
 /// The simple display name, as Windows chooses it: common name, else unit, organization, e-mail address, the first
-/// alternative e-mail address, else the first attribute. A subject that repeats the attribute has several.
-pub(super) fn display_names(certificate: &X509Certificate<'_>) -> Vec<String> {
+/// alternative e-mail address, else the first attribute. Of a repeated attribute, only the first value counts.
+pub(super) fn display_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let subject = certificate.subject();
     let mail = alternative_names(certificate).iter().find_map(|name| match name {
         GeneralName::RFC822Name(mail) => Some((*mail).to_owned()),
         _ => None,
     });
-    let kinds: [Vec<String>; 6] = [
-        subject.iter_common_name().filter_map(text).collect(),
-        subject.iter_organizational_unit().filter_map(text).collect(),
-        subject.iter_organization().filter_map(text).collect(),
-        subject.iter_email().filter_map(text).collect(),
-        mail.into_iter().collect(),
-        subject.iter_attributes().take(1).filter_map(text).collect(),
-    ];
-    kinds.into_iter().find(|names| !names.is_empty()).unwrap_or_default()
+    let first = subject
+        .iter_common_name()
+        .chain(subject.iter_organizational_unit())
+        .chain(subject.iter_organization())
+        .chain(subject.iter_email())
+        .next();
+    first.and_then(text).or(mail).or_else(|| text(subject.iter_attributes().next()?))
 }
 
 fn alternative_names<'a>(certificate: &'a X509Certificate<'_>) -> &'a [GeneralName<'a>] {
@@ -97,6 +98,32 @@ pub(super) fn is_valid_at(certificate: &X509Certificate<'_>, time: UnixTime) -> 
 
 pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     Name::new(certificate.subject()) == Name::new(certificate.issuer())
+}
+
+/// Whether it is a root. An authority that changes its key signs the new one with the old one, under the same name.
+pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
+    // With these, ring cannot tell a wrong signature from a length of salt or key that it does not support.
+    let is_unusual = certificate.signature_algorithm.algorithm == OID_PKCS1_RSASSAPSS
+        || matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if !(2048..=8192).contains(&key.key_size()));
+    is_self_issued(certificate)
+        && match certificate.verify_signature(None) {
+            Ok(()) => true,
+            Err(X509Error::SignatureVerificationError) if !is_unusual => false,
+            Err(_) => !names_another_key(certificate),
+        }
+}
+
+/// Whether the key identifiers say that a key other than its own has signed it.
+fn names_another_key(certificate: &X509Certificate<'_>) -> bool {
+    let (mut own, mut signer) = (None, None);
+    for extension in certificate.extensions() {
+        match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => own = Some(id.0),
+            ParsedExtension::AuthorityKeyIdentifier(id) => signer = id.key_identifier.as_ref().map(|id| id.0),
+            _ => {}
+        }
+    }
+    own.zip(signer).is_some_and(|(own, signer)| own != signer)
 }
 
 /// Whether the key of `issuer` has signed this certificate.

@@ -8,7 +8,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use super::*;
 use crate::net::tls::Thumbprint;
 use crate::net::tls::policy::{PeerRole, Policy, Rules};
-use crate::net::tls::x509::{display_names, parse};
+use crate::net::tls::x509::{display_name, parse};
 
 /// `issue NAME OPTIONS` makes `NAME.pem`, signed by `ca.pem`, with the key in `own.key`.
 const AUTHORITY: &str = "
@@ -119,13 +119,42 @@ fn lists_of_version_1_and_in_bundles_count() {
     }
 }
 
-/// OpenSSL writes Latin-1 into a T61String. A directory service repeats the common name [TLS-17].
+/// OpenSSL writes Latin-1 into a T61String. A certificate has one name, also if it repeats an attribute [TLS-17].
 #[test]
 fn subjects_are_decoded() {
     let place = Place::new();
     let script = "
         printf '[req]\\ndistinguished_name=n\\nstring_mask=MASK:0x4\\n[n]\\n' >req.cnf
-        openssl req -x509 -config req.cnf -newkey ed25519 -nodes -utf8 -subj /O=o/CN=Users/CN=m\u{fc} -keyout a.key -out a.pem";
+        openssl req -x509 -config req.cnf -newkey ed25519 -nodes -utf8 -subj /O=o/CN=m\u{fc}/CN=member -keyout a.key -out a.pem
+        openssl req -x509 -key a.key -subj /O=o/OU=unit/OU=member -out b.pem";
     run(&place, script);
-    assert_eq!(display_names(&parse(&certificate(&place, "a")).unwrap()), ["Users", "m\u{fc}"]);
+    for (file, name) in [("a", "m\u{fc}"), ("b", "unit")] {
+        assert_eq!(display_name(&parse(&certificate(&place, file)).unwrap()).unwrap(), name);
+    }
+}
+
+/// A root has signed itself, as far as that can be checked. Its own name as the issuer is not enough [TLS-36].
+#[test]
+fn only_self_signed_certificates_are_roots() {
+    let place = Place::new();
+    let script = "
+        root() { name=$1; shift; openssl req -x509 -nodes -subj /CN=root -keyout $name.secret -out $name.pem \"$@\"; }
+        root md5 -newkey rsa:2048 -md5
+        root short -newkey rsa:1024
+        root salt -newkey rsa:2048 -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max
+        root p521 -newkey ec -pkeyopt ec_paramgen_curve:P-521
+        openssl req -new -key own.key -subj /CN=root -out own.csr
+        rm own.key
+        issue rollover
+        echo basicConstraints=CA:TRUE >extensions
+        printf 'subjectKeyIdentifier=hash\\nauthorityKeyIdentifier=keyid\\n' >>extensions
+        issue unverifiable -md5 -extfile extensions";
+    run(&place, &format!("{AUTHORITY}{script}"));
+    let found = place.source().read().unwrap().decode();
+    for name in ["ca", "md5", "short", "salt", "p521"] {
+        assert!(found.roots.contains(&certificate(&place, name)), "{name}");
+    }
+    for name in ["rollover", "unverifiable"] {
+        assert!(found.intermediates.contains(&certificate(&place, name)), "{name}");
+    }
 }

@@ -181,6 +181,47 @@ fn subjects_have_any_string_type() {
     }
 }
 
+fn unknown(parameters: &mut CertificateParams) {
+    let mut extension = CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
+    extension.set_criticality(true);
+    parameters.custom_extensions.push(extension);
+}
+
+/// A root has limits too. One whose key is here must say that it is an authority [TLS-36].
+#[test]
+fn roots_keep_their_limits() {
+    let validate = |adjust: Adjust, middle: &str, is_own: bool| {
+        let root = Authority::with("root", adjust);
+        let middle = root.delegate(middle, |_| {});
+        let peer = middle.issue("peer");
+        let mut known = Certificates { intermediates: vec![der(&middle.der)], ..Certificates::default() };
+        if is_own { &mut known.own_roots } else { &mut known.roots }.push(der(&root.der));
+        judge(
+            &Policy::with_system_roots(pinned([Some(&peer), None]), &known, Vec::new),
+            &peer,
+            PeerRole::Client,
+        )
+    };
+    let no_intermediate: Adjust = |with| with.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    let refused: [(Adjust, &str); 5] = [
+        (|with| with.is_ca = IsCa::ExplicitNoCa, "may not issue"),
+        (no_intermediate, "may not issue"),
+        (|with| with.key_usages = vec![KeyUsagePurpose::CrlSign], "may not issue"),
+        (|with| with.not_after = date_time_ymd(2002, 1, 1), "is valid from"),
+        (|with| with.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning], "role"),
+    ];
+    for is_own in [false, true] {
+        validate(|with| with.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)), "middle", is_own).unwrap();
+        validate(no_intermediate, "root", is_own).expect("a new key of the root is no intermediate");
+        validate(unknown, "middle", is_own).unwrap();
+        assert_eq!(validate(|with| with.is_ca = IsCa::NoCa, "middle", is_own).is_ok(), !is_own);
+        for (adjust, reason) in refused {
+            let error = validate(adjust, "middle", is_own).unwrap_err();
+            assert!(error.contains(reason), "{reason}: {error}");
+        }
+    }
+}
+
 /// Only an authority issues certificates, and only within its limits [TLS-36].
 #[test]
 fn issuers_keep_their_limits() {
@@ -203,11 +244,6 @@ fn issuers_keep_their_limits() {
         let permitted_subtrees = vec![GeneralSubtree::DnsName(name.to_owned())];
         parameters.name_constraints =
             Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
-    }
-    fn unknown(parameters: &mut CertificateParams) {
-        let mut extension = CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
-        extension.set_criticality(true);
-        parameters.custom_extensions.push(extension);
     }
     validate(|with| with.is_ca = IsCa::Ca(BasicConstraints::Constrained(1)), inside).unwrap();
     validate(|with| permit(with, "example"), inside).unwrap();

@@ -5,6 +5,7 @@ use rcgen::RevocationReason::{CertificateHold, KeyCompromise, RemoveFromCrl};
 use rustls::pki_types::UnixTime;
 
 use super::*;
+use crate::net::tls::fixture::Adjust;
 
 /// The certificates of a server and of its peer.
 struct Fixture {
@@ -123,6 +124,23 @@ fn an_unusable_list_accepts_nobody() {
     set.expect(&[("ca.crl", &of_namesake), ("earlier key.pem", namesake.pem.as_bytes())], "");
 }
 
+/// [TLS-19]
+#[test]
+fn a_list_needs_an_issuer_that_may_sign_lists() {
+    let cases: [(Adjust, &str); 2] = [
+        (|with| with.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign], "lacks cRLSign"),
+        (|with| with.key_usages.clear(), ""),
+    ];
+    for (adjust, reason) in cases {
+        let mut set = Fixture::new();
+        set.middle = set.root.delegate("middle", adjust);
+        set.peer = set.middle.issue("peer");
+        set.expect(&[], "");
+        set.expect(&[("ca.crl", &set.middle.list(1, &[]))], reason);
+        set.expect(&[("ca.crl", &set.middle.revoke(&set.peer))], "is revoked");
+    }
+}
+
 /// A list takes effect while the replica runs, also when the own certificate has gone at the same time [TLS-37].
 #[test]
 fn lists_are_read_again() {
@@ -136,12 +154,15 @@ fn lists_are_read_again() {
     assert!(refusal().contains("ca.crl"));
     place.write("ca.crl", set.middle.list(1, &[]));
     assert_eq!(refusal(), "");
-    for content in [&set.middle.revoke(&set.peer)[..], b""] {
-        place.write("any.pem", content);
-        assert!(refusal().contains("is revoked"), "also when the file has become empty");
+    let list = set.middle.revoke(&set.peer);
+    for name in ["any.pem", "revoked.bin", "revocations"] {
+        for content in [&list[..], b"", &list, &list[..list.len() / 2], b"<html>Not found</html>"] {
+            place.write(name, content);
+            assert!(refusal().contains("is revoked"), "also when {name} has lost its list");
+        }
+        std::fs::remove_file(place.0.join(name)).unwrap();
+        assert_eq!(refusal(), "");
     }
-    std::fs::remove_file(place.0.join("any.pem")).unwrap();
-    assert_eq!(refusal(), "");
     place.write("own.pem", "");
     assert_eq!(refusal(), "", "the earlier certificate stays");
     place.write("ca.crl", set.middle.revoke(&set.peer));

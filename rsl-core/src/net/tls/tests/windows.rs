@@ -78,6 +78,22 @@ fn windows_refuses_revoked_certificates() {
     server.join().unwrap();
 }
 
+/// An issuer that the peer does not send may be in the store, without its key [TLS-18].
+#[test]
+fn issuers_in_the_store_complete_a_chain() {
+    let root = Authority::new("root");
+    let middle = root.delegate("middle", |_| {});
+    let peer = middle.issue("peer");
+    let certificates = Certificates {
+        engine: Some(Engine::with_roots(vec![root.der.clone()])),
+        intermediates: vec![middle.der.clone().into()],
+        ..Certificates::default()
+    };
+    let rules = Rules { thumbprints: [Some(Thumbprint::sha1(&peer.der)), None], ..Rules::default() };
+    let policy = Policy::new(rules, &certificates);
+    policy.judge(&peer.der[..].into(), &[], PeerRole::Client, UnixTime::now()).unwrap();
+}
+
 /// A store leaves chains to Windows [TLS-9].
 #[test]
 fn a_store_uses_the_engine() {
