@@ -1,6 +1,7 @@
 // The life of a machine: created with Initialize, ended with UnloadThisOne, possibly more than once.
 using System;
 using System.Runtime.CompilerServices;
+using System.Threading;
 using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
@@ -45,28 +46,26 @@ namespace ManagedRSLib
                 // The native machine has a finalizer of its own.
                 return;
             }
-            if (current.IsInsideCallback)
+            if (current.IsInsideCallback || !Life.Pass(lifeGate))
             {
                 // The callbacks that still come may call the machine.
                 current.End();
                 return;
             }
-            lock (lifeGate)
+            try
             {
-                try
+                if (life != null)
                 {
-                    if (life != null)
-                    {
-                        life.End();
-                    }
+                    life.End();
                 }
-                finally
+            }
+            finally
+            {
+                if (life != null && life.HasEnded)
                 {
-                    if (life != null && life.HasEnded)
-                    {
-                        life = null;
-                    }
+                    life = null;
                 }
+                Monitor.Exit(lifeGate);
             }
         }
 
@@ -198,11 +197,11 @@ namespace ManagedRSLib
         private bool Begin(bool keepsRunning, Func<MachineHandle, int> restore)
         {
             var last = life;
-            if (last != null && last.IsInsideCallback)
+            if ((last != null && last.IsInsideCallback) || !Life.Pass(lifeGate))
             {
                 return false;
             }
-            lock (lifeGate)
+            try
             {
                 if (life != null)
                 {
@@ -219,6 +218,10 @@ namespace ManagedRSLib
                 }
                 var next = life = new Life(this, lifeGate);
                 return next.Restore(() => restore(next.Handle), keepsRunning);
+            }
+            finally
+            {
+                Monitor.Exit(lifeGate);
             }
         }
     }

@@ -223,6 +223,29 @@ namespace ManagedRSLib.Tests
             Array.ForEach(rings, ring => ring.Dispose());
         }
 
+        // [NET-40] The first machine is being disposed. Its callback unloads the second one, whose callback unloads the first.
+        [Test]
+        [SideBySide]
+        public static void TwoMachinesUnloadEachOtherBesideDispose()
+        {
+            var rings = new[] { new Ring().Run(), new Ring().Run() };
+            var inside = new Barrier(3);
+            foreach (var ring in rings)
+            {
+                ring.Once("Execute", name =>
+                {
+                    inside.SignalAndWait();
+                    SpinWait.SpinUntil(() => rings[0].ReplicateRequest(new byte[] { 1 }, null) != RSLResponse.RSLSuccess);
+                    rings.Single(other => other != ring).UnloadThisOne();
+                });
+                ring.Submit("a");
+            }
+            inside.SignalAndWait();
+            rings[0].Dispose();
+            Array.ForEach(rings, ring => ring.Await("ShutDown", 1));
+            rings[1].Dispose();
+        }
+
         // [HARD-621] A callback calls machines while another thread disposes them, and the collector releases them.
         [Test]
         [SideBySide]

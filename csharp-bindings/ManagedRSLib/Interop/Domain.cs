@@ -30,10 +30,16 @@ namespace ManagedRSLib.ManagedRSLInterop
                 EventHandler atExit = null;
                 home.ProcessExit += atExit = (sender, arguments) =>
                 {
-                    RunLaterHandlers(home, typeof(AppDomain).GetField("ProcessExit", Private), atExit, arguments);
-                    if (home == AppDomain.CurrentDomain ? !EndBeforeExit() : lives.Count > 0)
+                    try
                     {
-                        exit(Environment.ExitCode);
+                        RunLaterHandlers(home, typeof(AppDomain).GetField("ProcessExit", Private), atExit, arguments);
+                    }
+                    finally
+                    {
+                        if (home == AppDomain.CurrentDomain ? !EndBeforeExit() : lives.Count > 0)
+                        {
+                            exit(Environment.ExitCode);
+                        }
                     }
                 };
             }
@@ -76,12 +82,21 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void OnUnload(object sender, EventArgs arguments)
         {
-            if (IsMono)
+            try
             {
-                RunLaterHandlers(AppDomain.CurrentDomain, typeof(AppDomain).GetField("DomainUnload", Private), OnUnload, arguments);
-                EndSilently();
+                if (IsMono)
+                {
+                    RunLaterHandlers(AppDomain.CurrentDomain, typeof(AppDomain).GetField("DomainUnload", Private), OnUnload, arguments);
+                }
             }
-            NativeMethods.rsl_remove_notify(Notify);
+            finally
+            {
+                if (IsMono)
+                {
+                    EndSilently();
+                }
+                NativeMethods.rsl_remove_notify(Notify);
+            }
         }
 
         /// <summary>False when mono would still wait for a thread.</summary>

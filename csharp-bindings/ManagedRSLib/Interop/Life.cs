@@ -160,26 +160,31 @@ namespace ManagedRSLib.ManagedRSLInterop
         /// </summary>
         internal void End()
         {
-            if (IsInsideCallback)
+            if (IsInsideCallback || !Pass(gate))
             {
+                // Native code knows whether it can wait.
                 mustEnd = true;
                 NativeMethods.rsl_machine_unload(Handle);
                 return;
             }
-            lock (gate)
+            var outer = call;
+            var current = call = Call.Begin(false);
+            try
             {
-                var outer = call;
-                var current = call = Call.Begin(false);
-                try
-                {
-                    EndAndWait();
-                }
-                finally
-                {
-                    call = outer;
-                    current.End();
-                }
+                EndAndWait();
             }
+            finally
+            {
+                call = outer;
+                Monitor.Exit(gate);
+                current.End();
+            }
+        }
+
+        /// <summary>Takes a gate. A callback does not wait for it, because the thread that has it may wait for this callback.</summary>
+        internal static bool Pass(object gate)
+        {
+            return Monitor.TryEnter(gate, IsInsideAnyCallback ? 0 : Timeout.Infinite);
         }
 
         internal void Mute()
