@@ -91,6 +91,16 @@ impl Recorder {
     }
 }
 
+/// Waits until the condition holds. A failure names the caller's line.
+#[track_caller]
+pub(super) fn until(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition does not come true");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
 /// Waits until `done` accepts the recorded events. Fails after a minute.
 pub(super) fn wait_for(recorder: &Recorder, done: impl Fn(&[Event]) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
+use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
 use super::super::{Cookie, Grouping, Replica, Setup, StartError, StateMachine};
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
 
@@ -39,20 +39,12 @@ fn calm(place: &TestDirectory, index: usize, nodes: &[Node]) -> (Replica, Arc<Re
 
 /// Makes the replica primary.
 fn promote(replica: &Replica, recorder: &Recorder) {
-    until("the promotion", || {
+    until(|| {
         replica.attempt_promotion();
         std::thread::sleep(Duration::from_millis(50));
         replica.is_primary()
     });
     wait_for(recorder, |events| events.contains(&Event::Recovered));
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what} does not come");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 fn executed(events: &[Event]) -> Vec<(Vec<u8>, u64)> {
@@ -92,7 +84,7 @@ fn the_own_address_is_bound() {
             assert_eq!(elsewhere.is_ok(), everywhere, "port {port}: {elsewhere:?}");
         }
         let mut source = None;
-        until("a connection to the peer", || peer.accept().map(|(_, from)| source = Some(from.ip())).is_ok());
+        until(|| peer.accept().map(|(_, from)| source = Some(from.ip())).is_ok());
         // The system chooses the source address of an unbound connection to a loopback address: that address or
         // 127.0.0.1.
         assert_eq!(source == Some(place.ip(0).into()), !everywhere, "{source:?}");
@@ -110,9 +102,7 @@ fn an_aborted_request_may_be_executed_later() {
     promote(&first, &seen);
     second.pause();
     first.replicate(&b"in doubt"[..], Cookie(5), Grouping::Batched).unwrap();
-    until("the vote in the log", || {
-        first.status().unwrap().accepted.decree > first.highest_passed_sequence_number()
-    });
+    until(|| first.status().unwrap().accepted.decree > first.highest_passed_sequence_number());
     first.unload();
     assert!(seen.events().contains(&Event::Aborted(3, 5)), "{:?}", seen.events());
     assert_eq!(executed(&seen.events()), []);

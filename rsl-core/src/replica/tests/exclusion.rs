@@ -3,9 +3,9 @@
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::super::testing::TestDirectory;
+use super::super::testing::{TestDirectory, until};
 use super::super::{Cookie, Execution, Grouping, Replica, Setup, StateMachine, StateReader};
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
@@ -109,14 +109,6 @@ fn start(place: &TestDirectory, serialized: bool) -> (Replica, Arc<Watcher>) {
     let replica = Replica::start(setup.serialize_fast_reads(serialized), Arc::clone(&watcher) as _).unwrap();
     until(|| replica.is_primary());
     (replica, watcher)
-}
-
-fn until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline);
-        std::thread::yield_now();
-    }
 }
 
 /// With serialized fast reads there is no forbidden overlap. Execution overlaps nothing; saving and reads overlap

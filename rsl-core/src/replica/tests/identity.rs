@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
+use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
 use super::super::{Cookie, Grouping, Replica, Setup, StartError};
 use super::three::TestCluster;
 use crate::engine::Role;
@@ -25,14 +25,6 @@ fn start_with(place: &TestDirectory, index: u32, recorder: &Arc<Recorder>) -> Re
     Replica::start(setup, Arc::clone(recorder) as _)
 }
 
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 fn read(directory: &Path) -> Identity {
     Identity::decode(&fs::read(directory.join(IDENTITY_FILE)).unwrap().into()).unwrap()
 }
@@ -44,7 +36,7 @@ fn read(directory: &Path) -> Identity {
 fn a_directory_belongs_to_one_member() {
     let place = TestDirectory::new();
     let replica = start(&place, 0).unwrap();
-    until("the identity is not settled", || replica.set_identity().is_some());
+    until(|| replica.set_identity().is_some());
     replica.unload();
     let first = read(place.path());
     assert_eq!((first.claim.settled, first.member), (replica.set_identity(), place.node(0).id));
@@ -53,7 +45,7 @@ fn a_directory_belongs_to_one_member() {
     assert!(matches!(&error, StartError::OtherMember(other) if other.found == first.member), "{error}");
     assert!(error.to_string().contains("remove that file first"), "{error}");
     let again = start(&place, 0).unwrap();
-    until("the identity is not known", || again.set_identity() == first.claim.settled);
+    until(|| again.set_identity() == first.claim.settled);
     again.unload();
     assert_eq!(read(place.path()), first);
     let mut bytes = fs::read(place.path().join(IDENTITY_FILE)).unwrap();
@@ -112,7 +104,7 @@ fn a_directory_of_another_set_is_not_taken_in() {
         for cookie in 1..=requests {
             cluster.settle(b"request", cookie);
         }
-        until("the members do not agree on the identity of their set", || {
+        until(|| {
             cluster.replicas.iter().all(|(replica, _)| {
                 replica.set_identity().is_some()
                     && replica.set_identity() == cluster.replicas[0].0.set_identity()

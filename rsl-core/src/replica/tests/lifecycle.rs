@@ -3,12 +3,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
+use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
 use super::super::{
     Cookie, Grouping, NativeThreads, Priority, Refused, Replica, Setup, StartError, ThreadSpawner,
 };
@@ -42,14 +42,6 @@ fn start_with(place: &TestDirectory, recorder: Recorder) -> (Replica, Arc<Record
 
 pub(super) fn replicate(replica: &Replica, request: &'static [u8], cookie: u64) -> Result<(), Refused> {
     replica.replicate(request, Cookie(cookie), Grouping::Batched)
-}
-
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what} does not come");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 fn executions(events: &[Event]) -> Vec<(Vec<u8>, u64)> {
@@ -149,7 +141,7 @@ fn unloading_completes_or_aborts_everything() {
     let (replica, recorder) = start(&place);
     recorder.block();
     replicate(&replica, b"block", 1).unwrap();
-    until("the blocked request", || replica.is_any_request_pending_execution());
+    until(|| replica.is_any_request_pending_execution());
     for cookie in 2..=500 {
         replica.replicate(&b"x"[..], Cookie(cookie), Grouping::Exclusive).unwrap();
     }
@@ -159,7 +151,7 @@ fn unloading_completes_or_aborts_everything() {
         let replica = replica.clone();
         std::thread::spawn(move || replica.unload())
     };
-    until("the refusal", || replicate(&replica, b"x", 0) == Err(Refused::ShuttingDown));
+    until(|| replicate(&replica, b"x", 0) == Err(Refused::ShuttingDown));
     assert_eq!(replica.fast_read(ahead, &b"r"[..], Cookie(0), PATIENCE), Err(Refused::ShuttingDown));
     recorder.unblock();
     unloading.join().unwrap();
@@ -258,7 +250,7 @@ fn checkpoints_are_taken_and_loaded() {
     replicate(&replica, b"c", 4).unwrap();
     wait_for(&recorder, |events| executions(events).len() == 4);
     let at = replica.current_sequence_number();
-    until("a decree after it", || replica.current_sequence_number() > at);
+    until(|| replica.current_sequence_number() > at);
     replica.unload();
 
     let (replica, again) = start(&place);
@@ -339,7 +331,7 @@ fn a_replayed_request_saves_at_once() {
     };
     wait_for(&recorder, |events| decree(events).is_some());
     let at = decree(&recorder.events()).unwrap();
-    until("a decree after it", || replica.highest_passed_sequence_number() > at);
+    until(|| replica.highest_passed_sequence_number() > at);
     replica.unload();
     assert!(!recorder.events().contains(&Event::Save));
     let recorder = Arc::new(Recorder::default());
@@ -455,7 +447,7 @@ fn a_sole_member_is_bootstrapped() {
     wait_for(&recorder, |events| events.contains(&Event::Configuration(5)));
     assert_eq!(replica.configuration(), (2, Arc::new(changed)));
     let at = replica.current_sequence_number();
-    until("the next decree", || replica.current_sequence_number() > at);
+    until(|| replica.current_sequence_number() > at);
     replica.unload();
 
     let recorder = Arc::new(Recorder::default());

@@ -3,12 +3,11 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::thread::ThreadId;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::testing::TestDirectory;
+use super::super::testing::{TestDirectory, until};
 use super::super::{Cookie, Execution, Grouping, Refused, Replica, Setup, StateMachine, StateReader};
 use crate::net::BindRetry;
 use crate::types::{MemberSet, ProtocolVersion};
@@ -44,14 +43,6 @@ fn start(place: &TestDirectory) -> (Replica, Arc<Threads>) {
     let machine = Arc::new(Threads::default());
     let setup = Setup::new(config, ProtocolVersion::V6, node).members(members);
     (Replica::start(setup, Arc::clone(&machine) as _).unwrap(), machine)
-}
-
-fn until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(Instant::now() < deadline);
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 /// The start creates directories, deletes temporary files and restores the state on the calling thread. Both ports

@@ -1,9 +1,9 @@
 //! Sets whose members share trunks, as if they ran in three processes.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use super::super::testing::{Event, Recorder, TestDirectory};
+use super::super::testing::{Event, Recorder, TestDirectory, until};
 use super::super::{Replica, Setup};
 use super::lifecycle::replicate;
 use crate::net::trunk::{FEWEST_REPLICAS, Trunks};
@@ -25,14 +25,6 @@ fn start(place: &TestDirectory, processes: &[Arc<Trunks>; 3], set: u16) -> Set {
         let setup = setup.members(members).shared_threads(true);
         (Replica::start(setup, Arc::clone(&recorder) as _).unwrap(), recorder)
     })
-}
-
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(120);
-    while !done() {
-        assert!(Instant::now() < end, "in vain: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// The requests that a replica has executed, with their decrees.
@@ -58,7 +50,7 @@ fn sets_outlive_their_trunks() {
     let (place, processes) = (TestDirectory::new(), [(); 3].map(|()| Trunks::new().unwrap()));
     let sets: Vec<Set> = (0..).take(FEWEST_REPLICAS).map(|set| start(&place, &processes, set)).collect();
     let everywhere = |request: &'static [u8]| {
-        until("all members execute the request", || {
+        until(|| {
             let has = |(_, recorder): &(_, Arc<Recorder>)| {
                 history(recorder).iter().any(|(_, known)| known == request)
             };
@@ -69,7 +61,7 @@ fn sets_outlive_their_trunks() {
     let total =
         |of: fn((usize, usize)) -> usize| processes.iter().map(|trunks| of(trunks.counts())).sum::<usize>();
     // Each primary has a connection to two others, and a lane has two ends.
-    until("the primaries have their lanes", || total(|(_, lanes)| lanes) >= 4 * sets.len());
+    until(|| total(|(_, lanes)| lanes) >= 4 * sets.len());
     assert!(total(|(trunks, _)| trunks) <= 2 * 6, "one from each process to each other one");
     for trunks in &processes {
         for _ in 0..20 {
@@ -85,5 +77,5 @@ fn sets_outlive_their_trunks() {
         assert!(histories.iter().all(|history| history[..shortest] == histories[0][..shortest]));
     }
     drop(sets);
-    until("the trunks end", || total(|(trunks, _)| trunks) == 0);
+    until(|| total(|(trunks, _)| trunks) == 0);
 }
