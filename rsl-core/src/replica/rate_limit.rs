@@ -72,7 +72,8 @@ mod tests {
         let mut read = Vec::new();
         RateLimited::new(&bytes[..], rate).read_to_end(&mut read).unwrap();
         assert_eq!(read, bytes);
-        assert!(begun.elapsed() >= Duration::from_millis(790));
+        // The first part after the pause is free, and each stream may end with a pause that is not taken yet.
+        assert!(begun.elapsed() >= Duration::from_millis(790) - 2 * PAUSE);
         let mut writer = RateLimited::new(Vec::new(), ByteSize::bytes(0));
         writer.write_all(&bytes).unwrap();
         assert_eq!(writer.inner, bytes);
