@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use migration::host::ports::PortLease;
+use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostSettings, Member, Template};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -84,6 +84,38 @@ fn a_known_member_needs_no_other_answer() {
     set.cluster.restart(1, PATIENCE).unwrap();
     assert_eq!(set.grow(3), "RSLSuccess");
     set.until("the change", |cluster| cluster.status(1).is_ok_and(|status| status["configNumber"] == 2));
+    assert!(set.replicate() >= 10);
+}
+
+/// A member that stays, and has no right to vote yet, gets it by a change that adds another one.
+#[test]
+fn a_member_that_stays_becomes_known() {
+    let (base, leases) = (tempfile::tempdir().unwrap(), lease(10).unwrap());
+    let members: Vec<Member> =
+        (0..6).map(|place| Member::on_loopback((101 + place).to_string(), leases[place].first())).collect();
+    // The fifth member never starts, nor does the added one.
+    let hosts = (0..4).map(|place| HostSettings {
+        member: members[place].clone(),
+        dir: base.path().join(&members[place].id),
+        version: 6,
+        members: members[..5].to_vec(),
+        control_port: leases[6 + place].first(),
+        log_dir: base.path().to_owned(),
+        extra: Vec::new(),
+    });
+    let cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), hosts.collect(), PATIENCE).unwrap();
+    let mut set = Set { cluster, members, _leases: leases, _base: base };
+    set.replicate();
+    let primary = set.cluster.primary().unwrap();
+    let wiped = (primary + 1) % 4;
+    set.cluster.kill(wiped);
+    fs::remove_dir_all(&set.cluster.host(wiped).settings().dir).unwrap();
+    set.cluster.restart(wiped, PATIENCE).unwrap();
+    set.until_said(wiped, "it waits for 105");
+    let new = [primary, wiped, 5].map(|place| set.members[place].clone());
+    let change = format!("changeconfig {}", Member::list(&new));
+    assert_eq!(set.cluster.control(primary).unwrap().ask(&change, PATIENCE).unwrap()["rc"], "RSLSuccess");
+    set.until("the change", |cluster| cluster.status(wiped).is_ok_and(|status| status["configNumber"] == 2));
     assert!(set.replicate() >= 10);
 }
 

@@ -66,7 +66,8 @@ impl World<'_> {
             return;
         }
         let connection = ConnectionId(QUESTIONS + self.changes.len() as u64);
-        for &node in members.iter().filter(|node| !present.contains(node)) {
+        let adds = members.iter().any(|node| !present.contains(node));
+        for &node in members.iter().filter(|node| adds && **node != primary.node) {
             let is_asked =
                 !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
             if let Some(end) = self.end(node).filter(|_| is_asked) {

@@ -38,7 +38,7 @@ impl Engine {
         Message::StatusQuery(Numbered::Inquiry(0).query(version))
     }
 
-    /// Takes the answer of a member that the next [`ChangeConfiguration`](super::Command::ChangeConfiguration) adds.
+    /// Takes the answer of a member of the set of the next [`ChangeConfiguration`](super::Command::ChangeConfiguration).
     pub fn introduce(&mut self, answer: &StatusResponse) {
         if let Some(doubt) = answer.doubt() {
             self.newcomers.heard.insert(answer.header.member, (doubt.run, self.accepted.decree()));

@@ -176,7 +176,7 @@ impl Replica {
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
     /// `abort_change_configuration` returns the cookie.
     ///
-    /// The call first asks the added members for their status, and waits up to a second for them. One that answers votes as
+    /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for them. One that answers votes as
     /// soon as it has caught up. Any other one needs an answer from all members first [HARD-395].
     ///
     /// # Errors
@@ -193,11 +193,15 @@ impl Replica {
         }
         let (number, present) = self.configuration();
         let present: BTreeSet<MemberId> = present.nodes.iter().map(|node| node.id).collect();
-        let added: Vec<Node> =
-            members.nodes.iter().filter(|node| !present.contains(&node.id)).cloned().collect();
-        if self.is_primary() && !added.is_empty() {
+        let is_added = |node: &Node| !present.contains(&node.id);
+        if self.is_primary() && members.nodes.iter().any(is_added) {
+            // A member that stays may not have its right to vote yet, and the added ones cannot tell it what they never knew.
+            let peers =
+                self.replicas_information().into_iter().filter(|peer| peer.connected && !peer.is_primary);
+            let connected: BTreeSet<MemberId> = peers.map(|peer| peer.member).collect();
+            let asked = members.nodes.iter().filter(|node| is_added(node) || connected.contains(&node.id));
             let tls = self.shared().tls.clone();
-            let answers = newcomers::ask(added, version, &tls);
+            let answers = newcomers::ask(asked.cloned().collect(), version, &tls);
             self.ask(|done| LoopMessage::Introduce(answers, done)).unwrap_or(Err(Refused::ShuttingDown))?;
             if self.configuration().0 != number {
                 // The caller has made its list from members that another change has replaced meanwhile.

@@ -1,4 +1,4 @@
-//! Asks the members that a change adds for their status, before the change is proposed [HARD-395].
+//! Asks the members of a growing set for their status, before the change is proposed [HARD-395].
 
 use std::net::SocketAddrV4;
 use std::sync::mpsc;
@@ -50,7 +50,7 @@ fn ask_one(node: &Node, version: ProtocolVersion, tls: &Tls) -> Option<Newcomer>
     let asked = status_with(server, &Engine::question_for_newcomers(version), timeouts, tls);
     let (answer, announcement) = asked
         .inspect_err(|error| {
-            tracing::warn!(member = %node.id, %error, "an added member does not answer: it votes only after all other members have answered it");
+            tracing::warn!(member = %node.id, %error, "a member of the new set does not answer: if its directory is new, it votes only after all other members have answered it");
         })
         .ok()?;
     let knows_links =
