@@ -60,6 +60,8 @@ template <typename T>
 void swap(T& left, T& right);
 template <typename T, typename U>
 struct pair {
+    pair();
+    pair(const T& left, const U& right);
     T first;
     U second;
 };
@@ -78,6 +80,15 @@ public:
     virtual ~exception() {}
     virtual const char* what() const { return ""; }
 };
+class exception_ptr {
+public:
+    exception_ptr() noexcept;
+    exception_ptr(const exception_ptr& other) noexcept;
+    exception_ptr& operator=(const exception_ptr& other) noexcept;
+    explicit operator bool() const noexcept;
+};
+exception_ptr current_exception() noexcept;
+[[noreturn]] void rethrow_exception(exception_ptr thrown);
 class bad_alloc : public exception {};
 class runtime_error : public exception {
 public:
@@ -108,6 +119,8 @@ template <typename C>
 basic_string<C> operator+(const basic_string<C>& left, const basic_string<C>& right);
 template <typename C>
 basic_string<C> operator+(const basic_string<C>& left, const C* right);
+template <typename C>
+bool operator==(const basic_string<C>& left, const C* right);
 typedef basic_string<char> string;
 typedef basic_string<wchar_t> wstring;
 
@@ -133,7 +146,13 @@ public:
     bool empty() const;
     void assign(const T* from, const T* to);
     void clear();
+    T& back();
+    size_t capacity() const;
+    void reserve(size_t count);
+    void emplace_back();
+    void insert(const_iterator at, const T* from, const T* to);
     void erase(const_iterator at);
+    void erase(const_iterator from, const_iterator to);
     void push_back(const T& value);
     void resize(size_t count);
     void swap(vector& other);

@@ -15,8 +15,7 @@ use crate::{services, windows};
 const CLANG: &str = prerequisites::CLANG.0;
 
 /// Standard headers that `cpp/msvc/stl.h` stands for.
-const STANDARD: &str =
-    "ctype.h limits new stdexcept stdio.h stdlib.h string string.h type_traits utility vector wchar.h";
+const STANDARD: &str = "ctype.h exception limits new stdexcept stdio.h stdlib.h string string.h type_traits utility vector wchar.h";
 
 /// What programs are compiled with. The first words say it as Microsoft's compiler does.
 const OPTIONS: [(&str, &[&str]); 8] = [
