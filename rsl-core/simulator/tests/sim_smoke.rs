@@ -19,7 +19,6 @@ fn no_rule_is_broken() {
         reached.copied += outcome.counts.copied;
         reached.reloads += outcome.counts.reloads;
         reached.relinquished += outcome.counts.relinquished;
-        reached.refused += outcome.counts.refused;
         reached.reads += outcome.counts.reads;
         reached.acknowledged += outcome.counts.acknowledged;
         reached.settled += outcome.counts.settled;
@@ -27,7 +26,7 @@ fn no_rule_is_broken() {
     // The runs come to where it is interesting.
     assert!(reached.crashes > 100 && reached.acknowledged > 1000, "{reached:?}");
     assert!(reached.learned > 10 && reached.copied > 10 && reached.reloads > 5, "{reached:?}");
-    assert!(reached.relinquished > 0 && reached.refused > 0 && reached.reads > 1000, "{reached:?}");
+    assert!(reached.relinquished > 0 && reached.reads > 1000, "{reached:?}");
     assert!(reached.settled > 30, "{reached:?}");
 }
 
@@ -71,13 +70,14 @@ fn any_faults_leave_one_history() {
         let outcome = simulate(seed, Profile::Swarm, None);
         assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
         reached.lost += outcome.counts.lost;
+        reached.refused += outcome.counts.refused;
         reached.repaired += outcome.counts.repaired;
         reached.reconfigured += outcome.counts.reconfigured;
         reached.new_sets += outcome.counts.new_sets;
         reached.consistent += outcome.counts.consistent;
     }
     assert!(reached.lost > 10 && reached.repaired > 0 && reached.reconfigured > 10, "{reached:?}");
-    assert!(reached.new_sets > 0 && reached.consistent > 1000, "{reached:?}");
+    assert!(reached.new_sets > 0 && reached.refused > 0 && reached.consistent > 1000, "{reached:?}");
 }
 
 /// The same seed gives the same run, event for event and line for line; another seed another one.
