@@ -93,8 +93,8 @@ fn a_member_that_stays_becomes_known() {
     let (base, leases) = (tempfile::tempdir().unwrap(), lease(10).unwrap());
     let members: Vec<Member> =
         (0..6).map(|place| Member::on_loopback((101 + place).to_string(), leases[place].first())).collect();
-    // The fifth member never starts, nor does the added one.
-    let hosts = (0..4).map(|place| HostSettings {
+    // Three of five found the set. The fourth starts later; the fifth never does, nor does the added one.
+    let mut hosts = (0..4).map(|place| HostSettings {
         member: members[place].clone(),
         dir: base.path().join(&members[place].id),
         version: 6,
@@ -103,19 +103,18 @@ fn a_member_that_stays_becomes_known() {
         log_dir: base.path().to_owned(),
         extra: Vec::new(),
     });
-    let cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), hosts.collect(), PATIENCE).unwrap();
+    let template = Template::rsl_replica(Path::new(RSL));
+    let mut cluster = Cluster::start(&template, hosts.by_ref().take(3).collect(), PATIENCE).unwrap();
+    hosts.for_each(|settings| cluster.add(&template, settings));
     let mut set = Set { cluster, members, _leases: leases, _base: base };
     set.replicate();
-    let primary = set.cluster.primary().unwrap();
-    let wiped = (primary + 1) % 4;
-    set.cluster.kill(wiped);
-    fs::remove_dir_all(&set.cluster.host(wiped).settings().dir).unwrap();
-    set.cluster.restart(wiped, PATIENCE).unwrap();
-    set.until_said(wiped, "it waits for 105");
-    let new = [primary, wiped, 5].map(|place| set.members[place].clone());
+    set.cluster.restart(3, PATIENCE).unwrap();
+    set.until_said(3, "it waits for 105");
+    let primary = set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    let new = [primary, 3, 5].map(|place| set.members[place].clone());
     let change = format!("changeconfig {}", Member::list(&new));
     assert_eq!(set.cluster.control(primary).unwrap().ask(&change, PATIENCE).unwrap()["rc"], "RSLSuccess");
-    set.until("the change", |cluster| cluster.status(wiped).is_ok_and(|status| status["configNumber"] == 2));
+    set.until("the change", |cluster| cluster.status(3).is_ok_and(|status| status["configNumber"] == 2));
     assert!(set.replicate() >= 10);
 }
 
