@@ -4,7 +4,8 @@
 set -euo pipefail
 unset LD_LIBRARY_PATH
 export WINEPREFIX=${WINEPREFIX:-${RSL_CROSS_DIR:-$HOME/.cache/rsl-cross}/wine}
-export WINEDEBUG=${WINEDEBUG:--all} WINEDLLOVERRIDES=${WINEDLLOVERRIDES:-mscoree,mshtml=}
+# Without the debugger, which Wine starts at every unhandled exception, and which does not always end.
+export WINEDEBUG=${WINEDEBUG:--all} WINEDLLOVERRIDES=${WINEDLLOVERRIDES:-mscoree,mshtml,winedbg.exe=}
 
 # Debian's Wine ends its server with the last program, and a program that starts at that moment exits with 1. So the server
 # stays for a minute after the last one.
