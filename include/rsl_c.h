@@ -756,7 +756,7 @@ rsl_status RSL_CALL rsl_machine_bootstrap(struct rsl_machine *machine,
                                           const struct rsl_member_view *members,
                                           uint32_t timeout_sec);
 
-// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests.
+// Waits until the machine handles no more messages and timers; execution and fast reads continue. For tests.
 // Without effect when it is paused already.
 rsl_status RSL_CALL rsl_machine_pause(struct rsl_machine *machine);
 
@@ -772,7 +772,7 @@ rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
 rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
 
 // Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
-// rsl_cancel_call the remaining ones go on running.
+// rsl_cancel_call the remaining ones keep running.
 void RSL_CALL rsl_unload_all(void);
 
 // Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
@@ -783,7 +783,7 @@ void RSL_CALL rsl_machine_destroy(struct rsl_machine *machine);
 // is ended without ending the process; the call waits up to a second for that. NULL is allowed.
 void RSL_CALL rsl_machine_abandon(struct rsl_machine *machine);
 
-// For a callback that cannot go on, such as one that has caught an exception: gives up the rsl_machine_initialize,
+// For a callback that cannot continue, such as one that has caught an exception: gives up the rsl_machine_initialize,
 // rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
 // what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
 //

@@ -47,7 +47,7 @@ pub(crate) fn leave() -> ! {
     resume_unwind(Box::new(Left));
 }
 
-/// For a callback that cannot go on, such as one that has caught an exception: gives up the rsl_machine_initialize,
+/// For a callback that cannot continue, such as one that has caught an exception: gives up the rsl_machine_initialize,
 /// rsl_machine_replay*, rsl_machine_copy_state or unload that called it on this thread. No further callback of the machine follows. The call releases
 /// what it holds and returns RSL_E_CALLBACK; an unload does not end the process. reason is any value, for rsl_take_cancel_reason.
 ///

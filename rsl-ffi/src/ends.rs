@@ -98,7 +98,7 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
 }
 
 /// Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
-/// rsl_cancel_call the remaining ones go on running.
+/// rsl_cancel_call the remaining ones keep running.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_unload_all() {
     guard!((), [] {

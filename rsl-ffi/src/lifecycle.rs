@@ -312,7 +312,7 @@ pub unsafe extern "C" fn rsl_machine_bootstrap(
     })
 }
 
-/// Waits until the machine handles no more messages and timers; execution and fast reads go on. For tests.
+/// Waits until the machine handles no more messages and timers; execution and fast reads continue. For tests.
 /// Without effect when it is paused already.
 ///
 /// # Safety

@@ -92,7 +92,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>The life behind the context of a callback.</summary>
+        /// <summary>The life that the context of a callback names.</summary>
         internal static Life Of(IntPtr context)
         {
             return (Life)GCHandle.FromIntPtr(context).Target;

@@ -219,7 +219,7 @@ impl Engine {
             return;
         }
         let claim = Claim::Position(position);
-        // With several votes in flight the refuser can be behind the newest one for ever, and be needed for a majority.
+        // With several votes in flight a member that refuses may never reach the newest one, yet be needed for a majority.
         let is_in_flight =
             self.outstanding.front().is_some_and(|first| first.vote.decree() <= position.decree);
         if position.is_lower(&self.accepted.position()) && !is_in_flight {
