@@ -86,12 +86,13 @@ impl World<'_> {
     }
 
     /// Whether a node is started with the list of the founders. A wiped sole founder gets it only while a primary calls it,
-    /// because nothing else can tell it that its set exists.
+    /// because nothing else can tell it that its set exists. A frozen primary calls nobody.
     pub(super) fn gets_founding_list(&self, node: usize) -> bool {
         let calls = |other: &super::world::Node| {
             other.process.as_ref().is_some_and(|run| {
                 let status = run.core.status();
                 run.execution.open
+                    && run.frozen_until <= self.now
                     && status.configuration == status.state_configuration
                     && nodes_of(&status.state_members).contains(&node)
             })
