@@ -1,44 +1,46 @@
-//! Replicated State Library: multi-Paxos with the wire and file formats of legacy RSL.
+//! Replicated State Library: keeps the state of a service identical on several machines, through crashes. It is multi-Paxos
+//! with the wire and file formats of legacy RSL.
 //!
-//! | module | job |
-//! |---|---|
-//! | [`types`] | decrees, ballots, member ids, member sets |
-//! | [`wire`] | encodes and decodes messages; packets, the 64-bit checksum |
-//! | [`format`] | encodes and decodes the contents of files |
-//! | [`engine`] | the deterministic consensus core; start reading there |
-//! | [`storage`] | files: log, checkpoints, restart |
-//! | [`net`] | sockets: packets between replicas, the learn port (feature `runtime`) |
-//! | [`replica`] | a running replica: the application's callbacks and calls (feature `runtime`) |
-//! | [`metrics`] | figures of all replicas of the process for Prometheus (feature `runtime`) |
-//! | [`replicated`] | a replicated application with async calls, for new services (feature `async`) |
+//! | module | for | feature |
+//! |---|---|---|
+//! | [`replicated`] | a new service: an application with async writes and consistent reads | `replicated` |
+//! | [`replica`] | a service with callbacks, as in legacy RSL | `replica` |
+//! | [`settings`] | all settings, also by name | `replica` |
+//! | [`runtime`] | the threads and the journal that replicas share | `replica` |
+//! | [`metrics`] | figures and health for Prometheus | `replica`; its server needs `metrics-server` |
+//! | [`types`] | decrees, member ids, member sets | |
 //!
-//! # References in comments
+//! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All five are on by default.
+//! `sim` adds the simulator and the model of the legacy library.
 //!
-//! `[PROTO-66]` at the end of a sentence cites a clause of the specification, which supports that sentence.
-//! `cargo xtask clause PROTO-66` prints the clause; `docs/spec/README.md` lists the files with all of them. HARD clauses
-//! describe faults of the legacy library that this one avoids. DEC clauses are the product's
-//! decisions, in the same README.
-//! Names in capitals (ACCEPT, LOGV) are procedures of `docs/spec/protocol.md`.
+//! `docs/ARCHITECTURE.md` describes the crates below this one. `[PROTO-66]` at the end of a sentence cites a clause of
+//! `docs/spec`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 
-pub mod engine;
-pub mod format;
-#[cfg(feature = "runtime")]
-mod limits;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "replica")]
 pub mod metrics;
-#[cfg(feature = "runtime")]
-pub mod net;
-#[cfg(feature = "runtime")]
+#[cfg(feature = "replica")]
 pub mod replica;
-#[cfg(feature = "async")]
+#[cfg(feature = "replicated")]
 pub mod replicated;
-pub mod storage;
-#[cfg(feature = "runtime")]
-mod threads;
-pub mod types;
-pub mod wire;
+#[cfg(feature = "replica")]
+pub mod runtime;
+#[cfg(feature = "replica")]
+pub mod settings;
 
-pub use wire::checksum;
+#[doc(inline)]
+pub use rsl_core_protocol::{types, wire::checksum};
+#[cfg(feature = "replica")]
+use rsl_core_system::{limits, threads};
+// The internals, for tools and for programs that were written against earlier releases.
+#[cfg(feature = "replica")]
+#[doc(hidden)]
+pub use rsl_core_net as net;
+#[doc(hidden)]
+pub use rsl_core_protocol::{engine, format, wire};
+#[doc(hidden)]
+pub use rsl_core_storage as storage;
+#[cfg(feature = "sim")]
+pub use {legacy_model, rsl_sim as sim};

@@ -11,13 +11,15 @@ use bytes::Bytes;
 use super::Core;
 use super::tests::{node, settings};
 use super::transcript::{Transcript, describe, describe_record, describe_vote};
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, FetchId, FetchOutcome, Input,
     LogFileInfo, Origin, PeerLink, Question, Recovered, Request, RequestToken, Settings, Status, StopReason,
 };
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion};
-use rsl_core::wire::{Header, Message, Vote, VoteContent};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{
+    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion,
+};
+use rsl_core_protocol::wire::{Header, Message, Vote, VoteContent};
 
 pub(super) struct Member {
     core: Core,

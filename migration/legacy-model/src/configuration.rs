@@ -1,9 +1,9 @@
 //! Sections 15 and 16: bootstrap. Configuration changes are in `procedures.rs` (section 7).
 
 use super::LegacyModel;
-use rsl_core::engine::{Apply, BootstrapResult, Effect, SaveRequest};
-use rsl_core::types::{Configuration, Decree, MemberSet};
-use rsl_core::wire::{Bootstrap, Header, Message};
+use rsl_core_protocol::engine::{Apply, BootstrapResult, Effect, SaveRequest};
+use rsl_core_protocol::types::{Configuration, Decree, MemberSet};
+use rsl_core_protocol::wire::{Bootstrap, Header, Message};
 
 impl LegacyModel {
     /// [PROTO-161]

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, member_set};
-use rsl_core::engine::{BootstrapToken, ChangeToken, Command};
-use rsl_core::types::{Configuration, ProtocolVersion};
+use rsl_core_protocol::engine::{BootstrapToken, ChangeToken, Command};
+use rsl_core_protocol::types::{Configuration, ProtocolVersion};
 
 /// Compares the recorded conversation with its snapshot.
 fn check(name: &str, about: &str, cluster: &mut Cluster) {
@@ -172,7 +172,8 @@ fn bootstrap() {
 fn version_rises() {
     let versions = [ProtocolVersion::V6, ProtocolVersion::V4, ProtocolVersion::V4];
     let members = member_set(3);
-    let configuration = Configuration { number: 1, initial_decree: rsl_core::types::Decree::ZERO, members };
+    let configuration =
+        Configuration { number: 1, initial_decree: rsl_core_protocol::types::Decree::ZERO, members };
     let mut cluster = Cluster::of(&versions.map(|version| (false, version)), configuration);
     cluster.until("a primary", 120, |cluster| cluster.primary().is_some());
     cluster.command(0, Command::AttemptPromotion);

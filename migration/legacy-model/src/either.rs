@@ -1,11 +1,11 @@
 //! A replica that is either the production engine or the legacy model, for mixed clusters in one program.
 
 use crate::LegacyModel;
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     Consensus, Effect, Engine, Input, ReadToken, Recovered, Role, Settings, Status, Window,
 };
-use rsl_core::types::{Ballot, Decree, Instant, Position};
-use rsl_core::wire::Vote;
+use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
+use rsl_core_protocol::wire::Vote;
 
 /// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! Section 14 and transfer.md section 5: execution and checkpoints.
 
 use super::LegacyModel;
-use rsl_core::engine::{Apply, Effect, SaveOutcome, SaveRequest};
-use rsl_core::types::{Ballot, Decree};
-use rsl_core::wire::Vote;
+use rsl_core_protocol::engine::{Apply, Effect, SaveOutcome, SaveRequest};
+use rsl_core_protocol::types::{Ballot, Decree};
+use rsl_core_protocol::wire::Vote;
 
 impl LegacyModel {
     /// [PROTO-120]

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 
 use super::LegacyModel;
-use rsl_core::engine::{Apply, Effect, FetchId, FetchKind, FetchOutcome, Role, StopReason};
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Decree, Position};
-use rsl_core::wire::{Header, LogRange, Message, StatusResponse, Vote, VoteContent};
+use rsl_core_protocol::engine::{Apply, Effect, FetchId, FetchKind, FetchOutcome, Role, StopReason};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Decree, Position};
+use rsl_core_protocol::wire::{Header, LogRange, Message, StatusResponse, Vote, VoteContent};
 
 /// A status reply of the current round, with the learn port of its sender.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 //! It is written from the clauses. It shares only codecs and record formats with the product, and
 //! no consensus or recovery code. It includes legacy's quirks, and implements the part of each HARD
 //! clause that is marked L (legacy). It has the same interface as
-//! [`Engine`](rsl_core::engine::Engine), so that the simulator and the drivers can host either.
+//! [`Engine`](rsl_core_protocol::engine::Engine), so that the simulator and the drivers can host either.
 //!
 //! | file | section of protocol.md |
 //! |---|---|
@@ -65,14 +65,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     AppendSeq, BootstrapToken, ChangeToken, Command, Consensus, Effect, FetchId, Input, PeerLink, PeerVote,
     Prng, QuestionId, Recovered, RequestToken, Role, Settings, Status, StopReason,
 };
-use rsl_core::types::{
+use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
-use rsl_core::wire::{Prepare, PrimaryCookie, Vote, VoteContent};
+use rsl_core_protocol::wire::{Prepare, PrimaryCookie, Vote, VoteContent};
 
 pub use either::Core;
 use learning::{LearnThen, Reply, Transfer};
@@ -273,7 +273,7 @@ struct BootstrapCall {
 enum Asked {
     MayLead,
     AcceptVote(Cached),
-    AcceptPrepare(Prepare, rsl_core::engine::Origin),
+    AcceptPrepare(Prepare, rsl_core_protocol::engine::Origin),
 }
 
 impl Consensus for LegacyModel {

@@ -1,10 +1,10 @@
 //! Legacy's bookkeeping of its log files (transfer.md section 5).
 
 use super::LegacyModel;
-use rsl_core::engine::{LogFileInfo, Role};
-use rsl_core::format::Record;
-use rsl_core::types::Decree;
-use rsl_core::wire::Vote;
+use rsl_core_protocol::engine::{LogFileInfo, Role};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::Vote;
 
 /// The logs that can be served to learners, oldest first, and the size limit of the newest.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl LegacyModel {
         if first > self.checkpoint.0.next() && nothing_planned && self.role != Role::Preparing {
             if self.role == Role::Primary && self.quorum() > 1 {
                 self.wanted_copy = Some(first.previous());
-                self.query_at = Some(rsl_core::types::Instant(0));
+                self.query_at = Some(rsl_core_protocol::types::Instant(0));
             } else {
                 self.pending_save = Some((first.previous(), false));
             }

@@ -3,8 +3,8 @@
 //! may be lost.
 
 use super::cluster::Cluster;
-use rsl_core::engine::Prng;
-use rsl_core::types::ProtocolVersion;
+use rsl_core_protocol::engine::Prng;
+use rsl_core_protocol::types::ProtocolVersion;
 
 fn run(count: usize, models: u32, version: ProtocolVersion) {
     let mut cluster = Cluster::new(count, models, version);

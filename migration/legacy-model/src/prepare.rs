@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::procedures::with_checksum;
 use super::votes::is_far_below;
 use super::{Asked, LegacyModel};
-use rsl_core::engine::{Destination, Origin, Question, Role};
-use rsl_core::wire::{Header, Message, Prepare, PrepareAccepted, PrimaryCookie};
+use rsl_core_protocol::engine::{Destination, Origin, Question, Role};
+use rsl_core_protocol::wire::{Header, Message, Prepare, PrepareAccepted, PrimaryCookie};
 
 impl LegacyModel {
     /// [PROTO-87..91]

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{BootstrapCall, LegacyModel, MAX_BATCH, Proposal};
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     AbortReason, Apply, BootstrapResult, Command, Effect, PeerVote, Request, Role, StopReason,
 };
-use rsl_core::types::Instant;
-use rsl_core::wire::{Header, Message, VoteContent};
+use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::wire::{Header, Message, VoteContent};
 
 impl LegacyModel {
     pub(super) fn call(&mut self, command: Command) {
@@ -201,8 +201,8 @@ impl LegacyModel {
 
     fn abort(
         &mut self,
-        tokens: Vec<rsl_core::engine::RequestToken>,
-        change: Option<rsl_core::engine::ChangeToken>,
+        tokens: Vec<rsl_core_protocol::engine::RequestToken>,
+        change: Option<rsl_core_protocol::engine::ChangeToken>,
         reason: AbortReason,
     ) {
         for token in tokens {

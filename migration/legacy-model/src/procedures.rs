@@ -1,11 +1,13 @@
 //! Section 7: the procedures that the protocol rules are built from.
 
 use super::{Asked, Cookies, LegacyModel, Outstanding, Proposal};
-use rsl_core::engine::ChangeToken;
-use rsl_core::engine::{AppendSeq, Apply, Destination, Effect, Question, QuestionId, RequestToken, Role};
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Configuration, Decree, Instant, Position};
-use rsl_core::wire::{Header, Message, Prepare, Vote, VoteContent};
+use rsl_core_protocol::engine::ChangeToken;
+use rsl_core_protocol::engine::{
+    AppendSeq, Apply, Destination, Effect, Question, QuestionId, RequestToken, Role,
+};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, Instant, Position};
+use rsl_core_protocol::wire::{Header, Message, Prepare, Vote, VoteContent};
 
 impl LegacyModel {
     /// INIT [PROTO-60]
@@ -55,7 +57,7 @@ impl LegacyModel {
         self.secondary();
     }
 
-    pub(super) fn may_lead(&mut self, cookie: Option<rsl_core::wire::PrimaryCookie>) {
+    pub(super) fn may_lead(&mut self, cookie: Option<rsl_core_protocol::wire::PrimaryCookie>) {
         if let Some(cookie) = cookie {
             self.cookie = cookie;
             self.start_preparing();
@@ -311,8 +313,10 @@ impl LegacyModel {
         self.configuration = configuration.clone();
         self.configurations.push(configuration);
         self.seen = Ballot::EMPTY;
-        self.promised =
-            Ballot { id: self.promised.id.wrapping_add(1), member: rsl_core::types::MemberId::EMPTY };
+        self.promised = Ballot {
+            id: self.promised.id.wrapping_add(1),
+            member: rsl_core_protocol::types::MemberId::EMPTY,
+        };
         if !self.set_placeholder(0) {
             return;
         }
@@ -379,7 +383,7 @@ impl LegacyModel {
     }
 
     /// Sends NotAccepted(A.d, P).
-    pub(super) fn refuse(&mut self, from: rsl_core::engine::Origin, payload: u64) {
+    pub(super) fn refuse(&mut self, from: rsl_core_protocol::engine::Origin, payload: u64) {
         let Position { decree, ballot } = self.at_promise();
         let header = Header { ballot, payload, ..self.header(decree) };
         self.send(Destination::Connection(from.connection), Message::NotAccepted(header));

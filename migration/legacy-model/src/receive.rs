@@ -3,9 +3,9 @@
 use std::net::SocketAddrV4;
 
 use super::{LearnThen, LegacyModel};
-use rsl_core::engine::{AppendSeq, Destination, Direction, Effect, Input, Origin, Role};
-use rsl_core::types::{Decree, Instant};
-use rsl_core::wire::{Header, Join, LogRange, Message, StatusResponse, Vote};
+use rsl_core_protocol::engine::{AppendSeq, Destination, Direction, Effect, Input, Origin, Role};
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::wire::{Header, Join, LogRange, Message, StatusResponse, Vote};
 
 /// A vote in VC.
 #[derive(Clone, Debug)]
@@ -169,7 +169,7 @@ impl LegacyModel {
             self.settings.member,
             decree,
             self.configuration.number,
-            rsl_core::types::Ballot::EMPTY,
+            rsl_core_protocol::types::Ballot::EMPTY,
         )
     }
 

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rsl_core::engine::{CheckpointInfo, Recovered};
-use rsl_core::format::{FileName, LegacyName, LogScanner, Record, Step, Tail};
-use rsl_core::storage::{
+use rsl_core_protocol::engine::{CheckpointInfo, Recovered};
+use rsl_core_protocol::format::{FileName, LegacyName, LogScanner, Record, Step, Tail};
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, DirEntry, Directory, DiskFile, IndexedLog, LogIndex, LogWriter,
     NewCheckpoint, OpenMode, PublishError, RestoreError, RestoreReason, RestoreSettings, RestoreTarget,
     Restored, SaveAnswer, read_defunct,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, Position};
-use rsl_core::wire::{Header, Vote, VoteContent};
 
 /// Why legacy does not start.
 #[derive(Debug)]
@@ -236,8 +236,10 @@ impl<'a> Restart<'a> {
         self.voting = self.state.clone();
         // A placeholder for the first decree of the configuration.
         self.accepted = empty_vote(self.directory, self.settings, decree.next(), self.voting.number)?;
-        self.promised =
-            Ballot { id: self.promised.id.wrapping_add(1), member: rsl_core::types::MemberId::EMPTY };
+        self.promised = Ballot {
+            id: self.promised.id.wrapping_add(1),
+            member: rsl_core_protocol::types::MemberId::EMPTY,
+        };
         Ok(())
     }
 

@@ -7,12 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::LegacyModel;
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     Answer, Apply, Command, ConnectionId, Consensus, Direction, Effect, Input, LogFileInfo, Origin, PeerLink,
     Recovered, Request, RequestToken, Role, Settings, StopReason,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core::wire::{Header, LogRange, Message, PrepareAccepted, StatusResponse, Vote, VoteContent};
+use rsl_core_protocol::types::{
+    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion,
+};
+use rsl_core_protocol::wire::{
+    Header, LogRange, Message, PrepareAccepted, StatusResponse, Vote, VoteContent,
+};
 
 pub(super) const START: Instant = Instant(1_000_000_000);
 

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use rsl_core::engine::Role;
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Instant};
-use rsl_core::wire::{Message, Vote};
+use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Instant};
+use rsl_core_protocol::wire::{Message, Vote};
 
 /// The lines since the start of the recording.
 pub(super) struct Transcript {

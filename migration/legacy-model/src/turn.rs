@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{Asked, LegacyModel, POLL};
-use rsl_core::engine::{AbortReason, Answer, Apply, Effect, QuestionId, Role, StopReason};
-use rsl_core::types::Instant;
+use rsl_core_protocol::engine::{AbortReason, Answer, Apply, Effect, QuestionId, Role, StopReason};
+use rsl_core_protocol::types::Instant;
 
 /// The current step of the turn in progress [PROTO-53].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use super::receive::Cached;
 use super::{Asked, LegacyModel};
-use rsl_core::engine::{Destination, Question, Role};
-use rsl_core::types::Decree;
-use rsl_core::wire::{Header, Message};
+use rsl_core_protocol::engine::{Destination, Question, Role};
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::{Header, Message};
 
 impl LegacyModel {
     /// Takes the whole of VC as a batch [PROTO-53] [PROTO-86].

@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 
-use rsl_core::types::Decree;
+use rsl_core_protocol::types::Decree;
 
 const FNV_OFFSET: u64 = 14_695_981_039_346_656_037;
 const FNV_PRIME: u64 = 1_099_511_628_211;

@@ -10,11 +10,11 @@ use super::execution::{Job, Step};
 use super::network::End;
 use super::process::Process;
 use super::world::{Check, Event, World};
-use rsl_core::engine::{Answer, Input, Question, QuestionId, SaveOutcome, SaveRequest};
-use rsl_core::format::FileName;
-use rsl_core::storage::{CheckpointReader, CheckpointWriter, NewCheckpoint, PublishError};
-use rsl_core::types::{Decree, Instant};
-use rsl_core::wire::Vote;
+use rsl_core_protocol::engine::{Answer, Input, Question, QuestionId, SaveOutcome, SaveRequest};
+use rsl_core_protocol::format::FileName;
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{CheckpointReader, CheckpointWriter, NewCheckpoint, PublishError};
 
 impl World<'_> {
     pub(super) fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {

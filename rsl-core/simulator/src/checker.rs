@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::history::{History, Key, value_of};
 use super::plan::member;
-use rsl_core::engine::{AppendSeq, Role};
-use rsl_core::format::Record;
-use rsl_core::storage::CheckpointReader;
-use rsl_core::types::{Ballot, Configuration, Decree, Position};
-use rsl_core::wire::{Message, PrepareAccepted, StatusResponse, Vote};
+use rsl_core_protocol::engine::{AppendSeq, Role};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
+use rsl_core_protocol::wire::{Message, PrepareAccepted, StatusResponse, Vote};
+use rsl_core_storage::CheckpointReader;
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]

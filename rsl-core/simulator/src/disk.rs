@@ -1,6 +1,6 @@
 //! A disk in memory that loses what was not synced, tears writes, fails and goes off in the middle of things.
 //!
-//! It exploits what [`rsl_core::storage::Disk`] allows: of the bytes added to a file since its last sync any prefix may
+//! It exploits what [`rsl_core_storage::Disk`] allows: of the bytes added to a file since its last sync any prefix may
 //! survive a power failure, of those written over others any pages; of the name changes since the last sync of a directory
 //! any prefix may survive. The death of a process alone loses nothing, but what it did not sync stays unsynced. A sync that
 //! fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
@@ -23,7 +23,7 @@ use super::rng::Rng;
 pub(super) use damage::Harm;
 use file::{Content, SimFile, to_usize};
 pub(super) use loss::Loss;
-use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
+use rsl_core_storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
 
 /// How a replica's machine ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

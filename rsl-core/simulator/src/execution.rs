@@ -1,12 +1,12 @@
 //! The execution context of a simulated replica: one queue towards the application [PROTO-134], kept as the contract of
-//! [`Effect`](rsl_core::engine::Effect) asks, without threads.
+//! [`Effect`](rsl_core_protocol::engine::Effect) asks, without threads.
 
 use std::collections::VecDeque;
 
 use super::app::App;
-use rsl_core::engine::{Apply, ChangeToken, RequestToken, SaveRequest};
-use rsl_core::types::Decree;
-use rsl_core::wire::Vote;
+use rsl_core_protocol::engine::{Apply, ChangeToken, RequestToken, SaveRequest};
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::Vote;
 
 /// Something for the application.
 #[derive(Debug)]
@@ -134,7 +134,7 @@ impl Execution {
 mod tests {
     use super::*;
     use crate::plan::{member, member_set};
-    use rsl_core::types::{Ballot, Configuration, ProtocolVersion};
+    use rsl_core_protocol::types::{Ballot, Configuration, ProtocolVersion};
 
     fn save(at: u64) -> Apply {
         let configuration =

@@ -11,8 +11,10 @@ use super::marks::Written;
 use super::network::End;
 use super::plan::Fault;
 use super::world::{Check, Event, Phase, World};
-use rsl_core::engine::{BootstrapToken, Command, ReadToken, Request, RequestToken, Role, StopReason};
-use rsl_core::types::Decree;
+use rsl_core_protocol::engine::{
+    BootstrapToken, Command, ReadToken, Request, RequestToken, Role, StopReason,
+};
+use rsl_core_protocol::types::Decree;
 
 impl World<'_> {
     pub(super) fn fault(&mut self, index: usize) -> Check {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::app::App;
 use super::checker::Violation;
-use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Position};
-use rsl_core::wire::{Link, Vote, checksum};
+use rsl_core_protocol::types::{Ballot, Decree, MemberId, MemberSet, Position};
+use rsl_core_protocol::wire::{Link, Vote, checksum};
 
 /// A fingerprint of the value of a vote [PROTO-10].
 pub(super) fn value_of(vote: &Vote) -> u64 {

@@ -8,11 +8,11 @@ use super::network::End;
 use super::plan::{Plan, address, member};
 use super::process::{DIRECTORY, Process};
 use super::world::{Check, Phase, World};
-use rsl_core::engine::{Destination, Origin, SetIdentity, Step, View};
-use rsl_core::format::Identity;
-use rsl_core::storage::{Directory, read_identity};
-use rsl_core::types::{Ballot, Decree, DirectoryId, Instant};
-use rsl_core::wire::{Announcement, Header, Message};
+use rsl_core_protocol::engine::{Destination, Origin, SetIdentity, Step, View};
+use rsl_core_protocol::format::Identity;
+use rsl_core_protocol::types::{Ballot, Decree, DirectoryId, Instant};
+use rsl_core_protocol::wire::{Announcement, Header, Message};
+use rsl_core_storage::{Directory, read_identity};
 
 /// A replica's identity file and the state machine that keeps it.
 pub(super) struct Keeper {

@@ -86,7 +86,7 @@ use std::time::Duration;
 pub use checker::Violation;
 use plan::Plan;
 pub use plan::Profile;
-use rsl_core::types::RareBranch;
+use rsl_core_protocol::types::RareBranch;
 pub use trace::Printer;
 use trace::Trace;
 pub use world::Counts;

@@ -9,8 +9,8 @@ use super::plan::node_of;
 use super::process::Process;
 use super::world::{Check, Conditions, Event, Phase, World};
 use legacy_model::Core;
-use rsl_core::engine::Role;
-use rsl_core::types::Decree;
+use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::types::Decree;
 
 /// Requests that must be acknowledged after the cluster was healed.
 const PROBES: u64 = 3;

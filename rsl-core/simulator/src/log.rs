@@ -4,9 +4,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rsl_core::format::{JournalKey, Record};
-use rsl_core::storage::{Directory, FullJournal, Journal, LogIndex, LogWriteError, LogWriter};
-use rsl_core::types::Decree;
+use rsl_core_protocol::format::{JournalKey, Record};
+use rsl_core_protocol::types::Decree;
+use rsl_core_storage::{Directory, FullJournal, Journal, LogIndex, LogWriteError, LogWriter};
 
 use super::rng::Rng;
 

@@ -10,7 +10,7 @@ use super::process::DIRECTORY;
 use super::rng::Rng;
 use super::soundness::{Standing, nodes_of};
 use super::world::World;
-use rsl_core::types::Decree;
+use rsl_core_protocol::types::Decree;
 
 /// In one run of four, one to three losses.
 pub(super) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {

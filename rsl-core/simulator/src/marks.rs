@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::process::Process;
 use legacy_model::Core;
-use rsl_core::engine::Engine;
-use rsl_core::types::{Decree, Instant};
+use rsl_core_protocol::engine::Engine;
+use rsl_core_protocol::types::{Decree, Instant};
 
 /// `progress.dat` shows a chosen decree once the log has been written this much later, on any clock.
 const PROGRESS_LAG: Duration = Duration::from_millis(300);

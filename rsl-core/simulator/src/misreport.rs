@@ -5,9 +5,9 @@
 //! acknowledgement, too. Everything else is a hint, and only hints may be wrong here [HARD-391].
 
 use super::rng::Rng;
-use rsl_core::engine::Status;
-use rsl_core::types::{Ballot, Decree, ProtocolVersion};
-use rsl_core::wire::{Header, Join, LogRange, Message};
+use rsl_core_protocol::engine::Status;
+use rsl_core_protocol::types::{Ballot, Decree, ProtocolVersion};
+use rsl_core_protocol::wire::{Header, Join, LogRange, Message};
 
 /// Whether the message answers the question of a consistent read, which names no member.
 fn answers_a_read(message: &Message) -> bool {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::plan::{Stop, Weather};
 use super::rng::Rng;
-use rsl_core::types::Instant;
-use rsl_core::wire::PacketDecoder;
+use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::wire::PacketDecoder;
 
 /// Largest packet.
 const PACKET_LIMIT: u64 = 100 << 20;

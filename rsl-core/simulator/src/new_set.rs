@@ -16,16 +16,16 @@ use super::history::History;
 use super::plan::{address, member, member_set, node_of};
 use super::process::DIRECTORY;
 use super::world::{Check, World};
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Origin, Question,
     SaveOutcome, Settings,
 };
-use rsl_core::storage::{
+use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{
     CheckpointReader, Directory, Disk, RestoreSettings, RestoreTarget, SaveAnswer, Survivor, give_members,
     recover_from_journal, restore_or_learn,
 };
-use rsl_core::types::{Configuration, Decree, Instant, ProtocolVersion};
-use rsl_core::wire::Vote;
 
 /// The first node of a new set: no old one has that number.
 const FIRST: usize = 100;

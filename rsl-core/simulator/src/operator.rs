@@ -10,10 +10,10 @@ use super::plan::{address, member_set, node_at};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
 use super::world::{Event, World};
-use rsl_core::engine::{ChangeToken, Command, ConnectionId, Direction, Engine, Input, Origin};
-use rsl_core::storage::vouch;
-use rsl_core::types::{Ballot, Decree};
-use rsl_core::wire::{Message, StatusResponse};
+use rsl_core_protocol::engine::{ChangeToken, Command, ConnectionId, Direction, Engine, Input, Origin};
+use rsl_core_protocol::types::{Ballot, Decree};
+use rsl_core_protocol::wire::{Message, StatusResponse};
+use rsl_core_storage::vouch;
 
 /// The connections on which added members are asked have this number plus that of their change.
 const QUESTIONS: u64 = 1 << 62;

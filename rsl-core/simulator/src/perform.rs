@@ -14,13 +14,13 @@ use super::operator::invitations;
 use super::plan::{address, member, node_at, node_of};
 use super::process::Process;
 use super::world::{Check, Event, MAX_SPINS, World};
-use rsl_core::engine::{
+use rsl_core_protocol::engine::{
     AppendSeq, ConnectionId, Destination, Direction, Effect, Input, Origin, PeerLink, Report, Role,
     StopReason,
 };
-use rsl_core::format::Record;
-use rsl_core::types::{Instant, MemberId, Position};
-use rsl_core::wire::{Message, encode_packet};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Instant, MemberId, Position};
+use rsl_core_protocol::wire::{Message, encode_packet};
 
 /// Another thread takes over when the loop is in a write for longer.
 const LONGEST_WRITE: Duration = Duration::from_millis(20);

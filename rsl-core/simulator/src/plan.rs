@@ -13,9 +13,9 @@ use super::loss::losses;
 use super::rng::Rng;
 pub(super) use fault::{Fault, Stop};
 use fault::{errands, faults, harmful, lie};
-use rsl_core::engine::{Settings, Window};
-use rsl_core::storage::Retention;
-use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core_protocol::engine::{Settings, Window};
+use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core_storage::Retention;
 
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;

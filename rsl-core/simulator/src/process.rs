@@ -18,14 +18,14 @@ use super::rng::Rng;
 use super::soundness::Standing;
 use super::transfer::Transfer;
 use legacy_model::Core;
-use rsl_core::engine::{AppendSeq, FetchId, Input, Outbox, ReadToken, Settings};
-use rsl_core::format::{Progress, Promise, Record};
-use rsl_core::storage::{
+use rsl_core_protocol::engine::{AppendSeq, FetchId, Input, Outbox, ReadToken, Settings};
+use rsl_core_protocol::format::{Progress, Promise, Record};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{
     CheckpointReader, Directory, Disk, Journal, Note, RestoreSettings, RestoreTarget, Restored, SaveAnswer,
     give_up_damaged_journal, restore_or_learn, restore_or_repair, set_damaged_journal_aside,
 };
-use rsl_core::types::{Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
-use rsl_core::wire::Vote;
 
 /// The data directory on every disk.
 pub(super) const DIRECTORY: &str = "data";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rsl_core::engine::Prng;
+use rsl_core_protocol::engine::Prng;
 
 /// A stream of random choices.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use super::plan::node_of;
 use super::world::World;
-use rsl_core::types::{Decree, MemberSet};
+use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// What a directory is worth to its set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The trace of a run: a hash of everything that happened, and on request the text.
 
-use rsl_core::types::Instant;
+use rsl_core_protocol::types::Instant;
 
 /// Takes a line of the log.
 pub type Printer<'a> = &'a mut dyn FnMut(&str);

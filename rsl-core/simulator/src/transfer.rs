@@ -8,11 +8,11 @@ use super::checker::Violation;
 use super::network::End;
 use super::process::{DIRECTORY, Process};
 use super::world::{Check, Event, World};
-use rsl_core::engine::{CheckpointInfo, Command, Effect, FetchId, FetchKind, FetchOutcome, Input};
-use rsl_core::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
-use rsl_core::storage::{CopyRequest, Directory, DiskFile, OpenMode, PublishError, copy_checkpoint};
-use rsl_core::types::{Ballot, Decree, Instant, Position};
-use rsl_core::wire::{Header, Message};
+use rsl_core_protocol::engine::{CheckpointInfo, Command, Effect, FetchId, FetchKind, FetchOutcome, Input};
+use rsl_core_protocol::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
+use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
+use rsl_core_protocol::wire::{Header, Message};
+use rsl_core_storage::{CopyRequest, Directory, DiskFile, OpenMode, PublishError, copy_checkpoint};
 
 /// Longest checkpoint header that is copied.
 const MAX_HEADER: u64 = 100 << 20;

@@ -16,8 +16,8 @@ use super::rng::Rng;
 use super::soundness::Standing;
 use super::trace::Trace;
 use super::transfer::Piece;
-use rsl_core::engine::{Answer, Command, FetchId, Input, QuestionId};
-use rsl_core::types::{Configuration, Decree, Instant, ProtocolVersion, SetId};
+use rsl_core_protocol::engine::{Answer, Command, FetchId, Input, QuestionId};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion, SetId};
 
 pub(super) type Check = Result<(), Violation>;
 
@@ -83,7 +83,7 @@ pub(super) struct Node {
     pub(super) standing: Standing,
     pub(super) written: Written,
     /// The newest log when a write last ended.
-    pub(super) durable_log: Option<rsl_core::types::Decree>,
+    pub(super) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// Its directory has been damaged or has lost files, now or earlier.
     pub(super) has_suffered: bool,
     /// Only `progress.dat` shows what it has lost, until a start has read that.

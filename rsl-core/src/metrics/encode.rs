@@ -11,8 +11,8 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 
 use crate::replica::Role;
-use crate::replica::histogram::Histogram;
-use crate::replica::reading::{Life, LoopReading, Reading};
+use crate::replica::shared::Histogram;
+use crate::replica::shared::{Life, LoopReading, Reading};
 
 /// The states of all replicas, to be written.
 #[derive(Debug)]

@@ -1,10 +1,11 @@
-//! Whether the replicas of this process work, in words.
+//! Whether the replicas of a runtime work, in words.
 
-use crate::replica::reading::{HANGS, Life, Reading, read_all};
+use crate::replica::shared::{HANGS, Life, Reading};
 use crate::replica::{Role, StopReason};
+use crate::runtime::Runtime;
 use crate::types::Escaped;
 
-/// The state of all replicas of this process.
+/// The state of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     /// Why the process needs help, a line each: a replica has ended, or its disk hangs. Empty if it is healthy.
@@ -13,25 +14,33 @@ pub struct Health {
     pub not_ready: Vec<String>,
 }
 
-/// The health of all replicas of this process. Waits at most a second for replicas that are busy.
+/// The health of all replicas of the default runtime. Waits at most a second for replicas that are busy.
 #[must_use]
 pub fn health() -> Health {
-    let readings = read_all();
-    let mut health = Health::default();
-    if readings.is_empty() {
-        health.not_ready.push("no replica was started".to_owned());
-    }
-    for reading in &readings {
-        let who = format!("replica {} at {}:{}", reading.node.id, reading.node.ip, reading.node.rsl_port);
-        let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
-        match state(reading) {
-            State::Ready => {}
-            State::Waits(why) => health.not_ready.push(line(why)),
-            State::Fails(why) => health.faults.push(line(why)),
+    Runtime::process().health()
+}
+
+impl Runtime {
+    /// Like [`health`], for the replicas of this runtime.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let readings = self.0.replicas.read();
+        let mut health = Health::default();
+        if readings.is_empty() {
+            health.not_ready.push("no replica was started".to_owned());
         }
+        for reading in &readings {
+            let who = format!("replica {} at {}:{}", reading.node.id, reading.node.ip, reading.node.rsl_port);
+            let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
+            match state(reading) {
+                State::Ready => {}
+                State::Waits(why) => health.not_ready.push(line(why)),
+                State::Fails(why) => health.faults.push(line(why)),
+            }
+        }
+        health.not_ready.extend(health.faults.iter().cloned());
+        health
     }
-    health.not_ready.extend(health.faults.iter().cloned());
-    health
 }
 
 enum State {

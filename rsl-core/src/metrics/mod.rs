@@ -1,38 +1,52 @@
-//! Figures of all replicas of this process, in the formats that Prometheus reads.
+//! Figures of all replicas of a runtime, in the formats that Prometheus reads.
 //!
-//! [`text`] returns them, for services that have an HTTP server; [`Server`] is a small one for the others (feature `async`).
-//! `docs/OPERATIONS.md` lists the metrics.
+//! [`text`] returns them, for services that have an HTTP server; [`Server`] is a small one for the others (feature `metrics-server`).
+//! The functions are for the default runtime; [`Runtime`] has methods for another one. `docs/MONITORING.md` lists the metrics.
 
 mod encode;
 mod health;
-#[cfg(feature = "async")]
+#[cfg(feature = "metrics-server")]
 mod server;
 
 use prometheus_client::encoding::{prometheus_text, text as openmetrics};
 use prometheus_client::registry::Registry;
 
 pub use health::{Health, health};
-#[cfg(feature = "async")]
+#[cfg(feature = "metrics-server")]
 pub use server::Server;
 
-use crate::replica::reading::read_all;
+use crate::runtime::Runtime;
 
 /// The metrics in the Prometheus text format 0.0.4. Waits at most a second for replicas that are busy.
 #[must_use]
 pub fn text() -> String {
-    written(prometheus_text::encode)
+    Runtime::process().metrics_text()
 }
 
 /// The metrics in the OpenMetrics text format 1.0.
 #[must_use]
 pub fn openmetrics_text() -> String {
-    written(openmetrics::encode)
+    Runtime::process().openmetrics_text()
 }
 
-fn written(encode: fn(&mut String, &Registry) -> std::fmt::Result) -> String {
-    let mut registry = Registry::with_prefix("rsl");
-    registry.register_collector(Box::new(encode::Readings(read_all())));
-    let mut text = String::new();
-    encode(&mut text, &registry).expect("writing to a string succeeds");
-    text
+impl Runtime {
+    /// Like [`text`], for the replicas of this runtime.
+    #[must_use]
+    pub fn metrics_text(&self) -> String {
+        self.written(prometheus_text::encode)
+    }
+
+    /// Like [`openmetrics_text`], for the replicas of this runtime.
+    #[must_use]
+    pub fn openmetrics_text(&self) -> String {
+        self.written(openmetrics::encode)
+    }
+
+    fn written(&self, encode: fn(&mut String, &Registry) -> std::fmt::Result) -> String {
+        let mut registry = Registry::with_prefix("rsl");
+        registry.register_collector(Box::new(encode::Readings(self.0.replicas.read())));
+        let mut text = String::new();
+        encode(&mut text, &registry).expect("writing to a string succeeds");
+        text
+    }
 }

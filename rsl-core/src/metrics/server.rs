@@ -17,6 +17,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::runtime::Runtime;
+
 /// More connections wait until one of these ends.
 const MOST_CONNECTIONS: usize = 16;
 /// A connection on which no request arrives for this time is closed.
@@ -43,6 +45,15 @@ impl Server {
     /// # Errors
     /// When the address is in use, or there is no thread or descriptor left.
     pub fn start(address: SocketAddr) -> io::Result<Server> {
+        Server::start_for(&Runtime::process(), address)
+    }
+
+    /// Like [`start`](Self::start), for the replicas of another runtime.
+    ///
+    /// # Errors
+    /// Like [`start`](Self::start).
+    pub fn start_for(replicas: &Runtime, address: SocketAddr) -> io::Result<Server> {
+        let replicas = replicas.clone();
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
@@ -53,7 +64,7 @@ impl Server {
         };
         let (stop, stopped) = oneshot::channel();
         let serve = move || {
-            runtime.spawn(accept(listener));
+            runtime.spawn(accept(listener, replicas));
             // An error is the end as well. It cancels the tasks.
             let _ = runtime.block_on(stopped);
         };
@@ -78,7 +89,7 @@ impl Drop for Server {
     }
 }
 
-async fn accept(listener: TcpListener) {
+async fn accept(listener: TcpListener, replicas: Runtime) {
     let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
@@ -90,20 +101,22 @@ async fn accept(listener: TcpListener) {
                 continue;
             }
         };
+        let replicas = replicas.clone();
         tokio::spawn(async move {
             let _place = place;
             let mut connection = http1::Builder::new();
             connection.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(16 * 1024);
             // A vectored write to a client that has hung up raises SIGPIPE. A plain one does not.
             connection.writev(false);
-            let answers = connection.serve_connection(TokioIo::new(stream), service_fn(answer));
+            let answers = connection
+                .serve_connection(TokioIo::new(stream), service_fn(|request| answer(request, &replicas)));
             // Broken connections and bad requests are the client's business.
             let _ = tokio::time::timeout(LONGEST, answers).await;
         });
     }
 }
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(request: Request<Incoming>, replicas: &Runtime) -> Result<Response<Full<Bytes>>, Infallible> {
     const TEXT: &str = "text/plain; charset=utf-8";
     if request.method() != Method::GET && request.method() != Method::HEAD {
         let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned());
@@ -115,15 +128,15 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Inf
         "/metrics" if accepts.contains("application/openmetrics-text") => response(
             StatusCode::OK,
             "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            super::openmetrics_text(),
+            replicas.openmetrics_text(),
         ),
         "/metrics" => response(
             StatusCode::OK,
             prometheus_client::encoding::prometheus_text::CONTENT_TYPE,
-            super::text(),
+            replicas.metrics_text(),
         ),
-        "/healthz" => verdict(&super::health().faults),
-        "/readyz" => verdict(&super::health().not_ready),
+        "/healthz" => verdict(&replicas.health().faults),
+        "/readyz" => verdict(&replicas.health().not_ready),
         _ => response(StatusCode::NOT_FOUND, TEXT, "there are /metrics, /healthz and /readyz\n".to_owned()),
     })
 }

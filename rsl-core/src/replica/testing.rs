@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::{
-    Config, ConfigBuilder, Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader,
-};
+use crate::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader};
+use crate::settings::{Config, ConfigBuilder};
 use crate::types::{Decree, Node};
 
 /// A callback with its identifying arguments.

@@ -131,7 +131,7 @@ impl<A: Application> Replicated<A> {
     ) -> Result<Replicated<A>, StartFailure> {
         let read_timeout = settings.read_timeout;
         let setup = settings.into_setup()?;
-        let tls = setup.tls_settings().clone();
+        let tls = setup.tls.clone();
         let machine = Arc::new(Machine::new(Box::new(create)));
         let for_replica = Arc::clone(&machine);
         let started =

@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use super::super::tests::{member, node};
 use super::super::{NoStart, restore as legacy_restore};
-use rsl_core::format::Record;
-use rsl_core::storage::{
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberSet, Position, ProtocolVersion};
+use rsl_core_protocol::wire::{Header, Prepare, Vote, VoteContent};
+use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, Directory, MemDisk, NewCheckpoint, RestoreSettings, RestoreTarget,
     Restored, Retention, SaveAnswer, restore,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, Position, ProtocolVersion};
-use rsl_core::wire::{Header, Prepare, Vote, VoteContent};
 
 const ROOT: &str = "/data";
 const V4: ProtocolVersion = ProtocolVersion::V4;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::super::LegacyModel;
 use super::super::tests::{TestReplica, empty_vote, header, member, node, request};
-use rsl_core::engine::{ChangeToken, Command, Consensus, Engine, Input, Role, StopReason};
-use rsl_core::types::{Ballot, Decree, MemberSet};
-use rsl_core::wire::{Message, Prepare, Vote, VoteContent};
+use rsl_core_protocol::engine::{ChangeToken, Command, Consensus, Engine, Input, Role, StopReason};
+use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
+use rsl_core_protocol::wire::{Message, Prepare, Vote, VoteContent};
 
 /// A scenario. It returns whether legacy's fault occurred, and the replica.
 type Shows<C> = fn() -> (bool, TestReplica<C>);
@@ -45,11 +45,11 @@ fn stranger_masks_votes<C: Consensus>() -> (bool, TestReplica<C>) {
     // The peer heard from a primary recently, so the replica does not start an election.
     replica.hear(
         2,
-        Message::StatusResponse(rsl_core::wire::StatusResponse {
+        Message::StatusResponse(rsl_core_protocol::wire::StatusResponse {
             header: status,
             query: status.position(),
             last_received_ago: 0,
-            log: rsl_core::wire::LogRange::default(),
+            log: rsl_core_protocol::wire::LogRange::default(),
             max_ballot: Ballot::EMPTY,
             state: 4,
         }),

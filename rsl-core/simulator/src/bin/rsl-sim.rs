@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rsl_core::types::RareBranch;
+use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
 const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm] [--json] [--keep-going]

@@ -4,9 +4,9 @@ use super::{Check, Checker, Facts, Pending, Violation};
 use crate::history::value_of;
 use crate::plan::member;
 use crate::soundness::nodes_of;
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Decree, MemberId, Position};
-use rsl_core::wire::Vote;
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
+use rsl_core_protocol::wire::Vote;
 
 impl Facts {
     /// Whether an unsynced vote of a later primary, if it has survived, explains a start with `accepted` in place of the durable
@@ -129,9 +129,9 @@ impl Checker {
 mod tests {
     use super::*;
     use crate::plan::member_set;
-    use rsl_core::engine::AppendSeq;
-    use rsl_core::types::{Configuration, ProtocolVersion};
-    use rsl_core::wire::{Header, Link, VoteContent};
+    use rsl_core_protocol::engine::AppendSeq;
+    use rsl_core_protocol::types::{Configuration, ProtocolVersion};
+    use rsl_core_protocol::wire::{Header, Link, VoteContent};
 
     fn vote(decree: u64, ballot: u32, before: Option<&Vote>) -> Vote {
         let header =

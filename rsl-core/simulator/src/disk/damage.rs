@@ -8,7 +8,7 @@
 
 use super::{Content, Rng, SimDisk, State};
 use crate::process::JOURNAL;
-use rsl_core::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
+use rsl_core_protocol::format::{FileName, LogScanner, PAGE, Record, Step, Tail};
 
 pub(super) const PAGE_SIZE: usize = 512;
 const _: () = assert!(PAGE_SIZE as u64 == PAGE, "the unit of the log format");

@@ -32,7 +32,7 @@ impl State {
 mod tests {
     use std::path::Path;
 
-    use rsl_core::storage::{Disk, OpenMode};
+    use rsl_core_storage::{Disk, OpenMode};
 
     use super::super::SimDisk;
     use super::*;

@@ -1,7 +1,7 @@
 //! What a disk holds, in words, for the log of a replayed seed.
 
 use super::SimDisk;
-use rsl_core::format::{FileName, LogScanner, Record};
+use rsl_core_protocol::format::{FileName, LogScanner, Record};
 
 impl SimDisk {
     /// One line for each file. That of a log lists its intact records, each after the number of its first page.
@@ -13,7 +13,7 @@ impl SimDisk {
             let mut words = vec![format!("{name} (file {file}, {} bytes)", bytes.len())];
             if let Some(FileName::Log(_)) = FileName::parse(&name) {
                 let each = |at, record: &Record| {
-                    words.push(format!("{}: {}", at / rsl_core::format::PAGE, in_words(record)))
+                    words.push(format!("{}: {}", at / rsl_core_protocol::format::PAGE, in_words(record)))
                 };
                 LogScanner::new(bytes)
                     .and_then(|mut log| log.records_from(0, each))

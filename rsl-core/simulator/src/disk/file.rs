@@ -5,8 +5,8 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use super::{Rng, SimDisk, State};
-use rsl_core::format::ReadAt;
-use rsl_core::storage::{DiskFile, write_anew};
+use rsl_core_protocol::format::ReadAt;
+use rsl_core_storage::{DiskFile, write_anew};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {

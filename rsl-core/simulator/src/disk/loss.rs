@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::damage::PAGE_SIZE;
 use super::{Rng, SimDisk};
-use rsl_core::format::{FileName, LogScanner, Record};
-use rsl_core::types::Decree;
+use rsl_core_protocol::format::{FileName, LogScanner, Record};
+use rsl_core_protocol::types::Decree;
 
 /// What a directory loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! The simulated disk: what survives, what dies, what is damaged.
 
 use super::*;
-use rsl_core::format::Record;
-use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
-use rsl_core::wire::{Header, Vote, VoteContent};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::types::{Ballot, Decree, MemberId, ProtocolVersion};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 
 fn disk_with(synced: &[u8], unsynced: &[u8]) -> SimDisk {
     let root = Path::new("d");
@@ -17,7 +17,7 @@ fn disk_with(synced: &[u8], unsynced: &[u8]) -> SimDisk {
 }
 
 fn content(disk: &SimDisk) -> Vec<u8> {
-    rsl_core::storage::read_file(disk, Path::new("d/f"), 1000).unwrap()
+    rsl_core_storage::read_file(disk, Path::new("d/f"), 1000).unwrap()
 }
 
 /// [STOR-19] What was synced survives every power failure, the rest as a prefix; every prefix occurs; the death of a
@@ -59,7 +59,7 @@ fn damage_is_seen_and_repaired() {
     assert_eq!(disk.harm(Harm::Flip, &mut rng), None, "nothing is stored yet");
     file.sync().unwrap();
     disk.sync_dir(root).unwrap();
-    let read = || rsl_core::storage::read_file(&disk, Path::new("d/0.log"), 1 << 20).unwrap();
+    let read = || rsl_core_storage::read_file(&disk, Path::new("d/0.log"), 1 << 20).unwrap();
     for harm in [Harm::Flip, Harm::Zero, Harm::Misdirected] {
         while disk.harm(harm, &mut rng).is_none() {}
         assert!(disk.is_wounded());

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::plan::{member, member_set};
-use rsl_core::types::ProtocolVersion;
-use rsl_core::wire::{Header, VoteContent};
+use rsl_core_protocol::types::ProtocolVersion;
+use rsl_core_protocol::wire::{Header, VoteContent};
 
 /// A vote that only its owner held is gone with the owner's disk. Whoever finds it in its cache later makes no majority.
 #[test]

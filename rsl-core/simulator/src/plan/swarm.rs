@@ -8,9 +8,9 @@ use super::fault::{COMMON_KINDS, common};
 use super::{Fault, Plan, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
-use rsl_core::engine::Window;
-use rsl_core::storage::Retention;
-use rsl_core::types::ProtocolVersion;
+use rsl_core_protocol::engine::Window;
+use rsl_core_protocol::types::ProtocolVersion;
+use rsl_core_storage::Retention;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

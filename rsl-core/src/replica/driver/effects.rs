@@ -1,16 +1,14 @@
 //! Performs the effects of the engine, and what waits for the log.
 
+use super::identity::IdentityState;
 use super::{Driver, Turned};
-use crate::engine::{
-    Apply, BootstrapResult, Consensus, Destination, Effect, Input, Question, Role, StopReason,
-};
+use crate::engine::{Apply, Consensus, Destination, Effect, Input, Question, Role, StopReason};
 use crate::format::Record;
-use crate::replica::Refused;
-use crate::replica::callback_thread::CallbackTask;
-use crate::replica::identity::IdentityState;
-use crate::replica::log_writing::{Batch, Written};
+use crate::replica::apply::CallbackTask;
+use crate::replica::commit::Batch;
+use crate::replica::shared::Written;
 use crate::storage::LogWriteError;
-use crate::types::{Configuration, Decree, Instant, MemberId, Node};
+use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::Message;
 
 /// The remaining work of a turn after its messages are sent.
@@ -34,11 +32,8 @@ impl<C: Consensus> Driver<C> {
             self.perform_one(now, effect, &mut rest);
         }
         self.net.flush(now, &mut self.events);
-        if let (Some(through), Some(first)) = (rest.batch.through, rest.first_vote) {
-            self.unlogged.push_back((through, first));
-            self.note_unlogged();
-        }
-        if rest.batch.through.is_some() {
+        if let Some(through) = rest.batch.through {
+            self.appends.submitted(through, rest.first_vote, &self.shared.progress);
             rest.batch.progress = self.engine.take_progress();
         }
         if !rest.applies.is_empty()
@@ -56,10 +51,7 @@ impl<C: Consensus> Driver<C> {
 
     /// Handles batches that have become durable: sends the messages that waited for them, and tells the engine in the
     /// next turn.
-    pub(in crate::replica) fn logged(
-        &mut self,
-        result: Result<Written, LogWriteError>,
-    ) -> Result<(), StopReason> {
+    pub(super) fn logged(&mut self, result: Result<Written, LogWriteError>) -> Result<(), StopReason> {
         let written = result.map_err(|error| {
             tracing::error!(%error, "the log cannot be written: the replica stops");
             StopReason::LogFailed(error.to_string())
@@ -72,16 +64,11 @@ impl<C: Consensus> Driver<C> {
             }
             self.inputs.push(Input::MembersPersisted { members: request.configuration.members, written });
         }
-        // The log is written in order, so a later write that is reported first covers the earlier one.
-        let Some(through) = written.through.filter(|through| *through > self.durable) else { return Ok(()) };
-        self.durable = through;
-        while self.unlogged.front().is_some_and(|(last, _)| *last <= through) {
-            self.unlogged.pop_front();
-        }
-        self.note_unlogged();
+        let Some(through) = written.through else { return Ok(()) };
+        let Some(released) = self.appends.written(through, &self.shared.progress) else { return Ok(()) };
         let now = self.shared.clock.now();
         self.batch_delay.written(written.took);
-        for (to, message) in self.outbox.appended(through) {
+        for (to, message) in released {
             self.send(now, to, &message);
         }
         self.net.flush(now, &mut self.events);
@@ -89,20 +76,10 @@ impl<C: Consensus> Driver<C> {
         Ok(())
     }
 
-    /// Whether records are on their way to the disk.
-    pub(in crate::replica) fn is_logging(&self) -> bool {
-        self.durable < self.appended
-    }
-
-    /// Publishes the first decree whose vote cannot be read from the log yet.
-    fn note_unlogged(&self) {
-        self.shared.progress.set_unlogged(self.unlogged.iter().map(|(_, first)| *first).min());
-    }
-
     fn perform_one(&mut self, now: Instant, effect: Effect, rest: &mut Rest) {
         match effect {
             Effect::Send { to, message, after } => {
-                if let Some((to, message)) = self.outbox.submit(to, message, after) {
+                if let Some((to, message)) = self.appends.outbox.submit(to, message, after) {
                     self.send(now, to, &message);
                 }
             }
@@ -118,32 +95,22 @@ impl<C: Consensus> Driver<C> {
                     Record::Decision(_) => self.set_primary(MemberId::EMPTY),
                     Record::Prepare(_) => {}
                 }
-                self.appended = seq;
                 rest.batch.through = Some(seq);
                 rest.batch.records.push((record, new_log));
             }
             Effect::Disconnect(connection) => self.net.disconnect(connection),
             Effect::Peers(configuration) => {
                 self.set_peers(configuration);
-                rest.later.extend(self.legacy_main_thread.then_some(CallbackTask::Resolve));
+                rest.later.extend(self.shared.config.legacy_main_thread.then_some(CallbackTask::Resolve));
             }
             Effect::PersistMembers(request) => {
                 self.persisting = true;
                 rest.batch.members = Some(request);
             }
-            Effect::BootstrapEnded { token, result } => {
-                if let Some(done) = self.bootstraps.remove(&token.0) {
-                    let _ = done.send(match result {
-                        BootstrapResult::Success => Ok(()),
-                        BootstrapResult::InvalidParameter => Err(Refused::InvalidParameter),
-                        BootstrapResult::AlreadyBootstrapped => Err(Refused::AlreadyBootstrapped),
-                        BootstrapResult::Failed => Err(Refused::BootstrapFailed),
-                    });
-                }
-            }
+            Effect::BootstrapEnded { token, result } => self.callers.end_bootstrap(&token, result),
             Effect::Ask { question, ask } => {
                 let from = match &ask {
-                    Question::AcceptMessage { from, .. } => self.node(*from),
+                    Question::AcceptMessage { from, .. } => self.members.node(*from),
                     Question::CanBecomePrimary => None,
                 };
                 let is_candidacy = matches!(ask, Question::CanBecomePrimary);
@@ -162,7 +129,7 @@ impl<C: Consensus> Driver<C> {
             }
             Effect::CancelFetch(fetch) => self.transfers.cancel(fetch),
             Effect::CleanUp { serve_from } => {
-                self.index.trim(serve_from);
+                self.files.index().trim(serve_from);
                 rest.clean_up = true;
             }
             // Batches are written in order, and this number is written after the records of its batch. Therefore
@@ -177,9 +144,9 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    pub(in crate::replica) fn send(&mut self, now: Instant, to: Destination, message: &Message) {
+    pub(super) fn send(&mut self, now: Instant, to: Destination, message: &Message) {
         if let Destination::Connection(connection) = to
-            && let Some(asker) = self.learn_queries.remove(&connection)
+            && let Some(asker) = self.callers.learn_queries.remove(&connection)
         {
             match message.encode_announcing(self.identity.as_ref().map(IdentityState::announcement)) {
                 // The caller may have given up.
@@ -189,7 +156,7 @@ impl<C: Consensus> Driver<C> {
             return;
         }
         self.shared.counters.sent(match to {
-            Destination::AllPeers => self.members.members.nodes.len().saturating_sub(1) as u64,
+            Destination::AllPeers => self.members.others() as u64,
             Destination::Peer(_) | Destination::Connection(_) => 1,
         });
         if let Err(error) = self.net.send(now, to, message) {
@@ -202,43 +169,24 @@ impl<C: Consensus> Driver<C> {
         let _ = self.callback_tasks.send(callback_task);
     }
 
-    /// A member as the application sees it: this replica as it was started, a peer as it was resolved [API-104].
-    pub(super) fn node(&self, member: MemberId) -> Option<Node> {
-        let configured = self.members.members.get(member)?;
-        Some(if member == self.shared.node.id {
-            self.shared.node.clone()
-        } else {
-            self.resolver.node(configured)
-        })
-    }
-
     fn set_primary(&self, owner: MemberId) {
         // Its own vote of the turn in which it stepped down does not make it the primary again.
         let is_primary = owner != self.shared.node.id || self.engine.role() == Role::Primary;
         let owner = if is_primary { owner } else { MemberId::EMPTY };
         let mut primary = self.shared.current_primary.lock();
         if primary.as_ref().map_or(MemberId::EMPTY, |node| node.id) != owner {
-            *primary = self.node(owner);
+            *primary = self.members.node(owner);
         }
     }
 
     fn set_peers(&mut self, configuration: Configuration) {
-        let own = self.shared.node.id;
-        let peers: Vec<Node> =
-            configuration.members.nodes.iter().filter(|node| node.id != own).cloned().collect();
-        tracing::info!(number = configuration.number, peers = peers.len(), "configuration");
-        self.net.set_peers(configuration.number, &peers);
-        if self.legacy_main_thread {
-            self.resolver.hold_back();
-        }
-        self.resolver.set_peers(&peers);
         if let Some(identity) = &mut self.identity {
             identity.enter(&configuration);
         }
-        self.members = configuration;
+        self.members.enter(configuration, &mut self.net, self.shared.config.legacy_main_thread);
         // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
         let owner = self.engine.status().current_primary;
-        *self.shared.current_primary.lock() = owner.and_then(|id| self.node(id));
+        *self.shared.current_primary.lock() = owner.and_then(|id| self.members.node(id));
         self.inputs.push(Input::Links(self.net.links()));
     }
 }

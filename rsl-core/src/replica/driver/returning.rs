@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::Driver;
 use crate::engine::{Consensus, StopReason};
-use crate::replica::Refused;
-use crate::replica::newcomers::Newcomer;
+use crate::replica::shared::{Newcomer, Refused};
 use crate::types::{Instant, Position};
 
 /// How often a replica that may not vote looks whether an operator has vouched for it.
@@ -13,7 +12,7 @@ const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the directory contains.
 #[derive(Debug)]
-pub(in crate::replica) struct Marks {
+pub(super) struct Marks {
     return_mark: Option<Position>,
     is_vouched: bool,
     /// The directory no longer names votes that have to be learned again.
@@ -23,7 +22,7 @@ pub(in crate::replica) struct Marks {
 }
 
 impl Marks {
-    pub(in crate::replica) const fn new(return_mark: Option<Position>) -> Marks {
+    pub(super) const fn new(return_mark: Option<Position>) -> Marks {
         Marks { return_mark, is_vouched: false, has_relearned: false, looked_at: None }
     }
 }

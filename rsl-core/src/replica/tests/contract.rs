@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
-use super::super::{Cookie, Grouping, Replica, Setup, StartError, StateMachine};
+use crate::replica::{Cookie, Grouping, Replica, StartError, StateMachine};
+use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
 
 const PATIENCE: Duration = Duration::from_secs(60);

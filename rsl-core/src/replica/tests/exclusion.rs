@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::super::testing::{TestDirectory, until};
-use super::super::{Cookie, Execution, Grouping, Replica, Setup, StateMachine, StateReader};
+use crate::replica::{Cookie, Execution, Grouping, Replica, StateMachine, StateReader};
+use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 /// An exclusive callback adds this value, a shared one adds 1.

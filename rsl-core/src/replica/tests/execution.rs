@@ -11,21 +11,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::super::announcement::announce;
-use super::super::callback_thread::{CallbackTask, CallbackThread, ThreadGroups};
-use super::super::copier::Copier;
-use super::super::executor::{ExecutionDisk, Executor, Saved};
-use super::super::files::{FileSettings, Files};
-use super::super::mailbox::LoopMessage;
-use super::super::resolver::Resolver;
-use super::super::shared::Shared;
 use super::super::testing::{Event, Recorder, wait_for};
-use super::super::threads::{NativeThreads, Priority, ThreadGroup};
-use super::super::{ByteSize, Config, Cookie, Grouping, Refused, Setup, StateMachine};
 use crate::engine::{
     AbortReason, Apply, ChangeToken, Input, RequestToken, SaveOutcome, SaveRequest, StopReason,
 };
-use crate::net::learn::LearnTimeouts;
+use crate::replica::apply::{
+    CallbackTask, CallbackThread, ExecutionDisk, Executor, Reload, ThreadGroups, announce,
+};
+use crate::replica::catch_up::Copier;
+use crate::replica::files::{FileSettings, Files, Saved};
+use crate::replica::shared::{LoopMessage, Shared};
+use crate::replica::{Cookie, Grouping, Refused, StateMachine};
+use crate::runtime::{NativeThreads, Priority};
+use crate::settings::{ByteSize, Config, Setup};
 use crate::storage::{
     CheckpointReader, Directory, MemDisk, RestoreSettings, RestoreTarget, Retention, SaveAnswer, restore,
 };
@@ -288,7 +286,7 @@ fn a_demotion_aborts_in_order_before_the_notification() {
 }
 
 /// A replica can be primary again before its application knows that it has stopped being one.
-#[cfg(feature = "async")]
+#[cfg(feature = "replicated")]
 #[test]
 fn a_demotion_counts_until_the_application_knows_it() {
     let fixture = Fixture::new(vec![]);
@@ -493,14 +491,7 @@ fn the_end_has_an_order() {
     fixture.shared.admission.submit(Bytes::from_static(b"late"), Cookie(30), Grouping::Batched).unwrap();
     fixture.shared.reads.submit(Decree(0), Bytes::from_static(b"r"), Cookie(40), Duration::ZERO).unwrap();
     submit(vec![execute(vote(1, &[&big]), &[]), abort(10)]);
-    let groups = ThreadGroups {
-        execution: ThreadGroup::default(),
-        readers: ThreadGroup::default(),
-        resolver: ThreadGroup::default(),
-        resolving: Arc::new(Resolver::default()),
-        native: ThreadGroup::default(),
-        callbacks: ThreadGroup::default(),
-    };
+    let groups = ThreadGroups::default();
     let (sender, receiver) = mpsc::channel();
     sender.send(CallbackTask::Announce(promotion)).unwrap();
     sender
@@ -518,24 +509,25 @@ fn the_end_has_an_order() {
             |text| panic!("{text}"),
         )
         .unwrap();
-    let copier = Arc::new(Copier {
-        shared: Arc::clone(&fixture.shared),
-        machine: Arc::clone(&machine) as _,
-        files: empty_files(),
-        timeouts: LearnTimeouts::default(),
-        tls: Default::default(),
-        spawner: Arc::new(NativeThreads),
-        group: ThreadGroup::default(),
-        cancellers: Mutex::default(),
-    });
+    struct Never;
+    impl Reload for Never {
+        fn wants(&self, _: &StopReason) -> bool {
+            false
+        }
+
+        fn run(&self, _: &Shared, _: &StopReason) {
+            unreachable!("it is not wanted")
+        }
+    }
     let for_run: Arc<dyn StateMachine> = Arc::clone(&machine) as _;
+    let copier = Copier::new(&fixture.shared, &for_run, &empty_files(), &(Arc::new(NativeThreads) as _));
     let thread = CallbackThread {
         shared: Arc::clone(&fixture.shared),
         machine: for_run,
         tasks: receiver,
         groups,
         copier,
-        reload: None,
+        reload: Box::new(Never),
         announcing: 0,
     };
     assert!(CallbackThread::run_in(&mut Some(thread), true));

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::super::setup::FileSystem;
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
-use super::super::{Cookie, Grouping, Refused, Replica};
 use super::lifecycle::setup;
 use super::three::TestCluster;
 use crate::engine::StopReason;
 use crate::format::ReadAt;
+use crate::replica::{Cookie, Grouping, Refused, Replica};
+use crate::settings::FileSystem;
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk};
 use crate::types::{MemberId, ProtocolVersion};
 
@@ -99,7 +99,7 @@ fn nothing_is_acknowledged_before_the_sync() {
         // The answers are then ready in the turn of the vote, without a question to the application.
         |config| config.use_global_accept_flag(true),
         |mut setup| {
-            setup.disk = FileSystem(Arc::new(TestDisk(|member| {
+            setup.disk = Some(FileSystem(Arc::new(TestDisk(|member| {
                 let spared = SPARED.load(Ordering::SeqCst);
                 if spared != 0 && spared != member {
                     // Any message that left too early arrives and is counted during this pause.
@@ -107,7 +107,7 @@ fn nothing_is_acknowledged_before_the_sync() {
                     return Err(io::Error::other("no sync any more"));
                 }
                 Ok(())
-            })));
+            }))));
             setup
         },
     );
@@ -144,12 +144,12 @@ fn a_replica_whose_disk_hangs_steps_down_and_answers() {
         ProtocolVersion::V6,
         |config| config.use_global_accept_flag(true),
         |mut setup| {
-            setup.disk = FileSystem(Arc::new(TestDisk(|member| {
+            setup.disk = Some(FileSystem(Arc::new(TestDisk(|member| {
                 while HANGING.load(Ordering::SeqCst) == member {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 Ok(())
-            })));
+            }))));
             setup.majority_timeout(Duration::from_secs(5))
         },
     );
@@ -178,12 +178,12 @@ fn a_replica_ends_when_its_disk_hangs_for_too_long() {
     static HANGS: AtomicBool = AtomicBool::new(false);
     let place = TestDirectory::new();
     let mut setup = setup(&place).disk_hang_limit(Duration::from_secs(2));
-    setup.disk = FileSystem(Arc::new(TestDisk(|_| {
+    setup.disk = Some(FileSystem(Arc::new(TestDisk(|_| {
         while HANGS.load(Ordering::SeqCst) {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
-    })));
+    }))));
     let recorder = Arc::new(Recorder::default());
     let replica = Replica::start(setup, Arc::clone(&recorder) as _).unwrap();
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
@@ -202,12 +202,12 @@ fn a_slow_disk_of_the_primary_delays_nobody() {
         ProtocolVersion::V6,
         |config| config.use_global_accept_flag(true),
         |mut setup| {
-            setup.disk = FileSystem(Arc::new(TestDisk(|member| {
+            setup.disk = Some(FileSystem(Arc::new(TestDisk(|member| {
                 if SLOW.load(Ordering::SeqCst) == member {
                     std::thread::sleep(Duration::from_millis(300));
                 }
                 Ok(())
-            })));
+            }))));
             setup
         },
     );

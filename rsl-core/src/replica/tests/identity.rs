@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
-use super::super::{Cookie, Grouping, Replica, Setup, StartError};
 use super::three::TestCluster;
 use crate::engine::Role;
 use crate::format::{IDENTITY_FILE, Identity};
+use crate::replica::{Cookie, Grouping, Replica, StartError};
+use crate::settings::Setup;
 use crate::types::{MemberSet, ProtocolVersion};
 
 /// Starts the only member of a set in one directory, with any id.

@@ -9,10 +9,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
-use super::super::{
-    Cookie, Grouping, NativeThreads, Priority, Refused, Replica, Setup, StartError, ThreadSpawner,
-};
 use crate::engine::{Role, StopReason};
+use crate::replica::{Cookie, Grouping, Refused, Replica, StartError};
+use crate::runtime::{NativeThreads, Priority, ThreadSpawner};
+use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};
 
 const PATIENCE: Duration = Duration::from_secs(60);

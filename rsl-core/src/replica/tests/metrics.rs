@@ -3,10 +3,10 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::super::Replica;
 use super::super::testing::{Event, TestDirectory, wait_for};
 use super::lifecycle::{replicate, start};
 use crate::metrics::{Server, health, openmetrics_text, text};
+use crate::replica::Replica;
 
 /// The value of a metric of this replica. Other tests of the process have replicas, too.
 fn value(text: &str, replica: &Replica, metric: &str, label: &str) -> Option<f64> {

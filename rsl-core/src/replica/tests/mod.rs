@@ -6,7 +6,7 @@ mod execution;
 mod failing_log;
 mod identity;
 mod lifecycle;
-#[cfg(feature = "async")]
+#[cfg(feature = "replicated")]
 mod metrics;
 mod replay;
 mod scrub;

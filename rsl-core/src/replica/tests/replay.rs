@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
-use super::super::{Cookie, Grouping, Refused, ReplayError, Replica, Setup, StateMachine};
 use crate::engine::StopReason;
+use crate::replica::{Cookie, Grouping, Refused, ReplayError, Replica, StateMachine};
+use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 fn recorder() -> (Arc<Recorder>, Arc<dyn StateMachine>) {

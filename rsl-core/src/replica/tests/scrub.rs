@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::Replica;
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use super::lifecycle::{replicate, setup};
+use crate::replica::Replica;
 use crate::storage::data_directory;
 
 fn saved(events: &[Event]) -> usize {
@@ -17,7 +17,7 @@ fn is_replaced(extension: &str, from_end: usize) {
     let place = TestDirectory::new();
     let recorder = Arc::new(Recorder::default());
     let mut checking = setup(&place);
-    checking.repair_interval = Some(Duration::from_millis(50));
+    checking = checking.repair_damage(true).scrub_interval(Duration::from_millis(50));
     let replica = Replica::start(checking, Arc::clone(&recorder) as _).unwrap();
     wait_for(&recorder, |events| events.contains(&Event::Recovered));
     replicate(&replica, b"save", 1).unwrap();

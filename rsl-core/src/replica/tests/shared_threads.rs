@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
-use super::super::{Replica, Setup};
 use super::lifecycle::replicate;
 use crate::engine::StopReason;
 use crate::format::JOURNAL_FILE;
+use crate::replica::Replica;
+use crate::settings::Setup;
 use crate::types::{MemberSet, Node, ProtocolVersion};
 
 /// More replicas than there are threads for callbacks.

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::super::testing::{TestDirectory, until};
-use super::super::{Cookie, Execution, Grouping, Refused, Replica, Setup, StateMachine, StateReader};
 use crate::net::BindRetry;
+use crate::replica::{Cookie, Execution, Grouping, Refused, Replica, StateMachine, StateReader};
+use crate::settings::Setup;
 use crate::types::{MemberSet, ProtocolVersion};
 
 /// Records the threads of its callbacks.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
-use super::super::{ByteSize, ConfigBuilder, Cookie, Grouping, Refused, Replica, Setup};
 use crate::engine::{Role, Status, StopReason};
+use crate::replica::{Cookie, Grouping, Refused, Replica};
+use crate::settings::{ByteSize, ConfigBuilder, Setup};
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 const PATIENCE: Duration = Duration::from_secs(120);

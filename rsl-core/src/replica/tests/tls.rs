@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
-use super::super::{Cookie, Grouping, Replica, Setup};
 use super::three::TestCluster;
 use crate::net::tls::Tls;
 use crate::net::tls::fixture::{Authority, Place};
+use crate::replica::{Cookie, Grouping, Replica};
+use crate::settings::Setup;
 use crate::types::{MemberSet, ProtocolVersion};
 
 /// Certificates are replaced member by member under load, and connections with the old one end. The primary stays, and

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::super::testing::{Event, Recorder, TestDirectory, until};
-use super::super::{Replica, Setup};
 use super::lifecycle::replicate;
 use crate::net::trunk::{FEWEST_REPLICAS, Trunks};
+use crate::replica::Replica;
+use crate::settings::Setup;
 use crate::types::{MemberSet, Node, ProtocolVersion};
 
 type Set = [(Replica, Arc<Recorder>); 3];

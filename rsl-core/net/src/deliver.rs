@@ -1,0 +1,195 @@
+//! Turns payloads into events: decodes them, filters outbound connections, and updates the health of peers.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use bytes::Bytes;
+
+use super::NetStats;
+use super::connection::{Closed, Connection};
+use super::peers::Peers;
+use super::tls::{Session, Tls};
+use crate::engine::{ConnectionId, Direction, Origin};
+use crate::types::{Instant, MemberId};
+use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
+
+/// The events that the packet service reports to its driver.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all events are messages, and they live for one turn")]
+pub enum NetEvent {
+    /// A decoded message from a packet with a correct checksum.
+    Message {
+        /// The connection it came from.
+        from: Origin,
+        /// The message.
+        message: Message,
+    },
+    /// An attempt to connect to a peer failed, or its connection broke. Its name should be resolved again
+    /// [PROTO-158]. This event occurs at most once per second and peer.
+    Unreachable(MemberId),
+}
+
+/// The size of the read buffer that all connections share.
+const READ_BUFFER: usize = 64 * 1024;
+
+/// Reads connections, and keeps what their messages say about the peers.
+#[derive(Debug)]
+pub(super) struct Reception {
+    buffer: Vec<u8>,
+    notes: Notes,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
+    configuration: u32,
+    alert_size: Option<u64>,
+    /// One entry for each message of this turn that can carry an announcement.
+    announcements: Vec<Option<Announcement>>,
+    /// The features of peers whose answers carry an announcement, by address.
+    features: BTreeMap<SocketAddrV4, u64>,
+    /// The ends of lanes that peers have named on these connections in this turn.
+    lanes: Vec<(ConnectionId, LaneAddress)>,
+    /// The peers that sent messages from another address than their own.
+    elsewhere: BTreeMap<MemberId, Ipv4Addr>,
+}
+
+/// What has arrived on a connection.
+#[derive(Default)]
+pub(super) struct Arrived {
+    pub(super) has_bytes: bool,
+    pub(super) has_packet: bool,
+    /// Whether a packet came from a member, by id and address.
+    pub(super) is_member: bool,
+}
+
+impl Reception {
+    pub(super) fn new(alert_size: Option<u64>) -> Reception {
+        Reception { buffer: vec![0; READ_BUFFER], notes: Notes { alert_size, ..Notes::default() } }
+    }
+
+    /// Only messages of this configuration show that a peer is well.
+    pub(super) const fn enter(&mut self, configuration: u32) {
+        self.notes.configuration = configuration;
+    }
+
+    pub(super) fn begin_turn(&mut self) {
+        self.notes.announcements.clear();
+    }
+
+    /// The features of the peer at this address. `None` if it does not announce itself.
+    pub(super) fn features(&self, address: SocketAddrV4) -> Option<u64> {
+        self.notes.features.get(&address).copied()
+    }
+
+    pub(super) fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
+        std::mem::take(&mut self.notes.announcements)
+    }
+
+    pub(super) fn take_lanes(&mut self) -> Vec<(ConnectionId, LaneAddress)> {
+        std::mem::take(&mut self.notes.lanes)
+    }
+
+    pub(super) fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
+        std::mem::take(&mut self.notes.elsewhere)
+    }
+
+    /// Reads a connection. The messages before an error are delivered too.
+    pub(super) fn read(
+        &mut self,
+        now: Instant,
+        connection: &mut Connection,
+        tls: &Tls,
+        peers: &mut Peers,
+        stats: &mut NetStats,
+        events: &mut Vec<NetEvent>,
+    ) -> Result<Arrived, Closed> {
+        let (origin, checks_members, notes) = (connection.origin(), tls.checks_members(), &mut self.notes);
+        let mut sink =
+            Sink { now, origin, events, stats, peers, notes, checks_members, arrived: Arrived::default() };
+        let count = connection.receive(&mut self.buffer, |payload, tls| sink.deliver(payload, tls))?;
+        sink.stats.bytes_received += count as u64;
+        Ok(Arrived { has_bytes: count > 0, ..sink.arrived })
+    }
+}
+
+/// Receives the payloads of one connection.
+struct Sink<'a> {
+    now: Instant,
+    origin: Origin,
+    events: &'a mut Vec<NetEvent>,
+    stats: &'a mut NetStats,
+    peers: &'a mut Peers,
+    notes: &'a mut Notes,
+    /// Whether the certificate of the peer must name the member that speaks.
+    checks_members: bool,
+    arrived: Arrived,
+}
+
+impl Sink<'_> {
+    /// Returns an error if a member speaks with the certificate of another one.
+    fn deliver(&mut self, payload: &Bytes, tls: Option<&Session>) -> Result<(), Closed> {
+        let (from, stats) = (self.origin, &mut *self.stats);
+        stats.packets_received += 1;
+        self.arrived.has_packet = true;
+        let size = (PACKET_HEADER_SIZE + payload.len()) as u64;
+        if self.notes.alert_size.is_some_and(|alert| size > alert) {
+            stats.alerts += 1;
+            tracing::warn!(alert = true, from = %from.address, size, "a packet is larger than the alert size");
+        }
+        let message = match Message::decode_packet_payload(payload) {
+            Ok(message) => message,
+            Err(error) => {
+                stats.malformed_messages += 1;
+                match self.peers.with_ip(*from.address.ip()) {
+                    Some(place) => self.peers.at(place).tell_undecodable(self.now, &error),
+                    None => tracing::debug!(from = %from.address, %error, "malformed message dropped"),
+                }
+                return Ok(());
+            }
+        };
+        let member = message.header().member;
+        // Questions of nobody are harmless.
+        if self.checks_members && !member.is_empty() && tls.is_some_and(|tls| !tls.names(member)) {
+            return Err(Closed::Tls(not_named(member)));
+        }
+        if from.direction == Direction::Outbound && !message.traits().is_answer {
+            stats.unexpected_messages += 1;
+            tracing::debug!(from = %from.address, id = ?message.id(), "message on an outbound connection dropped");
+            return Ok(());
+        }
+        stats.messages_received += 1;
+        if let Some(peer) = self.peers.member(member) {
+            if peer.ip() == *from.address.ip() {
+                self.arrived.is_member = true;
+                if message.traits().is_from_member
+                    && message.header().configuration == self.notes.configuration
+                {
+                    peer.heard();
+                }
+            } else if from.direction == Direction::Inbound {
+                self.notes.elsewhere.insert(member, *from.address.ip());
+            }
+        }
+        if Announcement::fits(&message) {
+            let announcement = Announcement::find(&message, payload);
+            if from.direction == Direction::Outbound {
+                match announcement {
+                    Some(announcement) => self.notes.features.insert(from.address, announcement.features),
+                    None => self.notes.features.remove(&from.address),
+                };
+            }
+            let lane = announcement.and_then(|announcement| announcement.lane);
+            self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
+            self.notes.announcements.push(announcement);
+        }
+        self.events.push(NetEvent::Message { from, message });
+        Ok(())
+    }
+}
+
+/// The error when a member speaks with the certificate of another one.
+pub(super) fn not_named(member: MemberId) -> io::Error {
+    let reason = format!("the certificate of the peer does not name member {member}");
+    io::Error::new(io::ErrorKind::PermissionDenied, reason)
+}

@@ -1,0 +1,279 @@
+//! Connections that peers opened: accepting, reading, closing and limiting them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use mio::net::TcpStream;
+
+use super::connection::{Closed, Connection};
+use super::connection_limits::{self, CloseReason, ClosedConnections, Held, Verdict};
+use super::deliver::NetEvent;
+use super::listener::ACCEPT_BUDGET;
+use super::queue::SendQueue;
+use super::service::PacketService;
+use crate::engine::Direction;
+use crate::limits;
+use crate::types::Instant;
+
+/// The maximum number of connections of non-members whose TLS handshake continues in one turn. A signature with an RSA key
+/// takes about a millisecond.
+const HANDSHAKE_BUDGET: usize = 4;
+/// The time for a complete packet, or two send timeouts if that is longer. Each [`MIN_RATE`] bytes allow one more
+/// second [HARD-102].
+const PATIENCE: Duration = Duration::from_secs(10);
+/// In bytes per second. Any link between replicas is faster.
+const MIN_RATE: u64 = 16 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Inbound {
+    pub(super) connection: Connection,
+    pub(super) queue: SendQueue,
+    heard: Instant,
+    /// The start of the wait for the next packet: its first byte, or the start of the connection for the first
+    /// packet.
+    since: Instant,
+    /// Whether a complete packet has arrived.
+    has_spoken: bool,
+    /// Whether a member has sent a packet, by id and address.
+    pub(super) is_member: bool,
+}
+
+impl Inbound {
+    /// The time at which the connection is closed. There is no limit after the first packet until the next one
+    /// begins, because a peer connects when it has something to send and may then be silent forever [WIRE-14]
+    /// [HARD-102].
+    pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
+        let held = self.connection.buffered() as u64;
+        let waits = !self.has_spoken || held > 0;
+        let patience = PATIENCE.max(2 * send_timeout) + Duration::from_secs(held / MIN_RATE);
+        (waits && !self.connection.readable).then(|| self.since + patience)
+    }
+}
+
+/// All inbound connections, by token.
+#[derive(Debug)]
+pub(super) struct Inbounds {
+    open: BTreeMap<usize, Inbound>,
+    /// Their remote addresses.
+    addresses: BTreeSet<SocketAddrV4>,
+    closed: ClosedConnections,
+}
+
+impl Inbounds {
+    pub(super) fn new() -> Inbounds {
+        Inbounds {
+            open: BTreeMap::new(),
+            addresses: BTreeSet::new(),
+            closed: ClosedConnections::new("packet"),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn get_mut(&mut self, token: usize) -> Option<&mut Inbound> {
+        self.open.get_mut(&token)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Inbound> {
+        self.open.values()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&usize, &mut Inbound)> {
+        self.open.iter_mut()
+    }
+
+    /// The tokens and addresses of the connections that meet a condition.
+    pub(super) fn select(&self, meets: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
+        let selected = self.open.iter().filter(|(_, inbound)| meets(inbound));
+        selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
+    }
+
+    /// When the operator is told about closed connections.
+    pub(super) fn report_deadline(&self) -> Option<Instant> {
+        self.closed.deadline()
+    }
+}
+
+impl PacketService {
+    pub(super) fn read_inbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        let mut closed = Vec::new();
+        let mut handshakes = HANDSHAKE_BUDGET;
+        for (&token, inbound) in self.inbound.iter_mut() {
+            let connection = &mut inbound.connection;
+            if !connection.is_readable() {
+                continue;
+            }
+            if connection.is_shaking_hands() && self.peers.with_ip(*connection.remote.ip()).is_none() {
+                if handshakes == 0 {
+                    self.agenda.unfinished = true;
+                    continue;
+                }
+                handshakes -= 1;
+            }
+            inbound.heard = now;
+            let held = connection.buffered();
+            match self.reception.read(
+                now,
+                connection,
+                self.security.tls(),
+                &mut self.peers,
+                &mut self.stats,
+                events,
+            ) {
+                Ok(arrived) => {
+                    inbound.has_spoken |= arrived.has_packet;
+                    inbound.is_member |= arrived.is_member;
+                    if held == 0 && inbound.has_spoken || arrived.has_packet {
+                        inbound.since = now;
+                    }
+                    self.agenda.unfinished |= connection.is_readable();
+                }
+                Err(error) => closed.push((token, connection.remote, error)),
+            }
+        }
+        for (token, remote, error) in closed {
+            if let Closed::Tls(error) = &error {
+                self.security.report(now, remote, error);
+            }
+            self.close_inbound(token, &error);
+        }
+    }
+
+    /// Closes the connections that hold the most memory when the total is too high, those of non-members first
+    /// [HARD-1]. Outbound connections count too but stay open: there are few, and each holds at most one packet.
+    pub(super) fn bound_memory(&mut self) {
+        while self.held() > self.settings.receive_memory {
+            let weight = |(&token, inbound): (&usize, &Inbound)| {
+                let stranger = !self.is_peer(*inbound.connection.remote.ip());
+                let held = inbound.connection.buffered();
+                (held > 0).then_some((stranger, held, token))
+            };
+            let Some((_, _, token)) = self.inbound.open.iter().filter_map(weight).max() else {
+                return;
+            };
+            self.stats.refused += 1;
+            self.close_inbound(token, &Closed::Evicted);
+        }
+    }
+
+    pub(super) fn accept(&mut self, now: Instant) {
+        for _ in 0..ACCEPT_BUDGET {
+            match self.listener.accept(now) {
+                Ok(Some((socket, remote))) => self.admit(now, socket, remote),
+                Ok(None) => return,
+                Err(error) => return self.accept_failed(now, error),
+            }
+        }
+        self.agenda.unfinished = true;
+    }
+
+    /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to free
+    /// one [HARD-19] [HARD-103].
+    pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
+        self.listener.pause(now, "connections", error);
+        if let Some(token) = connection_limits::least_useful(&self.held_connections()) {
+            self.evict(now, token);
+        }
+    }
+
+    pub(super) fn admit(&mut self, now: Instant, socket: TcpStream, remote: SocketAddrV4) {
+        if self.inbound.addresses.contains(&remote) {
+            self.stats.refused += 1;
+            tracing::debug!(%remote, "connection refused: one from the same address and port is open");
+            return;
+        }
+        let full = self.inbound.len() >= self.settings.max_inbound;
+        let is_peer = |ip| self.is_peer(ip);
+        let held = self.held_connections();
+        match connection_limits::judge(*remote.ip(), &held, is_peer, full, limits::is_scarce(&socket)) {
+            Verdict::Accept => {}
+            Verdict::Replace(token) => self.evict(now, token),
+            Verdict::Refuse => {
+                self.stats.refused += 1;
+                self.inbound.closed.count(now, *remote.ip(), CloseReason::Surplus);
+                return;
+            }
+        }
+        let token = self.poller.new_token();
+        let registry = self.poller.registry();
+        let connection = socket.set_nodelay(true).and_then(|()| {
+            Connection::new(
+                socket,
+                registry,
+                token,
+                Direction::Inbound,
+                remote,
+                &self.settings,
+                self.security.tls(),
+            )
+        });
+        match connection {
+            Ok(connection) => {
+                tracing::debug!(%remote, connection = token.0, "connection accepted");
+                self.stats.accepted += 1;
+                self.inbound.addresses.insert(remote);
+                let inbound = Inbound {
+                    connection,
+                    queue: SendQueue::default(),
+                    heard: now,
+                    since: now,
+                    has_spoken: false,
+                    is_member: false,
+                };
+                self.inbound.open.insert(token.0, inbound);
+            }
+            Err(error) => tracing::debug!(%remote, %error, "accepted connection failed"),
+        }
+    }
+
+    fn held_connections(&self) -> Vec<Held> {
+        let held = |(&token, inbound): (&usize, &Inbound)| Held {
+            token,
+            from: *inbound.connection.remote.ip(),
+            is_member: inbound.is_member,
+            has_spoken: inbound.has_spoken,
+            heard: inbound.heard,
+        };
+        self.inbound.open.iter().map(held).collect()
+    }
+
+    fn evict(&mut self, now: Instant, token: usize) {
+        if let Some(inbound) = self.inbound.open.get(&token) {
+            self.inbound.closed.count(now, *inbound.connection.remote.ip(), CloseReason::Surplus);
+            self.close_inbound(token, &Closed::Evicted);
+        }
+    }
+
+    /// Closes connections whose packet does not arrive in time, and reports closed connections to the operator
+    /// [HARD-102].
+    pub(super) fn close_silent(&mut self, now: Instant) {
+        let timeout = self.settings.send_timeout;
+        let is_late = |inbound: &Inbound| inbound.deadline(timeout).is_some_and(|deadline| deadline <= now);
+        for (token, remote) in self.inbound.select(is_late) {
+            self.inbound.closed.count(now, *remote.ip(), CloseReason::Silent);
+            self.close_inbound(token, &Closed::Silent);
+        }
+        self.inbound.closed.report(now);
+    }
+
+    pub(super) fn close_inbound(&mut self, token: usize, reason: &Closed) {
+        let Some(mut inbound) = self.inbound.open.remove(&token) else {
+            return;
+        };
+        let remote = inbound.connection.remote;
+        self.inbound.addresses.remove(&remote);
+        // The socket closes in both directions, so answers that are not written yet are lost [WIRE-19] [WIRE-27].
+        self.stats.answers_dropped += inbound.queue.clear().len() as u64;
+        if matches!(reason, Closed::Packet(_)) {
+            self.stats.malformed_packets += 1;
+        }
+        tracing::debug!(%remote, connection = token, %reason, "inbound connection closed");
+        if let Closed::Trunk(received) = reason {
+            self.accept_trunk(inbound.connection, received);
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The packets of a connection on its lane.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mio::{Interest, Registry, Token};
+
+use super::Lane;
+use crate::connection::Closed;
+use crate::queue::{Frame, Packet, SendQueue};
+use crate::types::Instant;
+use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
+
+/// The time for the peer to answer an offer, and then for the first bytes on the lane.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The number of bytes read from or written to one lane before the next connection is served.
+const BUDGET: usize = 1024 * 1024;
+
+/// How far a lane is. The first packet in each direction is a greeting, which only proves that the lane works that way. All others
+/// take the lane when it works both ways.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// The peer has not answered with its address.
+    Offered,
+    /// This end has offered the lane and has sent its greeting.
+    Greeted,
+    /// This end has accepted the lane and waits for the greeting.
+    Accepted,
+    /// This end has answered the greeting. The next packet shows that the answer has arrived.
+    Answered,
+    /// The lane works both ways.
+    Open,
+    /// Writing has failed. What has arrived is still read.
+    Failed,
+}
+
+/// The lane of a connection.
+#[derive(Debug)]
+pub(crate) struct Attached {
+    lane: Box<dyn Lane>,
+    state: State,
+    greeting: Frame,
+    /// When the other end should have done its part, unless the lane is open.
+    deadline: Instant,
+    decoder: PacketDecoder,
+    written: u64,
+    /// The packets that may not have arrived. They have when so many bytes are confirmed.
+    unconfirmed: VecDeque<(u64, Packet)>,
+    pub(crate) readable: bool,
+    pub(crate) writable: bool,
+}
+
+impl Attached {
+    /// Attaches a new end to a connection. `peer` is the other end, if it exists.
+    pub(crate) fn new(
+        mut lane: Box<dyn Lane>,
+        peer: Option<&LaneAddress>,
+        greeting: Frame,
+        registry: &Registry,
+        token: Token,
+        packet_limit: u64,
+        now: Instant,
+    ) -> io::Result<Attached> {
+        let mut state = State::Offered;
+        if let Some(peer) = peer {
+            lane.connect(peer)?;
+            state = State::Accepted;
+        }
+        registry.register(lane.source(), token, Interest::READABLE | Interest::WRITABLE)?;
+        let decoder = PacketDecoder::new(packet_limit);
+        Ok(Attached {
+            lane,
+            state,
+            greeting,
+            deadline: now + PATIENCE,
+            decoder,
+            written: 0,
+            unconfirmed: VecDeque::new(),
+            readable: true,
+            writable: true,
+        })
+    }
+
+    pub(crate) fn address(&self) -> LaneAddress {
+        self.lane.address()
+    }
+
+    /// Connects to the end that the peer has created after an offer, and greets it there.
+    pub(crate) fn answered(&mut self, now: Instant, peer: &LaneAddress) -> io::Result<()> {
+        if self.state != State::Offered {
+            return Ok(());
+        }
+        self.lane.connect(peer)?;
+        (self.state, self.deadline) = (State::Greeted, now + PATIENCE);
+        self.greet()
+    }
+
+    fn greet(&mut self) -> io::Result<()> {
+        let mut queue = SendQueue::default();
+        queue.push(Packet::new(self.greeting.clone(), Instant::default(), None));
+        self.write(&mut queue, &mut Vec::new())?;
+        // Over TCP it would say nothing.
+        self.unconfirmed.clear();
+        Ok(())
+    }
+
+    /// Handles the greeting of the peer. Returns false if this packet is none.
+    fn is_greeting(&mut self) -> io::Result<bool> {
+        let is_greeting = matches!(self.state, State::Greeted | State::Accepted);
+        if self.state == State::Accepted {
+            self.greet()?;
+            self.state = State::Answered;
+        } else if self.state != State::Failed {
+            self.state = State::Open;
+        }
+        Ok(is_greeting)
+    }
+
+    /// Handles an event of the lane's source.
+    pub(crate) fn notified(&mut self) {
+        self.lane.notified();
+        (self.readable, self.writable) = (true, true);
+    }
+
+    /// Whether packets can take this lane.
+    pub(crate) fn is_open(&self) -> bool {
+        self.state == State::Open
+    }
+
+    /// Ends writing. Returns whether packets could take this lane.
+    pub(crate) fn fail(&mut self) -> bool {
+        std::mem::replace(&mut self.state, State::Failed) == State::Open
+    }
+
+    /// Whether the other end has not done its part in time.
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
+        !self.is_open() && self.deadline <= now
+    }
+
+    /// The received bytes of an incomplete packet.
+    pub(crate) fn buffered(&self) -> usize {
+        self.decoder.buffered()
+    }
+
+    pub(crate) fn raise_limit(&mut self, limit: u64) {
+        self.decoder.raise_limit(limit);
+    }
+
+    /// Like [`Connection::receive`](crate::connection::Connection::receive), for this lane.
+    pub(crate) fn receive(
+        &mut self,
+        buffer: &mut [u8],
+        mut deliver: impl FnMut(&Bytes) -> Result<(), Closed>,
+    ) -> Result<usize, Failed> {
+        let mut total = 0;
+        while self.readable && total < BUDGET {
+            match self.lane.read(buffer) {
+                Ok(count) => {
+                    total += count;
+                    self.decoder.feed(&buffer[..count]);
+                    while let Some(payload) = self.decoder.poll().map_err(damaged)? {
+                        if !self.is_greeting().map_err(Failed::Lane)? {
+                            deliver(&payload).map_err(Failed::Connection)?;
+                        }
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
+                Err(error) => return Err(Failed::Lane(error)),
+            }
+        }
+        Ok(total)
+    }
+
+    /// Writes packets until the lane is full, the queue is empty, or the limit per turn is reached.
+    pub(crate) fn write(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> io::Result<()> {
+        let mut total = 0;
+        while self.writable && !queue.is_empty() && total < BUDGET {
+            match self.lane.write(&queue.slices()) {
+                Ok(count) => {
+                    total += count;
+                    self.written += count as u64;
+                    let before = done.len();
+                    queue.advance(count, done);
+                    self.unconfirmed
+                        .extend(done[before..].iter().map(|packet| (self.written, packet.repeated())));
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
+                Err(error) => return Err(error),
+            }
+        }
+        self.forget_confirmed();
+        Ok(())
+    }
+
+    fn forget_confirmed(&mut self) {
+        let confirmed = self.lane.confirmed();
+        while self.unconfirmed.pop_front_if(|(end, _)| *end <= confirmed).is_some() {}
+    }
+
+    /// Takes the packets that may not have arrived.
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<Packet> {
+        self.forget_confirmed();
+        self.unconfirmed.drain(..).map(|(_, packet)| packet).collect()
+    }
+}
+
+/// What has failed.
+#[derive(Debug)]
+pub(crate) enum Failed {
+    /// The lane alone.
+    Lane(io::Error),
+    /// The connection, because of what has arrived.
+    Connection(Closed),
+}
+
+fn damaged(error: DecodeError) -> Failed {
+    Failed::Lane(io::Error::new(io::ErrorKind::InvalidData, error))
+}

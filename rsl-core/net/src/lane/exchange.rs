@@ -1,0 +1,205 @@
+//! How two replicas agree on a lane: an offer and an answer in status messages, then a greeting in each direction on the lane.
+
+use std::io;
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::Token;
+
+use super::{Attached, LaneKind, Lanes};
+use crate::connection::Connection;
+use crate::engine::{ConnectionId, Destination};
+use crate::queue::{Frame, Packet};
+use crate::service::PacketService;
+use crate::trunk::NoLane;
+use crate::types::{Instant, LogLimit};
+use crate::wire::{LaneAddress, Message};
+
+/// The time from one offer on a connection to the next.
+const PAUSE: Duration = Duration::from_secs(10);
+/// The shortest time between two offers that are accepted on a connection.
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The kind of lanes that a replica offers and accepts, if any.
+#[derive(Debug, Default)]
+pub(crate) struct Offers {
+    kind: Option<LaneKind>,
+    errors: LogLimit,
+}
+
+impl Offers {
+    pub(crate) fn of(kind: LaneKind) -> Offers {
+        Offers { kind: Some(kind), errors: LogLimit::default() }
+    }
+
+    /// The bit that announces these lanes.
+    pub(crate) fn feature(&self) -> u64 {
+        self.kind.as_ref().map_or(0, LaneKind::feature)
+    }
+}
+
+impl PacketService {
+    /// Handles the offers and answers of this turn, and offers lanes to peers that know them.
+    pub(crate) fn exchange_lanes(&mut self, now: Instant) {
+        for (id, peer) in self.reception.take_lanes() {
+            let Ok(token) = usize::try_from(id.0) else { continue };
+            if self.outbound.with_token(token).is_some() {
+                self.lane_answered(now, token, &peer);
+            } else {
+                self.accept_lane(now, token, &peer);
+            }
+        }
+        self.offer_lanes(now);
+    }
+
+    fn offer_lanes(&mut self, now: Instant) {
+        let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
+        let mut failed = None;
+        for (address, outbound) in self.outbound.iter_mut() {
+            let Some(connection) = outbound.connection.as_mut().filter(|connection| !connection.connecting)
+            else {
+                continue;
+            };
+            if connection.lane.as_ref().is_some_and(|lane| lane.is_late(now)) {
+                connection.end_lane(&io::ErrorKind::TimedOut.into());
+            }
+            let accepts =
+                || self.reception.features(*address).is_some_and(|features| features & lanes.feature() != 0);
+            if connection.lane.is_some()
+                || !allows_lane(connection, lanes, now)
+                || !lanes.offers()
+                || !accepts()
+            {
+                continue;
+            }
+            connection.next_lane = now + PAUSE;
+            let limit = self.settings.packet_limit;
+            let attach = |lane| {
+                Attached::new(
+                    lane,
+                    None,
+                    greeting.frame.clone(),
+                    self.poller.registry(),
+                    token(connection),
+                    limit,
+                    now,
+                )
+            };
+            match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
+                Ok(lane) => {
+                    let offer = greeting.announcement.with(None, Some(lane.address()));
+                    // The greeting was encoded before.
+                    if let Ok(frame) = Frame::new(&greeting.message, Some(&offer)) {
+                        outbound.queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
+                        connection.lane = Some(lane);
+                    }
+                }
+                Err(error) => failed = Some((*address, error)),
+            }
+        }
+        if let Some((address, error)) = failed {
+            self.tell_no_lane(now, address, &error);
+        }
+    }
+
+    /// Connects to the end that a peer has created after an offer.
+    fn lane_answered(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
+        let Some(connection) = self.connection(token) else { return };
+        let answered = connection.lane.as_mut().map_or(Ok(()), |lane| lane.answered(now, peer));
+        if let Err(error) = answered {
+            if matches!(NoLane::of(&error), Some(NoLane::SameProcess)) {
+                connection.next_lane = Instant(u64::MAX);
+            }
+            connection.end_lane(&error);
+        }
+    }
+
+    /// Creates the other end of a lane that a member offers. It replaces an earlier one.
+    fn accept_lane(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
+        let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
+        let Some(inbound) = self.inbound.get_mut(token).filter(|inbound| inbound.is_member) else { return };
+        let connection = &mut inbound.connection;
+        if !allows_lane(connection, lanes, now) {
+            return;
+        }
+        connection.next_lane = now + ACCEPT_PAUSE;
+        let limit = self.settings.packet_limit;
+        let token = self::token(connection);
+        // The peer has closed its end of an earlier lane.
+        connection.end_lane(&io::ErrorKind::ConnectionReset.into());
+        let attach = |lane| {
+            Attached::new(lane, Some(peer), greeting.frame.clone(), self.poller.registry(), token, limit, now)
+        };
+        match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
+            Ok(lane) => {
+                connection.lane_answer = Some(lane.address());
+                connection.lane = Some(lane);
+            }
+            Err(error) => {
+                let address = connection.remote;
+                self.tell_no_lane(now, address, &error);
+            }
+        }
+    }
+
+    /// Hands a connection whose first bytes are `received` to the trunks of the process, or closes it.
+    pub(crate) fn accept_trunk(&mut self, connection: Connection, received: &[u8]) {
+        let remote = connection.remote;
+        let accepted = match &self.lanes.kind {
+            Some(LaneKind::Trunks(access)) => connection
+                .into_socket(self.poller.registry())
+                .and_then(|socket| access.accept(socket, remote, received)),
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        };
+        if let Err(error) = accepted {
+            self.stats.refused += 1;
+            tracing::debug!(%remote, %error, "trunk refused");
+        }
+    }
+
+    /// Reports to the operator why packets go over TCP.
+    fn tell_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
+        if let Some(left_out) = self.lanes.errors.allows(now, ()) {
+            tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");
+        }
+    }
+
+    /// This end of a lane, if this message is the next answer to the peer that has offered it.
+    pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
+        match (to, message) {
+            (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
+                if self.lanes.kind.is_some() =>
+            {
+                self.connection(usize::try_from(id).ok()?)?.lane_answer.take()
+            }
+            _ => None,
+        }
+    }
+
+    /// Lanes for a copy from this learn port, if the connection to its replica has one. It may not be open yet, because a replica copies
+    /// most when it has just started.
+    pub fn lanes_to(&self, learn: SocketAddrV4) -> Option<Arc<dyn Lanes>> {
+        let peer = self.peers.iter().find(|peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn)?;
+        let connection = self.outbound.get(peer.address()?)?.connection.as_ref()?;
+        let Some(LaneKind::Given(lanes)) = &self.lanes.kind else { return None };
+        connection.lane.is_some().then(|| Arc::clone(lanes))
+    }
+
+    /// The connections whose packets take a lane.
+    #[must_use]
+    pub fn open_lanes(&self) -> usize {
+        self.connections()
+            .filter(|connection| connection.lane.as_ref().is_some_and(Attached::is_open))
+            .count()
+    }
+}
+
+fn allows_lane(connection: &Connection, lanes: &LaneKind, now: Instant) -> bool {
+    connection.next_lane <= now && lanes.suits(connection)
+}
+
+fn token(connection: &Connection) -> Token {
+    // Connection ids come from tokens.
+    Token(usize::try_from(connection.id.0).map_or(usize::MAX, |id| id + 1))
+}

@@ -1,0 +1,77 @@
+//! Lanes: a second, faster path between two replicas that are connected already, such as RDMA.
+//!
+//! The ends of a lane exchange their addresses in status messages on the connection, so that only new replicas ever see them. The
+//! packets of the connection then take the lane. When it fails, the connection continues without it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `exchange.rs` | offers and answers |
+//! | `kind.rs` | where the lanes of a replica come from |
+//! | `attached.rs` | the packets of a connection on its lane |
+//! | `stream.rs` | the copy of a log or checkpoint on a lane of its own |
+
+mod attached;
+mod exchange;
+mod kind;
+mod stream;
+
+use std::fmt::Debug;
+use std::io::{self, IoSlice};
+
+use mio::event::Source;
+
+pub(super) use attached::{Attached, Failed};
+pub(crate) use exchange::Offers;
+pub(super) use kind::LaneKind;
+pub(super) use stream::LaneStream;
+
+use crate::wire::LaneAddress;
+
+/// A kind of lane, for instance RDMA with the crate `rsl-rdma`.
+pub trait Lanes: Debug + Send + Sync {
+    /// Creates one end of a lane.
+    ///
+    /// # Errors
+    /// When the system has no such lanes, or no resources for one.
+    fn open(&self) -> io::Result<Box<dyn Lane>>;
+
+    /// Whether lanes may carry without encryption what the replica encrypts with TLS otherwise.
+    fn is_trusted(&self) -> bool;
+}
+
+/// One end of a lane: a stream of bytes in each direction.
+///
+/// `read` and `write` never block. After one of them has returned [`WouldBlock`](io::ErrorKind::WouldBlock), the source reports an
+/// event when it is worth trying again. Any other error means that the lane has failed. The packets that were not
+/// [`confirmed`](Lane::confirmed) are then sent again over TCP.
+pub trait Lane: Debug + Send {
+    /// What the other end needs to connect.
+    fn address(&self) -> LaneAddress;
+
+    /// Connects to the other end. Bytes can arrive from now on.
+    ///
+    /// # Errors
+    /// When the address is of another kind, or the system refuses the connection.
+    fn connect(&mut self, peer: &LaneAddress) -> io::Result<()>;
+
+    /// Reports that reading or writing is possible.
+    fn source(&mut self) -> &mut dyn Source;
+
+    /// The number of written bytes that have arrived at the other end.
+    fn confirmed(&self) -> u64;
+
+    /// Takes note that the source has reported an event.
+    fn notified(&mut self) {}
+
+    /// Takes bytes from the beginning of `buffers` and returns how many.
+    ///
+    /// # Errors
+    /// See [`Lane`].
+    fn write(&mut self, buffers: &[IoSlice<'_>]) -> io::Result<usize>;
+
+    /// Reads bytes into `buffer` and returns how many, which is more than none.
+    ///
+    /// # Errors
+    /// See [`Lane`].
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize>;
+}

@@ -1,0 +1,126 @@
+//! A lane for the copy of a file. Its calls wait.
+
+use std::io::{self, IoSlice};
+use std::time::{Duration, Instant};
+
+use mio::{Events, Interest, Poll, Token};
+
+use super::{Lane, Lanes};
+use crate::wire::LaneAddress;
+
+/// How long a call waits before it looks again whether the transfer was cancelled.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// The bytes of a transfer in pieces, each with its length before it. A piece without bytes is the end.
+#[derive(Debug)]
+pub(crate) struct LaneStream {
+    lane: Box<dyn Lane>,
+    poll: Poll,
+    events: Events,
+    /// The longest wait without progress.
+    patience: Duration,
+    written: u64,
+    /// What is left of the piece that is being read.
+    left: u32,
+    has_ended: bool,
+}
+
+impl LaneStream {
+    pub(crate) fn new(
+        lanes: &dyn Lanes,
+        peer: Option<&LaneAddress>,
+        patience: Duration,
+    ) -> io::Result<LaneStream> {
+        let mut lane = lanes.open()?;
+        if let Some(peer) = peer {
+            lane.connect(peer)?;
+        }
+        let poll = Poll::new()?;
+        poll.registry().register(lane.source(), Token(0), Interest::READABLE | Interest::WRITABLE)?;
+        let events = Events::with_capacity(8);
+        Ok(LaneStream { lane, poll, events, patience, written: 0, left: 0, has_ended: false })
+    }
+
+    pub(crate) fn address(&self) -> LaneAddress {
+        self.lane.address()
+    }
+
+    pub(crate) fn connect(&mut self, peer: &LaneAddress) -> io::Result<()> {
+        self.lane.connect(peer)
+    }
+
+    /// Repeats `call` until it does not block any more. `check` ends the wait with its error.
+    fn retry<T>(
+        &mut self,
+        check: &dyn Fn() -> io::Result<()>,
+        mut call: impl FnMut(&mut dyn Lane) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let end = Instant::now() + self.patience;
+        loop {
+            check()?;
+            match call(&mut *self.lane) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+            if Instant::now() >= end {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the lane has made no progress"));
+            }
+            match self.poll.poll(&mut self.events, Some(LOOK)) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                _ if !self.events.is_empty() => self.lane.notified(),
+                _ => {}
+            }
+        }
+    }
+
+    /// Sends a piece of the transfer.
+    pub(crate) fn send(&mut self, bytes: &[u8], check: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_le_bytes();
+        let (mut length, mut bytes) = (&length[..], bytes);
+        while !length.is_empty() || !bytes.is_empty() {
+            let count = self.retry(check, |lane| lane.write(&[IoSlice::new(length), IoSlice::new(bytes)]))?;
+            self.written += count as u64;
+            let of_length = count.min(length.len());
+            (length, bytes) = (&length[of_length..], &bytes[count - of_length..]);
+        }
+        Ok(())
+    }
+
+    /// Sends the end, and waits until everything has arrived.
+    pub(crate) fn finish(&mut self, check: &dyn Fn() -> io::Result<()>) -> io::Result<()> {
+        self.send(&[], check)?;
+        let written = self.written;
+        self.retry(check, |lane| {
+            // A lane learns about confirmations when it is used.
+            match lane.write(&[]) {
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                _ => {}
+            }
+            if lane.confirmed() < written { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        })
+    }
+
+    /// Reads bytes of the transfer; 0 at its end.
+    pub(crate) fn read(
+        &mut self,
+        buffer: &mut [u8],
+        check: &dyn Fn() -> io::Result<()>,
+    ) -> io::Result<usize> {
+        if self.left == 0 && !self.has_ended {
+            let mut length = [0; 4];
+            let mut filled = 0;
+            while filled < length.len() {
+                filled += self.retry(check, |lane| lane.read(&mut length[filled..]))?;
+            }
+            self.left = u32::from_le_bytes(length);
+            self.has_ended = self.left == 0;
+        }
+        if self.has_ended || buffer.is_empty() {
+            return Ok(0);
+        }
+        let most = buffer.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
+        let count = self.retry(check, |lane| lane.read(&mut buffer[..most]))?;
+        self.left -= u32::try_from(count).map_err(io::Error::other)?;
+        Ok(count)
+    }
+}

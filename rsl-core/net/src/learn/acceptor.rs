@@ -1,0 +1,373 @@
+//! The accept thread of the learn port. It reads the requests itself, so a silent connection costs a file descriptor
+//! but no thread. It passes complete requests to threads that answer them, those of members first.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, Shutdown, SocketAddrV4};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mio::Interest;
+use mio::event::Event;
+use mio::net::TcpStream;
+
+use super::answer::answer;
+use super::server::{LearnSettings, LearnSource, Served, Shared, Slot, run_answer};
+use crate::connection::{Closed, refuse_client_hello};
+use crate::connection_limits::{self, CloseReason, ClosedConnections, Held, Verdict};
+use crate::limits;
+use crate::listener::{ACCEPT_BUDGET, Listener};
+use crate::poller::Poller;
+use crate::socket::{self, Quiet, Service};
+use crate::threads::Workers;
+use crate::threads::event_loop::{self, Place, Turn};
+use crate::tls::Session;
+use crate::types::{Instant, LogLimit, MemberId};
+use crate::wire::{LaneAddress, Message, PREFIX_SIZE, learn, offered_lane};
+
+/// The pause after creating a thread has failed [HARD-19].
+const PAUSE: Duration = Duration::from_millis(100);
+/// The maximum number of waiting connections, including those of members.
+const MAX_WAITING: usize = 1024;
+
+/// A connection whose request is incomplete or waits for a thread.
+#[derive(Debug)]
+struct Client {
+    stream: TcpStream,
+    /// `None`: without TLS.
+    tls: Option<Session>,
+    remote: SocketAddrV4,
+    since: Instant,
+    received: Vec<u8>,
+    request: Option<Message>,
+    /// The learner's end of a lane for the answer.
+    lane: Option<LaneAddress>,
+    /// Whether it belongs to a member, by its address or by the id in its request.
+    is_member: bool,
+}
+
+impl Client {
+    /// Reads the available part of the request.
+    fn read(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
+        let mut buffer = [0; learn::MAX_REQUEST as usize];
+        while self.request.is_none() {
+            let read = match &mut self.tls {
+                Some(tls) => tls.read(&mut Quiet(&mut self.stream), &mut buffer),
+                None => self.stream.read(&mut buffer),
+            };
+            match read {
+                Ok(0) => return Err(Closed::EndOfStream),
+                Ok(count) => {
+                    if self.received.is_empty() && self.tls.is_none() {
+                        refuse_client_hello(&buffer[..count]).map_err(Closed::Tls)?;
+                    }
+                    self.received.extend_from_slice(&buffer[..count]);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if self.tls.is_some() => return Err(Closed::Tls(error)),
+                Err(error) => return Err(Closed::Socket(error)),
+            }
+            let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { continue };
+            let length = learn::message_length(*prefix, learn::MAX_REQUEST)?;
+            if let Some(request) = self.received.get(..length) {
+                let message = Message::decode(&Bytes::copy_from_slice(request))?;
+                self.is_member |= members.iter().any(|(id, _)| *id == message.header().member);
+                self.lane = offered_lane(&message, request);
+                self.request = Some(message);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The accept thread.
+pub(super) struct Acceptor {
+    settings: LearnSettings,
+    source: Arc<dyn LearnSource>,
+    shared: Arc<Shared>,
+    poller: Poller,
+    /// The threads that answer, on an event loop. Otherwise each answer gets a thread.
+    workers: Option<Arc<Workers>>,
+    listener: Listener,
+    /// The connections that have sent something since the last turn.
+    ready: Vec<usize>,
+    started: std::time::Instant,
+    clients: BTreeMap<usize, Client>,
+    serve_after: Instant,
+    closed_connections: ClosedConnections,
+    thread_errors: LogLimit,
+    tls_errors: LogLimit<Ipv4Addr>,
+}
+
+impl Acceptor {
+    /// With a `host`, its event loop waits for the sockets. Otherwise [`run`](Self::run) does.
+    pub(super) fn listen(
+        settings: LearnSettings,
+        source: Arc<dyn LearnSource>,
+        host: Option<&(Place, Arc<Workers>)>,
+        stop: &AtomicBool,
+    ) -> io::Result<Acceptor> {
+        let poller = Poller::new(host.map(|(place, _)| place))?;
+        let socket = socket::listen(settings.address, Service::Learn, settings.bind_retry, stop)?;
+        Ok(Acceptor {
+            settings,
+            source,
+            shared: Arc::new(Shared::new(poller.waker())),
+            listener: Listener::new(socket, &poller)?,
+            poller,
+            workers: host.map(|(_, workers)| Arc::clone(workers)),
+            ready: Vec::new(),
+            started: std::time::Instant::now(),
+            clients: BTreeMap::new(),
+            serve_after: Instant::default(),
+            closed_connections: ClosedConnections::new("learn"),
+            thread_errors: LogLimit::default(),
+            tls_errors: LogLimit::default(),
+        })
+    }
+
+    pub(super) fn address(&self) -> io::Result<SocketAddrV4> {
+        self.listener.address()
+    }
+
+    pub(super) fn shared(&self) -> Arc<Shared> {
+        Arc::clone(&self.shared)
+    }
+
+    fn now(&self) -> Instant {
+        Instant(0) + self.started.elapsed()
+    }
+
+    /// The accept thread.
+    pub(super) fn run(mut self) {
+        while !self.shared.stopping.load(Ordering::Acquire) {
+            let now = self.now();
+            match self.poller.wait(self.deadline().map(|at| at.since(now))) {
+                Ok(Some(events)) => {
+                    events.iter().for_each(|event| self.note(event));
+                    self.poller.handled(events);
+                    self.serve_ready();
+                }
+                Ok(None) => {}
+                Err(error) => return tracing::error!(%error, "the learn port is closed: polling failed"),
+            }
+        }
+    }
+
+    fn note(&mut self, event: &Event) {
+        if event.token() == self.poller.listener_token() {
+            self.listener.ready();
+        } else {
+            self.ready.push(event.token().0);
+        }
+    }
+
+    /// Reads the requests that have arrived, accepts connections, and starts answers.
+    fn serve_ready(&mut self) {
+        let now = self.now();
+        let members = self.source.members();
+        for token in std::mem::take(&mut self.ready) {
+            self.read(now, token, &members);
+        }
+        self.accept(now, &members);
+        self.close_silent(now);
+        self.serve(now);
+        self.shared.waiting.store(self.clients.len(), Ordering::Release);
+    }
+
+    /// When the next turn is due without an event.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let is_ready = |client: &Client| client.request.is_some();
+        let silent =
+            self.clients.values().filter(|client| !is_ready(client)).map(|client| client.since).min();
+        let late = silent.map(|since| since + self.settings.receive_timeout);
+        // When a thread ends it wakes this one. If a thread could not be created, this thread must retry after the
+        // pause.
+        let retry = self.clients.values().any(is_ready).then_some(self.serve_after);
+        let retry = retry.filter(|at| *at > self.now());
+        [late, retry, self.listener.deadline(), self.closed_connections.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn accept(&mut self, now: Instant, members: &[(MemberId, Ipv4Addr)]) {
+        for _ in 0..ACCEPT_BUDGET {
+            match self.listener.accept(now) {
+                Ok(Some((stream, remote))) => self.admit(now, stream, remote, members),
+                Ok(None) => return,
+                Err(error) => return self.accept_failed(now, error),
+            }
+        }
+    }
+
+    /// Pauses accepting. Closes a connection of a non-member to free a file descriptor [HARD-19] [HARD-103].
+    pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
+        self.listener.pause(now, "learn connections", error);
+        if let Some(token) = connection_limits::least_useful(&self.held()) {
+            self.close_client(now, token, CloseReason::Surplus);
+        }
+    }
+
+    /// Adds a connection if its request comes from a member, or if the limits for non-members allow it.
+    fn admit(
+        &mut self,
+        now: Instant,
+        stream: TcpStream,
+        remote: SocketAddrV4,
+        members: &[(MemberId, Ipv4Addr)],
+    ) {
+        let scarce = limits::is_scarce(&stream);
+        let is_peer = |ip: Ipv4Addr| members.iter().any(|(_, address)| *address == ip);
+        let is_member = is_peer(*remote.ip());
+        let tls = match Session::server(&self.source.tls()) {
+            Ok(tls) => tls,
+            Err(error) => return self.closed(now, remote, &Closed::Tls(error)),
+        };
+        let (received, request) = (Vec::new(), None);
+        let lane = None;
+        let mut client = Client { stream, tls, remote, since: now, received, request, lane, is_member };
+        if let Err(error) = client.read(members) {
+            return self.closed(now, remote, &error);
+        }
+        let full = self.clients.len() >= MAX_WAITING;
+        if full || !client.is_member || client.request.is_none() {
+            match connection_limits::judge(*remote.ip(), &self.held(), is_peer, full, scarce) {
+                Verdict::Accept => {}
+                Verdict::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
+                Verdict::Refuse => {
+                    return self.closed_connections.count(now, *remote.ip(), CloseReason::Surplus);
+                }
+            }
+        }
+        let token = self.poller.new_token();
+        match self.poller.registry().register(&mut client.stream, token, Interest::READABLE) {
+            Ok(()) => drop(self.clients.insert(token.0, client)),
+            Err(error) => tracing::debug!(%remote, %error, "learn connection not served"),
+        }
+    }
+
+    fn held(&self) -> Vec<Held> {
+        let held = |(&token, client): (&usize, &Client)| Held {
+            token,
+            from: *client.remote.ip(),
+            is_member: client.is_member && client.request.is_some(),
+            has_spoken: client.request.is_some(),
+            heard: client.since,
+        };
+        self.clients.iter().map(held).collect()
+    }
+
+    fn read(&mut self, now: Instant, token: usize, members: &[(MemberId, Ipv4Addr)]) {
+        let Some(client) = self.clients.get_mut(&token) else { return };
+        if let Err(error) = client.read(members) {
+            let remote = client.remote;
+            self.clients.remove(&token);
+            self.closed(now, remote, &error);
+        }
+    }
+
+    /// Reports a connection whose request could not be read. A failed TLS handshake is an error [TLS-31].
+    fn closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
+        if matches!(reason, Closed::Tls(_))
+            && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
+        {
+            tracing::error!(%remote, %reason, left_out, "no TLS connection to the learn port");
+        } else {
+            tracing::debug!(%remote, %reason, "learn connection closed");
+        }
+    }
+
+    fn close_client(&mut self, now: Instant, token: usize, why: CloseReason) {
+        if let Some(client) = self.clients.remove(&token) {
+            self.closed_connections.count(now, *client.remote.ip(), why);
+        }
+    }
+
+    /// Closes connections whose request is not complete in time, however many bytes of it have arrived [HARD-102].
+    fn close_silent(&mut self, now: Instant) {
+        let timeout = self.settings.receive_timeout;
+        let is_late = |client: &Client| client.request.is_none() && client.since + timeout <= now;
+        let late = self.clients.iter().filter(|(_, client)| is_late(client));
+        for token in late.map(|(&token, _)| token).collect::<Vec<usize>>() {
+            self.close_client(now, token, CloseReason::Silent);
+        }
+        self.closed_connections.report(now);
+    }
+
+    /// Starts threads for the complete requests, those of members first. A quarter of the threads is reserved for
+    /// members. If that is not enough, the transfer of a non-member is ended [HARD-18] [HARD-103].
+    fn serve(&mut self, now: Instant) {
+        let most = self.settings.max_connections;
+        while now >= self.serve_after {
+            let ready = self.clients.iter().filter(|(_, client)| client.request.is_some());
+            let first = ready.min_by_key(|(token, client)| (!client.is_member, client.since, **token));
+            let Some((&token, &Client { is_member, .. })) = first else { return };
+            let mut served = self.shared.served.lock();
+            let non_members = served.values().filter(|served| !served.is_member).count();
+            if served.len() >= most {
+                let displaced = served.values().any(|served| served.displaced);
+                let non_member = served.values_mut().find(|served| !served.is_member);
+                if let Some(non_member) = non_member.filter(|_| is_member && !displaced) {
+                    non_member.displaced = true;
+                    drop(non_member.stream.shutdown(Shutdown::Both));
+                }
+                return;
+            }
+            if !is_member && non_members >= most - most / 4 {
+                return;
+            }
+            drop(served);
+            let Some(client) = self.clients.remove(&token) else { return };
+            let remote = client.remote;
+            if let Err(error) = self.start_answer(token as u64, client) {
+                self.serve_after = now + PAUSE;
+                if let Some(left_out) = self.thread_errors.allows(now, ()) {
+                    let error = limits::explain_thread(error);
+                    tracing::warn!(%remote, %error, left_out, "learn connection not served");
+                }
+            }
+        }
+    }
+
+    /// Starts the thread that answers a request.
+    fn start_answer(&self, number: u64, client: Client) -> io::Result<()> {
+        let Client { mut stream, mut tls, remote, request, lane, is_member, .. } = client;
+        let Some(request) = request else { return Ok(()) };
+        self.poller.registry().deregister(&mut stream)?;
+        let stream = Arc::new(std::net::TcpStream::from(stream));
+        let slot = Slot { shared: Arc::clone(&self.shared), number };
+        let served = Served { stream: Arc::clone(&stream), is_member, displaced: false };
+        self.shared.served.lock().insert(number, served);
+        let (settings, source) = (self.settings.clone(), Arc::clone(&self.source));
+        let work = move || {
+            let request = (&request, lane.filter(|_| is_member));
+            if let Err(error) = answer(&stream, tls.as_mut(), remote, request, &settings, &*source) {
+                tracing::debug!(%remote, %error, "learn request failed");
+            }
+        };
+        run_answer(Arc::clone(&self.source), self.workers.as_ref(), work, slot)
+    }
+}
+
+impl event_loop::Client for Acceptor {
+    fn ready(&mut self, event: &Event) {
+        self.note(event);
+    }
+
+    fn turn(&mut self) -> Turn {
+        if self.shared.stopping.load(Ordering::Acquire) {
+            return Turn::End;
+        }
+        self.serve_ready();
+        let now = self.now();
+        Turn::Within(self.deadline().map(|at| at.since(now)))
+    }
+
+    fn panicked(&mut self, text: String) {
+        self.source.panicked(text);
+    }
+}

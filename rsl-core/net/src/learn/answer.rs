@@ -1,0 +1,140 @@
+//! Answers a learn request: a status, a part of the log, or a checkpoint.
+
+use std::io::{self, Read, Seek, SeekFrom};
+use std::net::{Shutdown, SocketAddrV4, TcpStream};
+use std::time::Duration;
+
+use super::client::{nonzero_timeout, send};
+use super::server::{LearnSettings, LearnSource, Segment};
+use super::transfer_limit::TransferLimit;
+use crate::lane::{LaneStream, Lanes};
+use crate::tls::Session;
+use crate::wire::{LaneAddress, Message, lane_trailer};
+
+/// The number of bytes that are read and sent at a time.
+const CHUNK: usize = 128 * 1024;
+
+/// The connection of a learner, with the lane that it has offered.
+struct Way<'a> {
+    stream: &'a TcpStream,
+    tls: Option<&'a mut Session>,
+    lane: Option<LaneStream>,
+}
+
+impl Way<'_> {
+    /// Accepts an offered lane, if this replica has such lanes.
+    fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, patience: Duration) -> io::Result<()> {
+        if self.tls.is_some() && !lanes.is_trusted() {
+            return Ok(());
+        }
+        let mut lane = match LaneStream::new(lanes, Some(offered), patience) {
+            Ok(lane) => lane,
+            Err(error) => {
+                tracing::debug!(%error, "no lane for a learner");
+                return Ok(());
+            }
+        };
+        send(self.stream, self.tls.as_deref_mut(), &lane_trailer(&lane.address()))?;
+        // The learner sends nothing but the end. Then it is ready.
+        lane.read(&mut [0], &|| is_open(self.stream))?;
+        self.lane = Some(lane);
+        Ok(())
+    }
+
+    fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.lane {
+            Some(lane) => lane.send(bytes, &|| is_open(self.stream)),
+            None => send(self.stream, self.tls.as_deref_mut(), bytes),
+        }
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        self.lane.as_mut().map_or(Ok(()), |lane| lane.finish(&|| is_open(self.stream)))
+    }
+}
+
+/// Returns an error if either side has closed the connection. The learner sends nothing after its request.
+fn is_open(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nonblocking(true)?;
+    let peeked = stream.peek(&mut [0]);
+    stream.set_nonblocking(false)?;
+    match peeked {
+        Ok(0) => Err(io::ErrorKind::ConnectionAborted.into()),
+        Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Answers the request of one connection, which may offer a lane.
+pub(super) fn answer(
+    stream: &TcpStream,
+    mut tls: Option<&mut Session>,
+    remote: SocketAddrV4,
+    (message, lane): (&Message, Option<LaneAddress>),
+    settings: &LearnSettings,
+    source: &dyn LearnSource,
+) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    stream.set_write_timeout(Some(nonzero_timeout(settings.send_timeout)))?;
+    let segments: Box<dyn Iterator<Item = Segment>> = match message {
+        Message::StatusQuery(query) => {
+            if let Some(response) = source.status(query, remote) {
+                send(stream, tls.as_deref_mut(), &response)?;
+            }
+            Box::new(std::iter::empty())
+        }
+        Message::FetchVotes(header) => source.each_of_votes(header.decree),
+        Message::FetchCheckpoint(header) => Box::new(source.checkpoint(header.decree).into_iter()),
+        // No other message is a learn request [WIRE-32].
+        Message::Vote(_)
+        | Message::VoteAccepted(_)
+        | Message::Prepare(_)
+        | Message::PrepareAccepted(_)
+        | Message::NotAccepted(_)
+        | Message::StatusResponse(_)
+        | Message::ReconfigurationDecision(_)
+        | Message::DefunctConfiguration(_)
+        | Message::Join(_)
+        | Message::JoinRequest(_)
+        | Message::Bootstrap(_) => Box::new(std::iter::empty()),
+    };
+    let time_limit = TransferLimit::new(settings.grace, settings.min_rate);
+    let mut sent = 0;
+    let mut way = Way { stream, tls, lane: None };
+    if let (Some(offered), Some(lanes)) = (lane, source.lanes()) {
+        way.accept(&offered, &*lanes, settings.send_timeout)?;
+    }
+    for segment in segments {
+        send_segment(&mut way, segment, time_limit, &mut sent)?;
+    }
+    way.finish()?;
+    tracing::info!(%remote, request = ?message.id(), decree = message.header().decree.0, size = sent, "learn request served");
+    // The end of the stream is the end of the answer. A close_notify before it would make a legacy client drop the last
+    // bytes [TLS-26].
+    stream.shutdown(Shutdown::Write)
+}
+
+/// Sends a part of a file in chunks while `time_limit` allows it. If the file has become shorter, the answer ends there.
+fn send_segment(
+    way: &mut Way<'_>,
+    mut segment: Segment,
+    time_limit: TransferLimit,
+    sent: &mut u64,
+) -> io::Result<()> {
+    segment.file.seek(SeekFrom::Start(segment.offset))?;
+    let mut left = segment.length;
+    let mut chunk = vec![0; usize::try_from(left).map_or(CHUNK, |left| left.min(CHUNK))];
+    while left > 0 {
+        if !time_limit.allows(*sent) {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
+        }
+        if let Ok(left) = usize::try_from(left) {
+            chunk.truncate(left);
+        }
+        segment.file.read_exact(&mut chunk)?;
+        way.send(&chunk)?;
+        left -= chunk.len() as u64;
+        *sent += chunk.len() as u64;
+    }
+    Ok(())
+}

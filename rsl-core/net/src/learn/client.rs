@@ -1,0 +1,369 @@
+//! Clients of the learn port: open a stream or ask for a status.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::{Shutdown, SocketAddr, SocketAddrV4, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+
+use super::transfer_limit::TransferLimit;
+use crate::deliver::not_named;
+use crate::lane::{LaneStream, Lanes};
+use crate::limits;
+use crate::socket::Quiet;
+use crate::tls::{Session, Tls};
+use crate::types::MemberId;
+use crate::wire::{
+    Announcement, DecodeError, EncodeError, LANE_TRAILER, Message, PREFIX_SIZE, StatusResponse, learn,
+    may_be_lane_trailer, offer_lane, read_lane_trailer,
+};
+
+/// The maximum time for an answer, plus the time for the received bytes at [`MIN_RATE`] [HARD-364].
+const GRACE: Duration = Duration::from_secs(60);
+/// In bytes per second. Any link between replicas is much faster.
+const MIN_RATE: u64 = 4 * 1024;
+
+/// The timeouts of a learn client. Zero counts as one millisecond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LearnTimeouts {
+    /// The timeout for establishing the connection [HARD-20].
+    pub connect: Duration,
+    /// The timeout for a send without progress [WIRE-41]. Legacy: m_sendTimeoutSec.
+    pub send: Duration,
+    /// The timeout for a receive without progress [WIRE-41]. Legacy: m_receiveTimeoutSec.
+    pub receive: Duration,
+}
+
+impl Default for LearnTimeouts {
+    fn default() -> LearnTimeouts {
+        let five = Duration::from_secs(5);
+        LearnTimeouts { connect: five, send: five, receive: five }
+    }
+}
+
+/// Why a learn request failed. The caller may try another replica.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LearnError {
+    /// Connecting, sending or receiving failed or timed out.
+    #[error("learn port {server}: {error}")]
+    Io {
+        /// The server.
+        server: SocketAddrV4,
+        /// The error of the system.
+        error: io::Error,
+    },
+    /// The request cannot be encoded in its version [HARD-13].
+    #[error("learn request: {0}")]
+    Encode(#[from] EncodeError),
+    /// The answer is not a valid message.
+    #[error("learn port {server}: bad answer: {error}")]
+    Decode {
+        /// The server.
+        server: SocketAddrV4,
+        /// The reason.
+        error: DecodeError,
+    },
+    /// The server closed the connection without a complete answer. It may be relinquishing leadership [WIRE-34].
+    #[error("learn port {0}: no answer")]
+    NoAnswer(SocketAddrV4),
+    /// The answer is not a StatusResponse.
+    #[error("learn port {0}: unexpected answer")]
+    UnexpectedAnswer(SocketAddrV4),
+}
+
+/// Cancels a transfer from another thread. Its connection or read fails at once. Clones cancel the same transfer.
+#[derive(Clone, Debug, Default)]
+pub struct LearnCanceller(Arc<Mutex<Cancel>>);
+
+#[derive(Debug, Default)]
+struct Cancel {
+    cancelled: bool,
+    stream: Option<Arc<TcpStream>>,
+}
+
+impl LearnCanceller {
+    /// Cancels the transfer. A connection attempt in progress ends at its timeout.
+    pub fn cancel(&self) {
+        let mut cancel = self.0.lock();
+        cancel.cancelled = true;
+        if let Some(stream) = cancel.stream.take()
+            && let Err(error) = stream.shutdown(Shutdown::Both)
+        {
+            tracing::debug!(%error, "cancelled transfer was closed already");
+        }
+    }
+
+    /// Whether the transfer was cancelled.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.0.lock().cancelled
+    }
+
+    fn check(&self) -> io::Result<()> {
+        if self.is_cancelled() {
+            Err(io::Error::new(io::ErrorKind::ConnectionAborted, "cancelled"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn watch(&self, stream: &Arc<TcpStream>) -> io::Result<()> {
+        self.0.lock().stream = Some(Arc::clone(stream));
+        self.check()
+    }
+}
+
+/// The unparsed answer to a learn request. Reading returns 0 only at the end of the answer. A timeout or a
+/// cancellation is an error.
+#[derive(Debug)]
+pub struct LearnStream {
+    stream: Arc<TcpStream>,
+    /// `None`: without TLS.
+    tls: Option<Session>,
+    canceller: LearnCanceller,
+    pub(super) time_limit: TransferLimit,
+    received: u64,
+    lane: Offer,
+}
+
+/// The lane of an answer.
+#[derive(Debug)]
+enum Offer {
+    /// None, and these bytes of the answer were read already.
+    None(Vec<u8>),
+    /// The server has not answered.
+    Offered(Box<LaneStream>),
+    Accepted(Box<LaneStream>),
+}
+
+impl LearnStream {
+    /// Returns an error if there is TLS and the certificate of the server does not name this member.
+    pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
+        if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {
+            return Err(LearnError::Io { server, error: not_named(member) });
+        }
+        Ok(self)
+    }
+
+    fn read_socket(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => tls.read(&mut Quiet(&*self.stream), buffer),
+            None => (&*self.stream).read(buffer),
+        }
+    }
+
+    /// Reads whether the server accepts the lane.
+    fn settle(&mut self) -> io::Result<()> {
+        let mut start = [0; LANE_TRAILER];
+        let mut filled = 0;
+        while filled < start.len() && may_be_lane_trailer(&start[..filled]) {
+            match self.read_socket(&mut start[filled..])? {
+                0 => break,
+                count => filled += count,
+            }
+        }
+        let start = &start[..filled];
+        let offer = std::mem::replace(&mut self.lane, Offer::None(Vec::new()));
+        self.lane = match (offer, read_lane_trailer(start)) {
+            (Offer::Offered(mut lane), Some(peer)) => {
+                lane.connect(&peer)?;
+                lane.send(&[], &|| self.canceller.check())?;
+                Offer::Accepted(lane)
+            }
+            _ => Offer::None(start.to_vec()),
+        };
+        Ok(())
+    }
+
+    fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if matches!(self.lane, Offer::Offered(_)) {
+            self.settle()?;
+        }
+        match &mut self.lane {
+            Offer::Accepted(lane) => lane.read(buffer, &|| self.canceller.check()),
+            Offer::None(early) if !early.is_empty() => {
+                let count = early.len().min(buffer.len());
+                buffer[..count].copy_from_slice(&early[..count]);
+                early.drain(..count);
+                Ok(count)
+            }
+            _ => self.read_socket(buffer),
+        }
+    }
+}
+
+impl Read for LearnStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let result = self.receive(buffer);
+        self.canceller.check()?;
+        match result {
+            Err(error) if is_timeout(&error) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "nothing was received within the receive timeout",
+            )),
+            Ok(count) => {
+                self.received += count as u64;
+                if count > 0 && !self.time_limit.allows(self.received) {
+                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the server is too slow"));
+                }
+                Ok(count)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Connects to a learn port, sends one request and returns the stream of the answer [WIRE-31] [WIRE-41]. The socket
+/// is not bound to a local address [WIRE-5]. Uses the TLS settings of the process.
+///
+/// # Errors
+/// When the request cannot be encoded, or the server does not answer within the timeouts.
+pub fn open(
+    server: SocketAddrV4,
+    request: &Message,
+    timeouts: LearnTimeouts,
+    canceller: &LearnCanceller,
+) -> Result<LearnStream, LearnError> {
+    open_with(server, request, timeouts, canceller, &Tls::process())
+}
+
+/// Like [`open`], with other TLS settings than those of the process.
+///
+/// # Errors
+/// Like [`open`].
+pub fn open_with(
+    server: SocketAddrV4,
+    request: &Message,
+    timeouts: LearnTimeouts,
+    canceller: &LearnCanceller,
+    tls: &Tls,
+) -> Result<LearnStream, LearnError> {
+    open_through(server, request, timeouts, canceller, tls, None)
+}
+
+/// Like [`open_with`]. The answer takes one of these lanes, if the server accepts it.
+pub fn open_through(
+    server: SocketAddrV4,
+    request: &Message,
+    timeouts: LearnTimeouts,
+    canceller: &LearnCanceller,
+    tls: &Tls,
+    lanes: Option<&dyn Lanes>,
+) -> Result<LearnStream, LearnError> {
+    let mut request = request.encode()?;
+    let mut connect = || -> io::Result<LearnStream> {
+        canceller.check()?;
+        let timeout = nonzero_timeout(timeouts.connect);
+        let connect = || TcpStream::connect_timeout(&SocketAddr::V4(server), timeout);
+        let stream = limits::open_reserved(connect)?;
+        stream.set_write_timeout(Some(nonzero_timeout(timeouts.send)))?;
+        stream.set_read_timeout(Some(nonzero_timeout(timeouts.receive)))?;
+        let stream = Arc::new(stream);
+        canceller.watch(&stream)?;
+        let mut tls = Session::client(tls, server)?;
+        let mut lane = Offer::None(Vec::new());
+        if let Some(lanes) = lanes.filter(|lanes| tls.is_none() || lanes.is_trusted()) {
+            match LaneStream::new(lanes, None, timeouts.receive) {
+                Ok(offered) => {
+                    request = offer_lane(&request, &offered.address());
+                    lane = Offer::Offered(Box::new(offered));
+                }
+                Err(error) => tracing::debug!(%server, %error, "no lane for a transfer"),
+            }
+        }
+        send(&stream, tls.as_mut(), &request)?;
+        let time_limit = TransferLimit::new(GRACE, MIN_RATE);
+        Ok(LearnStream { stream, tls, canceller: canceller.clone(), time_limit, received: 0, lane })
+    };
+    connect().map_err(|error| LearnError::Io { server, error })
+}
+
+/// Writes all bytes to a blocking socket, after the handshake if there is TLS.
+pub(super) fn send(stream: &TcpStream, tls: Option<&mut Session>, mut bytes: &[u8]) -> io::Result<()> {
+    let mut socket = Quiet(stream);
+    let Some(tls) = tls else { return socket.write_all(bytes) };
+    let timed_out = |error: io::Error| {
+        if is_timeout(&error) {
+            return io::Error::new(io::ErrorKind::TimedOut, "the peer did not answer in time");
+        }
+        error
+    };
+    if !tls.handshake(&mut socket).map_err(timed_out)? {
+        return Err(timed_out(io::ErrorKind::WouldBlock.into()));
+    }
+    while !bytes.is_empty() {
+        let count = tls.write(&[IoSlice::new(bytes)])?;
+        bytes = &bytes[count..];
+        tls.flush(&mut socket).map_err(timed_out)?;
+    }
+    Ok(())
+}
+
+/// Asks a replica for its status. `query` is a StatusQuery in the version of the caller. The answer has the version
+/// of the replica and contains its member id [WIRE-34].
+///
+/// # Errors
+/// When no answer arrives within the timeouts, or the answer is not a StatusResponse.
+pub fn status(
+    server: SocketAddrV4,
+    query: &Message,
+    timeouts: LearnTimeouts,
+) -> Result<StatusResponse, LearnError> {
+    status_announced(server, query, timeouts).map(|(response, _)| response)
+}
+
+/// Like [`status`], with the announcement of the replica. A legacy replica announces nothing [V7-1].
+///
+/// # Errors
+/// Like [`status`].
+pub fn status_announced(
+    server: SocketAddrV4,
+    query: &Message,
+    timeouts: LearnTimeouts,
+) -> Result<(StatusResponse, Option<Announcement>), LearnError> {
+    status_with(server, query, timeouts, &Tls::process())
+}
+
+/// Like [`status_announced`], with other TLS settings than those of the process.
+///
+/// # Errors
+/// Like [`status`].
+pub fn status_with(
+    server: SocketAddrV4,
+    query: &Message,
+    timeouts: LearnTimeouts,
+    tls: &Tls,
+) -> Result<(StatusResponse, Option<Announcement>), LearnError> {
+    let mut stream = open_with(server, query, timeouts, &LearnCanceller::default(), tls)?;
+    let failed = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => LearnError::NoAnswer(server),
+        _ => LearnError::Io { server, error },
+    };
+    let mut prefix = [0; PREFIX_SIZE];
+    stream.read_exact(&mut prefix).map_err(failed)?;
+    let decode = |error| LearnError::Decode { server, error };
+    let length = learn::message_length(prefix, learn::MAX_RESPONSE).map_err(decode)?;
+    let mut message = BytesMut::from(&prefix[..]);
+    message.resize(length, 0);
+    stream.read_exact(&mut message[PREFIX_SIZE..]).map_err(failed)?;
+    let bytes = message.freeze();
+    let message = Message::decode(&bytes).map_err(decode)?;
+    let announcement = Announcement::find(&message, &bytes);
+    match message {
+        Message::StatusResponse(response) => Ok((response, announcement)),
+        _ => Err(LearnError::UnexpectedAnswer(server)),
+    }
+}
+
+/// Whether a blocking socket has waited in vain. The systems have different errors for that.
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}
+
+/// Sockets do not accept a timeout of zero.
+pub(super) fn nonzero_timeout(timeout: Duration) -> Duration {
+    timeout.max(Duration::from_millis(1))
+}

@@ -1,0 +1,326 @@
+//! The server of the learn port: its settings, the source of its answers, start and stop.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+
+use super::acceptor::Acceptor;
+use crate::Waker;
+use crate::lane::Lanes;
+use crate::socket::BindRetry;
+use crate::threads::event_loop::{self, Place, Turn};
+use crate::threads::{Workers, catch_panic};
+use crate::tls::Tls;
+use crate::types::{Decree, MemberId};
+use crate::wire::Header;
+
+/// The longest wait for the connection threads when the server stops.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Settings of the learn server.
+#[derive(Clone, Debug)]
+pub struct LearnSettings {
+    /// The replica's own address and learn port; 0.0.0.0 means all addresses [WIRE-2].
+    pub address: SocketAddrV4,
+    /// The retries for listening [WIRE-6].
+    pub bind_retry: BindRetry,
+    /// The time limit for a complete request [WIRE-41] [HARD-102]. Legacy: m_receiveTimeoutSec.
+    pub receive_timeout: Duration,
+    /// The timeout for a send without progress [WIRE-41]. Legacy: m_sendTimeoutSec.
+    pub send_timeout: Duration,
+    /// The number of requests that are answered at the same time, each on a thread. Further requests wait, and those
+    /// of members are answered first [HARD-18] [HARD-103].
+    pub max_connections: usize,
+    /// The time limit of a transfer, plus the time for its bytes at `min_rate` [HARD-18].
+    pub grace: Duration,
+    /// In bytes per second. Any link between replicas is faster.
+    pub min_rate: u64,
+}
+
+impl LearnSettings {
+    /// The legacy defaults for an address, and limits where legacy has none.
+    #[must_use]
+    pub fn new(address: SocketAddrV4) -> LearnSettings {
+        LearnSettings {
+            address,
+            bind_retry: BindRetry::LEARN,
+            receive_timeout: Duration::from_secs(5),
+            send_timeout: Duration::from_secs(5),
+            max_connections: 32,
+            grace: Duration::from_secs(60),
+            min_rate: 16 * 1024,
+        }
+    }
+}
+
+/// A part of a file to send. The file is open, so that it stays readable after its removal.
+#[derive(Debug)]
+pub struct Segment {
+    /// The file. Sending moves its position.
+    pub file: File,
+    /// The offset of the first byte.
+    pub offset: u64,
+    /// The number of bytes, up to the end of the last committed record or of the file [HARD-61].
+    pub length: u64,
+}
+
+/// The source of the answers. The server's threads call it, several at the same time. It must ignore the member id,
+/// configuration number and ballot of a request [WIRE-33].
+pub trait LearnSource: Send + Sync + 'static {
+    /// The encoded StatusResponse in this replica's version. `None` means no answer, while the replica relinquishes
+    /// leadership [WIRE-34].
+    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes>;
+
+    /// The log from the last vote for `decree`, in the oldest served file that contains one, to the end of the last
+    /// served file. Empty if no served file contains one [WIRE-35].
+    fn votes(&self, decree: Decree) -> Vec<Segment>;
+
+    /// Like [`votes`](Self::votes), but each file is opened when it is reached. A long log then does not use up the
+    /// file descriptors.
+    fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
+        Box::new(self.votes(decree).into_iter())
+    }
+
+    /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
+    fn checkpoint(&self, decree: Decree) -> Option<Segment>;
+
+    /// The members of the configuration with their addresses. They are served first [HARD-103].
+    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+        Vec::new()
+    }
+
+    /// The TLS settings for accepted connections: by default those of the process.
+    fn tls(&self) -> Tls {
+        Tls::process()
+    }
+
+    /// The lanes that learners may offer. By default none.
+    fn lanes(&self) -> Option<Arc<dyn Lanes>> {
+        None
+    }
+
+    /// Reports that a thread of the server has panicked.
+    fn panicked(&self, text: String) {
+        tracing::error!("{text}");
+    }
+}
+
+/// The running server. Dropping it closes the port and all connections.
+#[derive(Debug)]
+pub struct LearnServer {
+    address: SocketAddrV4,
+    shared: Arc<Shared>,
+    acceptor: Accepting,
+}
+
+/// Where the acceptor runs.
+#[derive(Debug)]
+enum Accepting {
+    Thread(Option<JoinHandle<()>>),
+    /// On an event loop. The channel closes when it has ended.
+    Hosted(Receiver<()>),
+}
+
+/// The acceptor on an event loop.
+struct Hosted(Acceptor, #[expect(dead_code, reason = "dropping it tells the server")] Sender<()>);
+
+impl event_loop::Client for Hosted {
+    fn ready(&mut self, event: &mio::event::Event) {
+        self.0.ready(event);
+    }
+
+    fn turn(&mut self) -> Turn {
+        self.0.turn()
+    }
+
+    fn panicked(&mut self, text: String) {
+        self.0.panicked(text);
+    }
+}
+
+/// The state that the accept thread shares with the threads that answer.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) stopping: AtomicBool,
+    pub(super) waker: Waker,
+    pub(super) served: Mutex<BTreeMap<u64, Served>>,
+    /// The number of connections that wait for a thread.
+    pub(super) waiting: AtomicUsize,
+    idle: Condvar,
+    /// The threads that answer and may not have ended.
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// A connection that a thread is answering.
+#[derive(Debug)]
+pub(super) struct Served {
+    pub(super) stream: Arc<TcpStream>,
+    pub(super) is_member: bool,
+    /// Whether it was ended to make room for a member.
+    pub(super) displaced: bool,
+}
+
+impl LearnServer {
+    /// Listens and starts the accept thread. Blocks while listening is retried; setting `stop` ends the retries.
+    ///
+    /// # Errors
+    /// When the system refuses the listener or the thread.
+    pub fn start(
+        settings: LearnSettings,
+        source: Arc<dyn LearnSource>,
+        stop: &AtomicBool,
+    ) -> io::Result<LearnServer> {
+        LearnServer::start_at(settings, source, None, stop)
+    }
+
+    /// Like [`start`](Self::start). With a `host`, its event loop accepts the connections, and its workers answer.
+    pub fn start_at(
+        settings: LearnSettings,
+        source: Arc<dyn LearnSource>,
+        host: Option<(Place, Arc<Workers>)>,
+        stop: &AtomicBool,
+    ) -> io::Result<LearnServer> {
+        let acceptor = Acceptor::listen(settings, Arc::clone(&source), host.as_ref(), stop)?;
+        let (address, shared) = (acceptor.address()?, acceptor.shared());
+        let acceptor = match host {
+            Some((place, _)) => {
+                let (ends, ended) = mpsc::channel();
+                place.start(Box::new(Hosted(acceptor, ends)));
+                Accepting::Hosted(ended)
+            }
+            None => Accepting::Thread(Some(spawn("rsl-learn-accept", source, move || acceptor.run(), ())?)),
+        };
+        Ok(LearnServer { address, shared, acceptor })
+    }
+
+    /// The address of the listener. It contains the actual port if the settings say 0.
+    #[must_use]
+    pub fn local_address(&self) -> SocketAddrV4 {
+        self.address
+    }
+
+    /// The number of open connections.
+    #[must_use]
+    pub fn connections(&self) -> usize {
+        self.shared.served.lock().len() + self.shared.waiting.load(Ordering::Acquire)
+    }
+}
+
+impl Drop for LearnServer {
+    fn drop(&mut self) {
+        self.shared.stopping.store(true, Ordering::Release);
+        self.shared.wake();
+        match &mut self.acceptor {
+            Accepting::Thread(thread) => {
+                if thread.take().is_some_and(|thread| thread.join().is_err()) {
+                    tracing::error!("the accept thread of the learn port panicked");
+                }
+            }
+            // An error means that it is gone.
+            Accepting::Hosted(ended) => drop(ended.recv()),
+        }
+        let mut served = self.shared.served.lock();
+        for served in served.values() {
+            // This ends the reads and writes of the thread that answers. An error means that the connection is
+            // already closed.
+            drop(served.stream.shutdown(Shutdown::Both));
+        }
+        let end = Instant::now() + STOP_PATIENCE;
+        while !served.is_empty() && !self.shared.idle.wait_until(&mut served, end).timed_out() {}
+        let have_ended = served.is_empty();
+        drop(served);
+        if have_ended {
+            // Each has reported its panic to the source.
+            std::mem::take(&mut *self.shared.threads.lock())
+                .into_iter()
+                .for_each(|thread| drop(thread.join()));
+        }
+    }
+}
+
+impl Shared {
+    pub(super) fn new(waker: Waker) -> Shared {
+        Shared {
+            stopping: AtomicBool::new(false),
+            waker,
+            served: Mutex::default(),
+            waiting: AtomicUsize::new(0),
+            idle: Condvar::new(),
+            threads: Mutex::default(),
+        }
+    }
+
+    fn wake(&self) {
+        self.waker.wake();
+    }
+}
+
+/// The place of a connection among those being answered. Dropping it releases the place, however the thread ends.
+pub(super) struct Slot {
+    pub(super) shared: Arc<Shared>,
+    pub(super) number: u64,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.shared.served.lock().remove(&self.number);
+        self.shared.idle.notify_all();
+        self.shared.wake();
+    }
+}
+
+/// Starts a thread, or uses one of those that replicas on event loops share. `last` is dropped after everything that refers
+/// to the source.
+pub(super) fn run_answer(
+    source: Arc<dyn LearnSource>,
+    workers: Option<&Arc<Workers>>,
+    body: impl FnOnce() + Send + 'static,
+    last: Slot,
+) -> io::Result<()> {
+    if let Some(workers) = workers {
+        workers.run(Box::new(reporting("rsl-learn", source, body, last)))
+    } else {
+        let shared = Arc::clone(&last.shared);
+        let thread = spawn("rsl-learn", source, body, last)?;
+        let mut threads = shared.threads.lock();
+        threads.extract_if(.., |thread| thread.is_finished()).for_each(|thread| drop(thread.join()));
+        threads.push(thread);
+        Ok(())
+    }
+}
+
+/// Starts a thread. `last` is dropped after everything that refers to the source, because the source keeps the
+/// directory locked.
+pub(super) fn spawn(
+    name: &'static str,
+    source: Arc<dyn LearnSource>,
+    body: impl FnOnce() + Send + 'static,
+    last: impl Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(name.to_owned()).spawn(reporting(name, source, body, last))
+}
+
+/// Reports a panic of `body` to the source.
+fn reporting(
+    name: &'static str,
+    source: Arc<dyn LearnSource>,
+    body: impl FnOnce() + Send + 'static,
+    last: impl Send + 'static,
+) -> impl FnOnce() + Send + 'static {
+    move || {
+        if let Err(text) = catch_panic(name, body) {
+            source.panicked(text);
+        }
+        drop(source);
+        drop(last);
+    }
+}

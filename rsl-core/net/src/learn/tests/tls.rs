@@ -1,0 +1,102 @@
+//! The learn port with TLS.
+
+use super::*;
+use crate::tls::Tls;
+use crate::tls::fixture::{Authority, pinned};
+
+/// A source that is served with TLS.
+struct Protected(Source, Tls);
+
+impl LearnSource for Protected {
+    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+        self.0.status(query, from)
+    }
+
+    fn votes(&self, decree: Decree) -> Vec<Segment> {
+        self.0.votes(decree)
+    }
+
+    fn checkpoint(&self, decree: Decree) -> Option<Segment> {
+        self.0.checkpoint(decree)
+    }
+
+    fn tls(&self) -> Tls {
+        self.1.clone()
+    }
+}
+
+/// A status and a large checkpoint arrive whole. The end of the stream is that of the socket [WIRE-44] [TLS-25] [TLS-26] [TLS-27].
+#[test]
+fn answers_arrive_encrypted() {
+    let authority = Authority::new("root");
+    let (a, b) = (authority.issue("a"), authority.issue("b"));
+    let ((client, _kept), (server, _also)) = (pinned(&a, &b), pinned(&b, &a));
+    let content: Vec<u8> = (0..3_000_001_u32).map(|at| at.to_le_bytes()[1]).collect();
+    let source = Source { checkpoint: Some((5, content.clone())), ..Source::default() };
+    let source = Arc::new(Protected(source, server));
+    let server = LearnServer::start(settings(70), source, &AtomicBool::new(false)).unwrap();
+    let address = server.local_address();
+    let (response, _) = status_with(address, &Message::StatusQuery(header(1)), timeouts(), &client).unwrap();
+    assert_eq!(response.log.checkpointed_decree, Decree(5));
+    let request = Message::FetchCheckpoint(header(5));
+    let mut stream = open_with(address, &request, timeouts(), &LearnCanceller::default(), &client).unwrap();
+    let mut arrived = Vec::new();
+    stream.read_to_end(&mut arrived).unwrap();
+    assert!(arrived == content, "{} bytes arrived", arrived.len());
+
+    // Without TLS, or with a certificate that the server does not know.
+    let query = Message::StatusQuery(header(1));
+    status_with(address, &query, timeouts(), &Tls::plain()).unwrap_err();
+    let stranger = authority.issue("c");
+    let (stranger, _place) = pinned(&stranger, &b);
+    status_with(address, &query, timeouts(), &stranger).unwrap_err();
+    status_with(address, &query, timeouts(), &client).unwrap();
+}
+
+/// A silent peer of either side costs its own time and nobody else's [TLS-28] [TLS-30] [HARD-716].
+#[test]
+fn a_silent_peer_ends_at_its_timeout() {
+    let authority = Authority::new("root");
+    let (a, b) = (authority.issue("a"), authority.issue("b"));
+    let ((client, _kept), (server, _also)) = (pinned(&a, &b), pinned(&b, &a));
+    let short = Duration::from_millis(300);
+    // Long enough for a handshake in an emulator.
+    let settings = LearnSettings { receive_timeout: Duration::from_secs(3), ..settings(71) };
+    let source = Arc::new(Protected(Source::default(), server));
+    let server = LearnServer::start(settings, source, &AtomicBool::new(false)).unwrap();
+    let mut silent = TcpStream::connect(server.local_address()).unwrap();
+    silent.set_read_timeout(Some(PATIENCE)).unwrap();
+    let query = Message::StatusQuery(header(1));
+    status_with(server.local_address(), &query, timeouts(), &client).unwrap();
+    assert_eq!(silent.read(&mut [0; 8]).unwrap_or(0), 0, "closed by the server");
+
+    let mute = TcpListener::bind((Ipv4Addr::new(127, 0, 1, 72), 0)).unwrap();
+    let std::net::SocketAddr::V4(address) = mute.local_addr().unwrap() else { unreachable!() };
+    let timeouts = LearnTimeouts { receive: short, ..timeouts() };
+    let error = status_with(address, &query, timeouts, &client).unwrap_err();
+    assert!(error.to_string().contains("in time"), "{error}");
+}
+
+/// The port follows the settings of the moment, for every connection anew [TLS-5] [TLS-15] [HARD-702].
+#[test]
+fn the_port_follows_the_settings() {
+    let authority = Authority::new("root");
+    let (a, b) = (authority.issue("a"), authority.issue("b"));
+    let ((client, _kept), (protected, _also)) = (pinned(&a, &b), pinned(&b, &a));
+    let thumbprints = [b.thumbprint(), a.thumbprint()];
+    protected.set_thumbprints(None, None, false, false).unwrap();
+    let source = Arc::new(Protected(Source::default(), protected.clone()));
+    let server = LearnServer::start(settings(73), source, &AtomicBool::new(false)).unwrap();
+    let ask = |tls: &Tls| {
+        let query = Message::StatusQuery(header(1));
+        status_with(server.local_address(), &query, timeouts(), tls).is_ok()
+    };
+    assert!(ask(&Tls::plain()) && !ask(&client));
+    protected.set_thumbprints(Some(&thumbprints[0]), Some(&thumbprints[1]), false, false).unwrap();
+    assert!(ask(&client) && !ask(&Tls::plain()));
+    // The client was accepted a moment ago; nothing of that is remembered.
+    protected.set_thumbprints(Some(&thumbprints[0]), None, false, false).unwrap();
+    assert!(!ask(&client));
+    protected.set_thumbprints(None, None, false, false).unwrap();
+    assert!(ask(&Tls::plain()));
+}

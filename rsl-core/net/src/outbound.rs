@@ -1,0 +1,335 @@
+//! Connections to peers: opening, reading, writing, timeouts and reconnecting.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use mio::net::TcpStream;
+
+use super::connection::{Closed, Connection};
+use super::deliver::NetEvent;
+use super::queue::{Packet, SendQueue};
+use super::service::PacketService;
+use super::socket;
+use crate::engine::Direction;
+use crate::limits;
+use crate::types::Instant;
+
+/// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
+const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
+/// The pause between two calls of an absent member, when nothing else is to be sent to it.
+const CALL_PAUSE: Duration = Duration::from_millis(200);
+/// The longest pause after failed TLS handshakes.
+const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Outbound {
+    pub(super) connection: Option<Connection>,
+    pub(super) queue: SendQueue,
+    /// The time of the next attempt to connect.
+    pub(super) next_attempt: Instant,
+    /// The time of the last attempt to connect.
+    last_attempt: Instant,
+    /// The pause after a failed TLS handshake. It grows with each until something arrives, because a client notices only
+    /// after the handshake that the server does not accept it [TLS-29].
+    tls_pause: Duration,
+}
+
+/// All outbound connections, by the address of the peer.
+#[derive(Debug, Default)]
+pub(super) struct Outbounds {
+    all: BTreeMap<SocketAddrV4, Outbound>,
+    /// The addresses of those that have a socket.
+    tokens: BTreeMap<usize, SocketAddrV4>,
+}
+
+impl Outbounds {
+    pub(super) fn get(&self, address: SocketAddrV4) -> Option<&Outbound> {
+        self.all.get(&address)
+    }
+
+    pub(super) fn with_token(&mut self, token: usize) -> Option<&mut Outbound> {
+        self.all.get_mut(self.tokens.get(&token)?)
+    }
+
+    /// The packets for an address. The next write connects to it.
+    pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
+        &mut self.all.entry(address).or_default().queue
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SocketAddrV4, &Outbound)> {
+        self.all.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&SocketAddrV4, &mut Outbound)> {
+        self.all.iter_mut()
+    }
+
+    /// The addresses of the connections that meet a condition.
+    pub(super) fn addresses(&self, meets: impl Fn(SocketAddrV4, &Outbound) -> bool) -> Vec<SocketAddrV4> {
+        self.all.iter().filter(|(address, out)| meets(**address, out)).map(|(address, _)| *address).collect()
+    }
+}
+
+impl PacketService {
+    /// When to connect to an address that has no connection. A peer that takes a greeting is called even without a packet: if it
+    /// has lost its disk, its set must reach it before it founds another one [HARD-395].
+    pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
+        if outbound.connection.is_some() {
+            return None;
+        }
+        if !outbound.queue.is_empty() {
+            return Some(outbound.next_attempt);
+        }
+        let is_called = self.greeting.is_some() && self.reception.features(address).is_some();
+        is_called.then(|| outbound.next_attempt.max(outbound.last_attempt + CALL_PAUSE))
+    }
+
+    pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        let has_news = |_, out: &Outbound| {
+            out.connection.as_ref().is_some_and(|open| open.connecting || open.is_readable())
+        };
+        let mut connected = Vec::new();
+        for address in self.outbound.addresses(has_news) {
+            let Some(outbound) = self.outbound.all.get_mut(&address) else { continue };
+            let Some(connection) = &mut outbound.connection else { continue };
+            if connection.connecting {
+                if !connection.readable && !connection.writable {
+                    continue;
+                }
+                match connection.finish_connecting() {
+                    Ok(true) => {
+                        self.stats.connected += 1;
+                        tracing::info!(%address, "connected to a peer");
+                        connected.push(address);
+                    }
+                    Ok(false) => {
+                        (connection.readable, connection.writable) = (false, false);
+                        continue;
+                    }
+                    Err(error) => {
+                        self.outbound_broke(now, address, &error, events);
+                        continue;
+                    }
+                }
+            }
+            if connection.is_readable() {
+                match self.reception.read(
+                    now,
+                    connection,
+                    self.security.tls(),
+                    &mut self.peers,
+                    &mut self.stats,
+                    events,
+                ) {
+                    Ok(arrived) => {
+                        if arrived.has_bytes {
+                            outbound.tls_pause = Duration::ZERO;
+                        }
+                        self.agenda.unfinished |= connection.is_readable();
+                    }
+                    Err(error) => self.outbound_broke(now, address, &error, events),
+                }
+            }
+        }
+        connected.into_iter().for_each(|address| self.greet(now, address));
+    }
+
+    /// Sends the greeting first on a new connection, if the peer understands it.
+    fn greet(&mut self, now: Instant, address: SocketAddrV4) {
+        let greeting = self.greeting.as_ref().filter(|_| self.reception.features(address).is_some());
+        let frame = greeting.map(|greeting| greeting.frame.clone());
+        if let (Some(frame), Some(outbound)) = (frame, self.outbound.all.get_mut(&address)) {
+            outbound.queue.push_first(Packet::new(frame, now + self.settings.send_timeout, None));
+        }
+    }
+
+    /// Handles the end of an outbound connection. The queued packets wait for the next connection [WIRE-25].
+    pub(super) fn outbound_broke(
+        &mut self,
+        now: Instant,
+        address: SocketAddrV4,
+        reason: &Closed,
+        events: &mut Vec<NetEvent>,
+    ) {
+        if let Closed::Tls(error) = reason {
+            self.security.report(now, address, error);
+        }
+        let Some(outbound) = self.outbound.all.get_mut(&address) else {
+            return;
+        };
+        let mut is_call = false;
+        // Without a connection, the attempt failed before there was a socket.
+        if let Some(connection) = outbound.connection.take() {
+            if let Ok(token) = usize::try_from(connection.id.0) {
+                self.outbound.tokens.remove(&token);
+            }
+            outbound.queue.rewind();
+            is_call = connection.connecting && outbound.queue.is_empty();
+            // The pause prevents frequent attempts at a peer that refuses or closes connections [WIRE-26] [HARD-26].
+            outbound.next_attempt = if connection.connecting {
+                self.stats.connect_failures += 1;
+                now + RECONNECT_PAUSE
+            } else {
+                now.max(outbound.last_attempt + RECONNECT_PAUSE)
+            };
+            if matches!(reason, Closed::Tls(_)) {
+                outbound.tls_pause = (2 * outbound.tls_pause).clamp(RECONNECT_PAUSE, MAX_TLS_PAUSE);
+                outbound.next_attempt = outbound.next_attempt.max(now + outbound.tls_pause);
+            }
+        }
+        if matches!(reason, Closed::Packet(_)) {
+            self.stats.malformed_packets += 1;
+        }
+        if !is_call {
+            self.report_unreachable(now, address, reason, events);
+        }
+        self.forget_if_unused(address);
+    }
+
+    fn report_unreachable(
+        &mut self,
+        now: Instant,
+        address: SocketAddrV4,
+        reason: &Closed,
+        events: &mut Vec<NetEvent>,
+    ) {
+        for place in self.peers.with_address(address).collect::<Vec<_>>() {
+            let peer = self.peers.at(place);
+            if peer.report_unreachable(now) {
+                tracing::info!(peer = %peer.node.id, %address, %reason, "no connection to a peer");
+                events.push(NetEvent::Unreachable(peer.node.id));
+            }
+        }
+    }
+
+    /// Forgets an address that no peer uses, unless a connection or a packet remains [WIRE-17].
+    pub(super) fn forget_if_unused(&mut self, address: SocketAddrV4) {
+        let is_idle = |outbound: &Outbound| outbound.connection.is_none() && outbound.queue.is_empty();
+        if self.outbound.get(address).is_some_and(is_idle)
+            && self.peers.with_address(address).next().is_none()
+        {
+            self.outbound.all.remove(&address);
+        }
+    }
+
+    /// Handles the send timeouts [WIRE-23] [WIRE-24].
+    pub(super) fn expire(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        for (_, inbound) in self.inbound.iter_mut() {
+            self.stats.packets_timed_out += inbound.queue.expire(now) as u64;
+        }
+        let is_due = |_, out: &Outbound| out.queue.deadline().is_some_and(|deadline| deadline <= now);
+        for address in self.outbound.addresses(is_due) {
+            let packets =
+                self.outbound.all.get_mut(&address).map(|out| out.queue.clear()).unwrap_or_default();
+            for packet in packets {
+                let peer = self.peers.owner(packet.owner);
+                let late = packet.deadline <= now;
+                if late {
+                    self.stats.packets_timed_out += 1;
+                } else {
+                    self.stats.packets_aborted += 1;
+                }
+                let Some(peer) = peer else { continue };
+                if !late {
+                    peer.finished(now);
+                } else if peer.timed_out(now) {
+                    tracing::warn!(peer = %peer.node.id, %address, "peer marked failed");
+                }
+            }
+            self.outbound_broke(now, address, &Closed::Timeout, events);
+        }
+    }
+
+    /// Writes all queues and opens the connections that are needed.
+    pub(super) fn write(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        let mut done = Vec::new();
+        let has_work = |address, out: &Outbound| {
+            !out.queue.is_empty()
+                || self.dial_at(address, out).is_some_and(|at| at <= now)
+                || out.connection.as_ref().is_some_and(Connection::has_unsent)
+        };
+        for address in self.outbound.addresses(has_work) {
+            if let Err(error) = self.write_outbound(now, address, &mut done) {
+                self.outbound_broke(now, address, &error, events);
+            }
+        }
+        self.stats.packets_sent += done.len() as u64;
+        for packet in &done {
+            if let Some(peer) = self.peers.owner(packet.owner) {
+                peer.sent(now);
+            }
+        }
+        done.clear();
+        let mut closed = Vec::new();
+        for (&token, inbound) in self.inbound.iter_mut() {
+            if inbound.queue.is_empty() && !inbound.connection.has_unsent() {
+                continue;
+            }
+            match inbound.connection.transmit(&mut inbound.queue, &mut done) {
+                Ok(()) => self.agenda.unfinished |= inbound.connection.is_writable(&inbound.queue),
+                Err(error) => closed.push((token, error)),
+            }
+        }
+        self.stats.packets_sent += done.len() as u64;
+        for (token, error) in closed {
+            self.close_inbound(token, &error);
+        }
+        self.written();
+    }
+
+    fn write_outbound(
+        &mut self,
+        now: Instant,
+        address: SocketAddrV4,
+        done: &mut Vec<Packet>,
+    ) -> Result<(), Closed> {
+        let Some(outbound) = self.outbound.all.get_mut(&address) else {
+            return Ok(());
+        };
+        match &mut outbound.connection {
+            Some(connection) if connection.connecting => Ok(()),
+            Some(connection) => {
+                connection.transmit(&mut outbound.queue, done)?;
+                self.agenda.unfinished |= connection.is_writable(&outbound.queue);
+                Ok(())
+            }
+            None if now >= outbound.next_attempt => self.dial(now, address),
+            None => Ok(()),
+        }
+    }
+
+    fn dial(&mut self, now: Instant, address: SocketAddrV4) -> Result<(), Closed> {
+        let token = self.poller.new_token();
+        let Some(outbound) = self.outbound.all.get_mut(&address) else {
+            return Ok(());
+        };
+        outbound.last_attempt = now;
+        outbound.next_attempt = now + RECONNECT_PAUSE;
+        let connect = || socket::connect(*self.settings.address.ip(), address);
+        let connection = limits::open_reserved(connect).and_then(|socket| {
+            let socket = TcpStream::from_std(socket);
+            let registry = self.poller.registry();
+            Connection::new(
+                socket,
+                registry,
+                token,
+                Direction::Outbound,
+                address,
+                &self.settings,
+                self.security.tls(),
+            )
+        });
+        match connection {
+            Ok(connection) => {
+                outbound.connection = Some(connection);
+                self.outbound.tokens.insert(token.0, address);
+                Ok(())
+            }
+            Err(error) => {
+                self.stats.connect_failures += 1;
+                Err(error.into())
+            }
+        }
+    }
+}

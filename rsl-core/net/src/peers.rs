@@ -1,0 +1,111 @@
+//! The peers of a replica, indexed so that the work for one packet does not grow with their number.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::Deref;
+
+use super::peer::{Peer, PeerKey};
+use crate::types::{MemberId, Node};
+
+/// The peers in the order of the configuration. The indexes contain places in that order.
+#[derive(Debug, Default)]
+pub(super) struct Peers {
+    list: Vec<Peer>,
+    by_member: BTreeMap<MemberId, usize>,
+    by_key: BTreeMap<PeerKey, usize>,
+    by_address: BTreeSet<(Ipv4Addr, u16, usize)>,
+    last_key: u64,
+}
+
+impl Deref for Peers {
+    type Target = [Peer];
+
+    fn deref(&self) -> &[Peer] {
+        &self.list
+    }
+}
+
+impl Peers {
+    /// Sets the peers. One whose entry is unchanged keeps its record.
+    pub(super) fn replace(&mut self, nodes: &[Node]) {
+        let old = std::mem::replace(self, Peers { last_key: self.last_key, ..Peers::default() });
+        let mut old: BTreeMap<MemberId, Peer> =
+            old.list.into_iter().map(|peer| (peer.node.id, peer)).collect();
+        for (place, node) in nodes.iter().enumerate() {
+            let known = old.remove(&node.id).filter(|peer| peer.node == *node);
+            let peer = known.unwrap_or_else(|| Peer::new(self.new_key(), node.clone()));
+            self.by_member.entry(peer.node.id).or_insert(place);
+            self.by_key.insert(peer.key, place);
+            self.by_address.insert((peer.ip(), peer.port(), place));
+            self.list.push(peer);
+        }
+    }
+
+    const fn new_key(&mut self) -> PeerKey {
+        self.last_key += 1;
+        PeerKey(self.last_key)
+    }
+
+    pub(super) fn place(&self, member: MemberId) -> Option<usize> {
+        self.by_member.get(&member).copied()
+    }
+
+    /// A peer to change. Only [`resolve`](Self::resolve) may change its key or address.
+    pub(super) fn at(&mut self, place: usize) -> &mut Peer {
+        &mut self.list[place]
+    }
+
+    pub(super) fn member(&mut self, member: MemberId) -> Option<&mut Peer> {
+        self.place(member).map(|place| self.at(place))
+    }
+
+    /// The peer that counts a packet as outstanding, if its record still exists.
+    pub(super) fn owner(&mut self, key: Option<PeerKey>) -> Option<&mut Peer> {
+        let place = *self.by_key.get(&key?)?;
+        Some(self.at(place))
+    }
+
+    /// The place of a peer with this IP address.
+    pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
+        self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next().map(|(_, _, place)| *place)
+    }
+
+    /// The places of the peers whose packets go to this address.
+    pub(super) fn with_address(&self, address: SocketAddrV4) -> impl Iterator<Item = usize> {
+        let (ip, port) = (*address.ip(), address.port());
+        self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)
+    }
+
+    /// Like [`Peer::resolved`].
+    pub(super) fn resolve(&mut self, place: usize, address: SocketAddrV4, learn_port: u16) -> bool {
+        let key = self.new_key();
+        let peer = &mut self.list[place];
+        self.by_key.remove(&peer.key);
+        self.by_address.remove(&(peer.ip(), peer.port(), place));
+        let changed = peer.resolved(key, address, learn_port);
+        self.by_key.insert(peer.key, place);
+        self.by_address.insert((peer.ip(), peer.port(), place));
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_indexes_follow_a_new_address() {
+        let [old, new] = [1, 2].map(|last| SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, last), 7));
+        let mut peers = Peers::default();
+        peers.replace(&[1, 2].map(|number| {
+            let (id, ip, host_name) = (MemberId::from_number(number), *old.ip(), "".into());
+            Node { id, ip, rsl_port: 7, learn_port: 0, app_port: 0, host_name }
+        }));
+        let at = |peers: &Peers, address| peers.with_address(address).collect::<Vec<_>>();
+        assert_eq!((at(&peers, old), peers.with_ip(*new.ip())), (vec![0, 1], None));
+        assert!(peers.resolve(0, new, 8) && !peers.resolve(1, old, 8));
+        assert_eq!((at(&peers, old), at(&peers, new), peers.with_ip(*new.ip())), (vec![1], vec![0], Some(0)));
+        let owners = [1, 2, 3, 4].map(|key| peers.owner(Some(PeerKey(key))).is_some());
+        assert_eq!(owners, [false, true, true, false]);
+    }
+}

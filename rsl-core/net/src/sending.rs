@@ -1,0 +1,90 @@
+//! Encodes the messages of a replica, and puts them into the queues of their connections.
+
+use super::deliver::NetEvent;
+use super::peer::Skip;
+use super::queue::{Frame, Packet, SendQueue};
+use super::service::PacketService;
+use crate::engine::{ConnectionId, Destination};
+use crate::types::Instant;
+use crate::wire::{EncodeError, Message};
+
+/// The maximum number of waiting answers on a connection.
+const MAX_ANSWERS: usize = 1024;
+
+impl PacketService {
+    /// Submits a message. Requests to peers use their outbound connections [WIRE-7]. An answer uses the connection
+    /// that it names, and is dropped if that is closed [WIRE-8] [WIRE-9]. Nothing is written before
+    /// [`flush`](Self::flush).
+    ///
+    /// # Errors
+    /// When the message cannot be encoded in its version [HARD-13]. Then nothing is sent.
+    pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
+        let is_chosen = matches!(message, Message::StatusResponse(answer) if answer.is_chosen());
+        let passed = is_chosen.then(|| message.header().decree);
+        let lane = self.lane_answer(to, message);
+        let announcement = self.greeting.as_ref().map(|greeting| greeting.announcement.with(passed, lane));
+        let frame = Frame::new(message, announcement.as_ref())?;
+        self.agenda.has_packets = true;
+        match to {
+            Destination::AllPeers => {
+                for index in 0..self.peers.len() {
+                    self.send_request(now, index, frame.clone());
+                }
+            }
+            Destination::Peer(member) => match self.peers.place(member) {
+                Some(index) => self.send_request(now, index, frame),
+                None => self.stats.requests_skipped += 1,
+            },
+            Destination::Connection(id) => self.send_answer(now, id, frame),
+        }
+        Ok(())
+    }
+
+    /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are needed.
+    /// The next turn reports broken connections.
+    pub fn flush(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        if self.agenda.has_packets {
+            self.write(now, events);
+        }
+    }
+
+    fn send_request(&mut self, now: Instant, index: usize, frame: Frame) {
+        let settings = &self.settings;
+        let peer = self.peers.at(index);
+        match peer.may_send(now, settings.max_outstanding) {
+            Ok(address) => {
+                peer.submitted(now);
+                let packet = Packet::new(frame, now + settings.send_timeout, Some(peer.key));
+                self.outbound.queue(address).push(packet);
+            }
+            Err(reason) => {
+                self.stats.requests_skipped += 1;
+                if reason != Skip::Unresolved {
+                    tracing::debug!(peer = %peer.node.id, ?reason, "request not sent");
+                }
+            }
+        }
+    }
+
+    fn send_answer(&mut self, now: Instant, id: ConnectionId, frame: Frame) {
+        let token = usize::try_from(id.0).unwrap_or(usize::MAX);
+        let queue = match self.outbound.with_token(token) {
+            Some(outbound) => Some(&mut outbound.queue),
+            None => self.inbound.get_mut(token).map(|inbound| &mut inbound.queue),
+        };
+        let length = frame.len() as u64;
+        let fits = |queue: &SendQueue| {
+            queue.is_empty()
+                || queue.len() < MAX_ANSWERS && queue.bytes() + length <= self.settings.packet_limit
+        };
+        match queue {
+            Some(queue) if fits(queue) => {
+                queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
+            }
+            _ => {
+                self.stats.answers_dropped += 1;
+                tracing::debug!(connection = id.0, "answer dropped");
+            }
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The packet service: one poll loop for the listener and all packet connections.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::connection::{Closed, Connection};
+use super::deliver::{NetEvent, Reception};
+use super::inbound::Inbounds;
+use super::lane::{LaneKind, Lanes, Offers};
+use super::listener::Listener;
+use super::outbound::Outbounds;
+use super::peer::Peer;
+use super::peers::Peers;
+use super::poller::{Poller, Waker};
+use super::queue::Frame;
+use super::socket::{self, Service};
+use super::tls::Tls;
+use super::tls_peers::Security;
+use super::trunk::{Access, Trunks};
+use super::waiting::Agenda;
+use super::{NetSettings, NetStats, PeerHealth};
+use crate::engine::{ConnectionId, PeerLink};
+use crate::limits;
+use crate::threads::event_loop::Place;
+use crate::types::{Instant, MemberId, Node};
+use crate::wire::{Announcement, EncodeError, Message};
+
+/// All packet connections of a replica. The service accepts, connects, decodes, queues and writes [WIRE-13..30].
+///
+/// One thread calls it in this order: [`wait`](Self::wait) until a socket is ready, [`turn`](Self::turn) to read
+/// messages and handle timers, any number of [`send`](Self::send), [`disconnect`](Self::disconnect) and setters, then
+/// [`flush`](Self::flush). Only `wait` blocks.
+#[derive(Debug)]
+pub struct PacketService {
+    pub(super) settings: NetSettings,
+    pub(super) poller: Poller,
+    pub(super) listener: Listener,
+    pub(super) inbound: Inbounds,
+    pub(super) outbound: Outbounds,
+    pub(super) peers: Peers,
+    pub(super) reception: Reception,
+    /// What this replica says about itself. `None` for the model of a legacy replica.
+    pub(super) greeting: Option<Greeting>,
+    pub(super) security: Security,
+    pub(super) lanes: Offers,
+    pub(super) agenda: Agenda,
+    pub(super) stats: NetStats,
+}
+
+/// The first message on a new connection to a peer that announces itself.
+#[derive(Debug)]
+pub(super) struct Greeting {
+    /// Every message that can carry it does.
+    pub(super) announcement: Announcement,
+    pub(super) message: Message,
+    pub(super) frame: Frame,
+}
+
+impl PacketService {
+    /// Listens on the address of `settings`. Blocks while listening is retried, for at most `bind_retry.attempts *
+    /// bind_retry.pause`; setting `stop` ends the retries [WIRE-2] [WIRE-6].
+    ///
+    /// # Errors
+    /// When the system refuses the poll, the waker or the listener.
+    pub fn start(settings: NetSettings, stop: &AtomicBool) -> io::Result<PacketService> {
+        PacketService::start_at(settings, None, stop)
+    }
+
+    /// Like [`start`](Self::start). With a `place`, the event loop there waits for the sockets, and calls
+    /// [`ready`](Self::ready) in place of [`wait`](Self::wait).
+    pub fn start_at(
+        settings: NetSettings,
+        place: Option<Place>,
+        stop: &AtomicBool,
+    ) -> io::Result<PacketService> {
+        limits::raise_open_files();
+        let poller = Poller::new(place.as_ref())?;
+        let socket = socket::listen(settings.address, Service::Packets, settings.bind_retry, stop)?;
+        Ok(PacketService {
+            listener: Listener::new(socket, &poller)?,
+            poller,
+            inbound: Inbounds::new(),
+            outbound: Outbounds::default(),
+            peers: Peers::default(),
+            reception: Reception::new(settings.alert_size),
+            greeting: None,
+            security: Security::new(Tls::process()),
+            lanes: Offers::default(),
+            agenda: Agenda::new(),
+            stats: NetStats::default(),
+            settings,
+        })
+    }
+
+    /// The TLS settings.
+    pub const fn tls(&self) -> &Tls {
+        self.security.tls()
+    }
+
+    /// Uses other TLS settings than those of the process for all further connections.
+    pub fn set_tls(&mut self, tls: Tls) {
+        self.security = Security::new(tls);
+    }
+
+    /// Sets whether [`wait`](Self::wait) looks for events all the time, and never sleeps.
+    pub const fn set_polling(&mut self, yes: bool) {
+        self.poller.set_spinning(yes);
+    }
+
+    /// Offers and accepts lanes of this kind from now on.
+    pub fn set_lanes(&mut self, lanes: Arc<dyn Lanes>) {
+        self.lanes = Offers::of(LaneKind::Given(lanes));
+    }
+
+    /// Offers and accepts lanes on these trunks from now on. The client at `place` must pass its notifications to
+    /// [`lane_ready`](Self::lane_ready).
+    pub fn set_trunks(&mut self, trunks: Arc<Trunks>, place: Place) {
+        self.lanes = Offers::of(LaneKind::Trunks(Access::new(trunks, place)));
+    }
+
+    /// The address of the listener. It contains the actual port if the settings say 0.
+    ///
+    /// # Errors
+    /// When the system does not report the address.
+    pub fn local_address(&self) -> io::Result<SocketAddrV4> {
+        self.listener.address()
+    }
+
+    /// A handle that wakes this service from another thread.
+    #[must_use]
+    pub fn waker(&self) -> Waker {
+        self.poller.waker()
+    }
+
+    /// Sets the other members of the voting configuration and its number. A peer whose entry is unchanged keeps its
+    /// counters and resolved address; all others start with a new record [PROTO-158].
+    pub fn set_peers(&mut self, configuration: u32, peers: &[Node]) {
+        self.reception.enter(configuration);
+        self.peers.replace(peers);
+        for address in self.outbound.addresses(|_, _| true) {
+            self.forget_if_unused(address);
+        }
+    }
+
+    /// Sets the resolved address and learn port of a peer [WIRE-4] [API-94]. Unknown members are ignored.
+    pub fn set_address(&mut self, member: MemberId, address: SocketAddrV4, learn_port: u16) {
+        let Some(place) = self.peers.place(member) else { return };
+        let old = self.peers[place].address();
+        if self.peers.resolve(place, address, learn_port) {
+            tracing::info!(peer = %member, %address, "the address of a peer was resolved");
+            old.into_iter().for_each(|old| self.forget_if_unused(old));
+        }
+    }
+
+    /// The configured entry of a peer.
+    pub fn node(&self, member: MemberId) -> Option<&Node> {
+        self.peers.place(member).map(|place| &self.peers[place].node)
+    }
+
+    /// Sets the announcement that all further messages carry if they can [V7-1]. `greeting`, a StatusQuery, becomes
+    /// the first message on every new connection to a peer that announces itself, so that the peer can identify the
+    /// connection at once. Peers without an announcement, such as legacy ones, do not get the greeting.
+    ///
+    /// # Errors
+    /// When the greeting cannot be encoded in its version.
+    pub fn announce(
+        &mut self,
+        mut announcement: Announcement,
+        greeting: &Message,
+    ) -> Result<(), EncodeError> {
+        announcement.features |= self.lanes.feature();
+        let frame = Frame::new(greeting, Some(&announcement))?;
+        self.greeting = Some(Greeting { announcement, message: greeting.clone(), frame });
+        self.agenda.has_news = true;
+        Ok(())
+    }
+
+    /// The announcements of the last turn. There is one entry for each message that can carry one, in the order of
+    /// the messages.
+    pub fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
+        self.reception.take_announcements()
+    }
+
+    /// Raises the limit for received packets on all connections. A lower limit than the current one changes nothing.
+    /// A replica needs this if its log contains a vote above the configured limit, because it must receive promises
+    /// that carry this vote [DEC-19] [HARD-558].
+    pub fn raise_limit(&mut self, limit: u64) {
+        self.settings.packet_limit = self.settings.packet_limit.max(limit);
+        let inbound = self.inbound.iter_mut().map(|(_, inbound)| &mut inbound.connection);
+        let outbound = self.outbound.iter_mut().filter_map(|(_, outbound)| outbound.connection.as_mut());
+        inbound.chain(outbound).for_each(|connection| connection.raise_limit(limit));
+    }
+
+    /// The connections to the peers, in the order of the configuration.
+    #[must_use]
+    pub fn links(&self) -> Vec<PeerLink> {
+        let link = |peer: &Peer| PeerLink {
+            ip: peer.ip(),
+            learn_port: peer.learn_port(),
+            member: peer.node.id,
+            connected: peer.connected,
+            unsent: peer.unsent,
+            last_send: peer.last_send,
+        };
+        self.peers.iter().map(link).collect()
+    }
+
+    /// Whether a peer is connected that does not announce itself. It is a legacy replica, or has not answered yet.
+    pub fn has_legacy_peers(&self) -> bool {
+        self.peers.iter().any(|peer| {
+            peer.connected && peer.address().is_some_and(|address| self.reception.features(address).is_none())
+        })
+    }
+
+    /// The peer with this learn address.
+    pub fn member_at(&self, learn: SocketAddrV4) -> Option<MemberId> {
+        let at = |peer: &&Peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn;
+        self.peers.iter().find(at).map(|peer| peer.node.id)
+    }
+
+    /// The health of the peers, in the order of the configuration.
+    #[must_use]
+    pub fn health(&self) -> Vec<PeerHealth> {
+        self.peers.iter().map(Peer::health).collect()
+    }
+
+    /// The peers that connected from another address than their own since the last call [HARD-104].
+    pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
+        self.reception.take_elsewhere()
+    }
+
+    /// Whether peers accept messages from this replica, but none has connected to it [HARD-104].
+    pub fn lacks_inbound_peers(&self) -> bool {
+        self.peers.iter().any(|peer| peer.connected)
+            && !self.inbound.values().any(|inbound| inbound.is_member)
+    }
+
+    /// The counters.
+    #[must_use]
+    pub fn stats(&self) -> NetStats {
+        NetStats { inbound: self.inbound.len() as u64, receiving: self.held(), ..self.stats }
+    }
+
+    /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The events of
+    /// a connection are in order of arrival.
+    pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+        self.reception.begin_turn();
+        self.end_refused(now, events);
+        if !self.begin_turn(now) {
+            return;
+        }
+        self.read_outbound(now, events);
+        self.read_inbound(now, events);
+        self.exchange_lanes(now);
+        self.bound_memory();
+        self.accept(now);
+        self.close_silent(now);
+        self.expire(now, events);
+        self.write(now, events);
+    }
+
+    /// Closes an inbound connection and drops everything queued on it. Outbound connections stay open [HARD-23].
+    pub fn disconnect(&mut self, id: ConnectionId) {
+        if let Ok(token) = usize::try_from(id.0) {
+            self.close_inbound(token, &Closed::Stranger);
+        }
+    }
+
+    /// The connection with this token.
+    pub(super) fn connection(&mut self, token: usize) -> Option<&mut Connection> {
+        match self.outbound.with_token(token) {
+            Some(outbound) => outbound.connection.as_mut(),
+            None => self.inbound.get_mut(token).map(|inbound| &mut inbound.connection),
+        }
+    }
+
+    /// The received bytes of incomplete packets.
+    pub(super) fn held(&self) -> u64 {
+        self.connections().map(|connection| connection.buffered() as u64).sum()
+    }
+
+    pub(super) fn connections(&self) -> impl Iterator<Item = &Connection> {
+        let outbound = self.outbound.iter().filter_map(|(_, outbound)| outbound.connection.as_ref());
+        self.inbound.values().map(|inbound| &inbound.connection).chain(outbound)
+    }
+
+    /// The socket options of every connection.
+    #[cfg(test)]
+    pub(super) fn socket_options(&self) -> Vec<(bool, bool, Option<std::time::Duration>)> {
+        self.connections().map(Connection::socket_options).collect()
+    }
+
+    pub(super) fn is_peer(&self, ip: Ipv4Addr) -> bool {
+        self.peers.with_ip(ip).is_some()
+    }
+}

@@ -1,0 +1,48 @@
+//! What takes the place of TLS in a build without the feature `tls`. No setting can ask for it then.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use crate::types::MemberId;
+
+/// Connections are plain.
+#[derive(Clone, Debug, Default)]
+pub struct Tls(Arc<Mode>);
+
+#[derive(Debug, Default)]
+pub(crate) enum Mode {
+    #[default]
+    Plain,
+}
+
+#[rustfmt::skip]
+#[expect(missing_docs, reason = "the type with TLS describes them")]
+impl Tls {
+    pub fn plain() -> Tls { Tls::default() }
+    pub fn process() -> Tls { Tls::default() }
+    pub const fn is_enabled(&self) -> bool { false }
+    pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
+    pub const fn checks_members(&self) -> bool { false }
+    pub(crate) const fn ends_refused(&self) -> bool { false }
+    pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }
+}
+
+/// There is never a session.
+#[derive(Debug)]
+pub(crate) enum Session {}
+
+#[rustfmt::skip]
+impl Session {
+    pub(crate) const fn client(_: &Tls, _: SocketAddrV4) -> io::Result<Option<Session>> { Ok(None) }
+    pub(crate) const fn server(_: &Tls) -> io::Result<Option<Session>> { Ok(None) }
+    pub(crate) const fn names(&self, _: MemberId) -> bool { match *self {} }
+    pub(crate) const fn is_accepted(&self, _: &Mode) -> bool { match *self {} }
+    pub(crate) const fn is_ready(&self) -> bool { match *self {} }
+    pub(crate) const fn has_unsent(&self) -> bool { match *self {} }
+    pub(crate) fn handshake(&mut self, _: &mut impl Read) -> io::Result<bool> { match *self {} }
+    pub(crate) fn read(&mut self, _: &mut impl Read, _: &mut [u8]) -> io::Result<usize> { match *self {} }
+    pub(crate) fn write(&mut self, _: &[IoSlice<'_>]) -> io::Result<usize> { match *self {} }
+    pub(crate) fn flush(&mut self, _: &mut impl Write) -> io::Result<()> { match *self {} }
+}

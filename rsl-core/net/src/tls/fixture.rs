@@ -1,0 +1,164 @@
+//! Certificates for tests: an authority, certificates that it issues, and a directory for them.
+
+#![expect(missing_docs, reason = "only tests use it")]
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason,
+    RevokedCertParams, date_time_ymd,
+};
+use rustls::pki_types::CertificateDer;
+
+use super::x509::parse;
+use super::{CertificateSource, Thumbprint, Tls};
+
+static DIRECTORIES: AtomicU64 = AtomicU64::new(0);
+
+/// A directory that is removed at the end of the test.
+pub struct Place(pub PathBuf);
+
+impl Place {
+    pub fn new() -> Place {
+        let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
+        let path = std::env::temp_dir().join(format!("rsl-tls-{}-{number}", std::process::id()));
+        std::fs::create_dir_all(&path).unwrap();
+        Place(path)
+    }
+
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        std::fs::write(self.0.join(name), content).unwrap();
+    }
+
+    pub fn source(&self) -> CertificateSource {
+        CertificateSource::Directory(self.0.clone())
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        drop(std::fs::remove_dir_all(&self.0));
+    }
+}
+
+/// A certificate with its key.
+pub struct Identity {
+    pub pem: String,
+    pub key: String,
+    pub der: Vec<u8>,
+}
+
+impl Identity {
+    pub fn thumbprint(&self) -> String {
+        Thumbprint::sha1(&self.der).to_string()
+    }
+
+    /// Certificate and key in one text.
+    pub fn both(&self) -> String {
+        self.pem.clone() + &self.key
+    }
+}
+
+/// Changes to the usual certificate.
+pub type Adjust = fn(&mut CertificateParams);
+
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    pub der: Vec<u8>,
+    pub pem: String,
+}
+
+fn parameters(name: &str) -> CertificateParams {
+    let mut parameters = CertificateParams::default();
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters
+}
+
+impl Authority {
+    pub fn new(name: &str) -> Authority {
+        Authority::with(name, |_| {})
+    }
+
+    pub fn with(name: &str, adjust: Adjust) -> Authority {
+        Authority::build(name, None, adjust)
+    }
+
+    /// An intermediate authority.
+    pub fn delegate(&self, name: &str, adjust: Adjust) -> Authority {
+        Authority::build(name, Some(self), adjust)
+    }
+
+    fn build(name: &str, parent: Option<&Authority>, adjust: Adjust) -> Authority {
+        let mut parameters = parameters(name);
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        adjust(&mut parameters);
+        let key = KeyPair::generate().unwrap();
+        let certificate = match parent {
+            Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
+            None => parameters.self_signed(&key).unwrap(),
+        };
+        // Else rcgen refuses to sign a list that the certificate does not allow.
+        parameters.key_usages.clear();
+        Authority {
+            issuer: Issuer::new(parameters, key),
+            der: certificate.der().to_vec(),
+            pem: certificate.pem(),
+        }
+    }
+
+    pub fn thumbprint(&self) -> String {
+        Thumbprint::sha1(&self.der).to_string()
+    }
+
+    /// A revocation list with this certificate, in DER form.
+    pub fn revoke(&self, identity: &Identity) -> Vec<u8> {
+        self.list(1, &[(&identity.der, RevocationReason::KeyCompromise)])
+    }
+
+    /// The revocation list of a day in January 2026, in DER form.
+    pub fn list(&self, day: u8, entries: &[(&[u8], RevocationReason)]) -> Vec<u8> {
+        let entry = |(der, reason): &(&[u8], RevocationReason)| RevokedCertParams {
+            serial_number: parse(&CertificateDer::from(*der)).unwrap().raw_serial().to_vec().into(),
+            revocation_time: date_time_ymd(2026, 1, 1),
+            reason_code: Some(*reason),
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2026, 1, day),
+            next_update: date_time_ymd(2100, 1, 1),
+            crl_number: u64::from(day).into(),
+            issuing_distribution_point: None,
+            revoked_certs: entries.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).unwrap().der().to_vec()
+    }
+
+    pub fn issue(&self, name: &str) -> Identity {
+        self.issue_with(name, |_| {})
+    }
+
+    pub fn issue_with(&self, name: &str, adjust: Adjust) -> Identity {
+        let mut parameters = parameters(name);
+        parameters.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        adjust(&mut parameters);
+        let key = KeyPair::generate().unwrap();
+        let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
+        Identity { pem: certificate.pem(), key: key.serialize_pem(), der: certificate.der().to_vec() }
+    }
+}
+
+/// Settings that show `own` and accept the certificates with these two thumbprints, whatever signed them.
+pub fn pinned(own: &Identity, other: &Identity) -> (Tls, Place) {
+    let place = Place::new();
+    place.write("own.pem", own.both());
+    let tls = Tls::plain();
+    tls.set_source(place.source()).unwrap();
+    tls.set_thumbprints(Some(&own.thumbprint()), Some(&other.thumbprint()), false, false).unwrap();
+    (tls, place)
+}

@@ -1,0 +1,171 @@
+//! Which peers are accepted: by the thumbprint of their certificate, or by its subject and issuer [TLS-17].
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+
+use super::Thumbprint;
+use super::chain::Trust;
+use super::files::Certificates;
+#[cfg(windows)]
+use super::windows_store::SystemTrust;
+use super::x509::{display_name, is_signed_by, parse};
+
+/// The role of the peer in a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PeerRole {
+    Client,
+    Server,
+}
+
+/// A subject and the certificates that may have issued one with that subject.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SubjectRule {
+    pub(super) subject: String,
+    pub(super) issuers: Vec<Thumbprint>,
+}
+
+/// What the setters were given: A and B of each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Rules {
+    pub(super) thumbprints: [Option<Thumbprint>; 2],
+    pub(super) subjects: [Option<SubjectRule>; 2],
+    pub(super) validate_chain: bool,
+    pub(super) check_revocation: bool,
+    /// Whether a thumbprint alone is enough.
+    pub(super) consider_thumbprints: bool,
+}
+
+impl Default for Rules {
+    fn default() -> Rules {
+        Rules {
+            thumbprints: [None, None],
+            subjects: [None, None],
+            validate_chain: true,
+            check_revocation: true,
+            consider_thumbprints: true,
+        }
+    }
+}
+
+impl Rules {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_thumbprints() && self.subjects.iter().all(Option::is_none)
+    }
+
+    pub(super) fn has_thumbprints(&self) -> bool {
+        self.thumbprints.iter().any(Option::is_some)
+    }
+}
+
+/// The rules together with the certificates that they are judged with.
+#[derive(Debug)]
+pub(crate) struct Policy {
+    pub(super) rules: Rules,
+    validator: Validator,
+}
+
+/// Who knows issuers and validates chains.
+#[derive(Debug)]
+enum Validator {
+    Files(Trust),
+    #[cfg(windows)]
+    Windows(SystemTrust),
+}
+
+impl Policy {
+    pub(super) fn new(rules: Rules, certificates: &Certificates) -> Policy {
+        Policy::with_system_roots(rules, certificates, system_roots)
+    }
+
+    pub(super) fn with_system_roots(
+        rules: Rules,
+        certificates: &Certificates,
+        system: impl FnOnce() -> Vec<CertificateDer<'static>>,
+    ) -> Policy {
+        #[cfg(windows)]
+        if let Some(engine) = &certificates.engine {
+            let trust = SystemTrust::new(engine.clone(), certificates.intermediates.clone());
+            return Policy { rules, validator: Validator::Windows(trust) };
+        }
+        // Peers do not send their root, and it may be the issuer that a subject asks for.
+        let needs_roots = rules.validate_chain || rules.subjects.iter().any(Option::is_some);
+        let roots = if needs_roots { system() } else { Vec::new() };
+        Policy { rules, validator: Validator::Files(Trust::new(certificates, roots)) }
+    }
+
+    /// Returns the rule that accepts the certificate, or why none does. `sent`: the other certificates of the peer [TLS-17].
+    pub(super) fn judge(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<&'static str, String> {
+        // The rules come first, so that no chain is validated for a stranger.
+        let rule = self.rule_for(certificate, sent, role, now)?;
+        if self.rules.validate_chain {
+            let check_revocation = self.rules.check_revocation;
+            let validated = match &self.validator {
+                Validator::Files(trust) => trust.validate(certificate, sent, role, now, check_revocation),
+                #[cfg(windows)]
+                Validator::Windows(trust) => trust.validate(certificate, sent, role, now, check_revocation),
+            };
+            validated.map_err(|error| {
+                format!("certificate {}: its chain is not trusted: {error}", Thumbprint::sha1(certificate))
+            })?;
+        }
+        Ok(rule)
+    }
+
+    #[cfg_attr(
+        not(windows),
+        expect(unused_variables, reason = "Windows finds an issuer for a role and a time")
+    )]
+    fn rule_for(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<&'static str, String> {
+        if self.rules.consider_thumbprints {
+            for (own, rule) in self.rules.thumbprints.iter().zip(["thumbprint A", "thumbprint B"]) {
+                if own.is_some_and(|own| own.names(certificate)) {
+                    return Ok(rule);
+                }
+            }
+        }
+        let Some(parsed) = parse(certificate) else { return Err("malformed certificate".to_owned()) };
+        let (thumbprint, subject) = (Thumbprint::sha1(certificate), display_name(&parsed));
+        let mut reason = "matches no configured thumbprint or subject";
+        for (rule, name) in self.rules.subjects.iter().zip(["subject A", "subject B"]) {
+            let Some(rule) = rule.as_ref().filter(|rule| subject.as_ref() == Some(&rule.subject)) else {
+                continue;
+            };
+            let is_listed = |issuer: &[u8]| {
+                issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
+            };
+            // A certificate names its issuer, but only the signature proves it [TLS-18] [HARD-714].
+            let is_issued = match &self.validator {
+                Validator::Files(trust) => (sent.iter().chain(trust.issuers_of(&parsed)))
+                    .any(|issuer| is_listed(issuer) && is_signed_by(certificate, issuer)),
+                #[cfg(windows)]
+                Validator::Windows(trust) => {
+                    trust.issuer(certificate, sent, role, now).is_some_and(|issuer| is_listed(&issuer))
+                }
+            };
+            if is_issued {
+                return Ok(name);
+            }
+            reason = "has a configured subject, but no listed issuer that is known here has signed it";
+        }
+        Err(format!("certificate {thumbprint} of {:?} {reason}", subject.unwrap_or_default()))
+    }
+}
+
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    let system = rustls_native_certs::load_native_certs();
+    for error in &system.errors {
+        tracing::debug!(%error, "a trusted root of the system cannot be read");
+    }
+    system.certs
+}

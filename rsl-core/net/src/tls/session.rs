@@ -1,0 +1,172 @@
+//! One TLS connection over a socket, blocking or not.
+
+use std::cell::OnceCell;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::net::{IpAddr, SocketAddrV4};
+use std::sync::Arc;
+
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::{ClientConnection, Connection, ServerConnection};
+
+use super::Tls;
+use super::policy::{PeerRole, Policy};
+use super::switch::Mode;
+use super::x509::{named_members, parse};
+use crate::types::MemberId;
+
+/// Encrypted bytes that wait for the socket, at most.
+const MOST_UNSENT: usize = 256 * 1024;
+
+/// The TLS layer of one connection. The caller owns the socket.
+#[derive(Debug)]
+pub(crate) struct Session {
+    connection: Box<Connection>,
+    /// The members that the peer's certificate names, once somebody has asked.
+    named: OnceCell<Vec<MemberId>>,
+}
+
+impl Session {
+    /// For a connection to `server`. `None`: without TLS.
+    pub(crate) fn client(tls: &Tls, server: SocketAddrV4) -> io::Result<Option<Session>> {
+        tls.resume_watching();
+        let Mode::Tls { client, .. } = &*tls.mode() else { return plain_or_refused(tls) };
+        // An address as the name: no name is sent, and none is checked [TLS-14].
+        let name = ServerName::from(IpAddr::V4(*server.ip()));
+        let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
+        Ok(Some(Session::new(session.into())))
+    }
+
+    /// For an accepted connection. `None`: without TLS.
+    pub(crate) fn server(tls: &Tls) -> io::Result<Option<Session>> {
+        tls.resume_watching();
+        let Mode::Tls { server, .. } = &*tls.mode() else { return plain_or_refused(tls) };
+        let session = ServerConnection::new(Arc::clone(server)).map_err(io::Error::other)?;
+        Ok(Some(Session::new(session.into())))
+    }
+
+    fn new(mut connection: Connection) -> Session {
+        connection.set_buffer_limit(Some(MOST_UNSENT));
+        Session { connection: Box::new(connection), named: OnceCell::new() }
+    }
+
+    /// Whether the certificate of the peer names this member.
+    pub(crate) fn names(&self, member: MemberId) -> bool {
+        let named = || {
+            let certificate = self.connection.peer_certificates().and_then(<[_]>::first);
+            certificate.and_then(parse).map(|parsed| named_members(&parsed)).unwrap_or_default()
+        };
+        self.is_ready() && self.named.get_or_init(named).contains(&member)
+    }
+
+    /// Whether a new connection would accept this peer.
+    pub(crate) fn is_accepted(&self, mode: &Mode) -> bool {
+        let Mode::Tls { policy, .. } = mode else { return false };
+        let Some([certificate, chain @ ..]) = self.connection.peer_certificates() else { return false };
+        let role = match *self.connection {
+            Connection::Client(_) => PeerRole::Server,
+            Connection::Server(_) => PeerRole::Client,
+        };
+        let judge = |policy: &Arc<Policy>| policy.judge(certificate, chain, role, UnixTime::now()).is_ok();
+        self.is_ready() && policy.as_ref().is_none_or(judge)
+    }
+
+    /// Whether both ends have shown their certificates and were accepted.
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.connection.is_handshaking()
+    }
+
+    /// Whether encrypted bytes wait for the socket.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.connection.wants_write()
+    }
+
+    /// Continues the handshake as far as the socket allows. Returns whether it is complete.
+    pub(crate) fn handshake(&mut self, socket: &mut (impl Read + Write)) -> io::Result<bool> {
+        loop {
+            self.flush_if_possible(socket)?;
+            if self.is_ready() {
+                return Ok(true);
+            }
+            match self.receive(socket) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Reads decrypted bytes. 0: the peer has ended the stream, with a close_notify or without [TLS-27].
+    pub(crate) fn read(&mut self, socket: &mut (impl Read + Write), buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.connection.reader().read(buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.receive(socket)?,
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
+                result => return result,
+            }
+        }
+    }
+
+    /// Reads from the socket once and decrypts.
+    fn receive(&mut self, socket: &mut (impl Read + Write)) -> io::Result<()> {
+        let count = loop {
+            match self.connection.read_tls(socket) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                result => break result?,
+            }
+        };
+        if count == 0 && !self.is_ready() {
+            return Err(io::Error::new(ErrorKind::UnexpectedEof, "closed during the TLS handshake"));
+        }
+        if let Err(error) = self.connection.process_new_packets() {
+            // Tells the peer why, if its socket takes it.
+            let _ = self.flush(socket);
+            return Err(io::Error::new(ErrorKind::InvalidData, describe(&error)));
+        }
+        self.flush_if_possible(socket)
+    }
+
+    /// Encrypts bytes. Returns how many; 0 while too many wait for the socket. The bytes of one call share no record with
+    /// those of another.
+    pub(crate) fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.connection.writer().write_vectored(slices)
+    }
+
+    /// Writes all encrypted bytes.
+    pub(crate) fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+        while self.connection.wants_write() {
+            match self.connection.write_tls(socket) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn flush_if_possible(&mut self, socket: &mut impl Write) -> io::Result<()> {
+        match self.flush(socket) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            result => result,
+        }
+    }
+}
+
+fn plain_or_refused(tls: &Tls) -> io::Result<Option<Session>> {
+    if tls.is_refusing() {
+        let reason =
+            "TLS was asked for and cannot be had: no connection is made until the settings are corrected";
+        return Err(io::Error::new(ErrorKind::PermissionDenied, reason));
+    }
+    Ok(None)
+}
+
+/// The text of an error without the words of rustls around it.
+fn describe(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::General(text) => text.clone(),
+        rustls::Error::InvalidMessage(_) => "the peer does not speak TLS".to_owned(),
+        rustls::Error::AlertReceived(alert) => format!("the peer refused the TLS handshake: {alert:?}"),
+        error => format!("TLS: {error}"),
+    }
+}

@@ -1,0 +1,378 @@
+//! The TLS settings, and what new connections use.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, LazyLock};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+use rustls::{ClientConfig, ServerConfig};
+
+use super::active::Active;
+use super::files::CertificateSource;
+use super::policy::{Policy, Rules, SubjectRule};
+use super::{Thumbprint, ThumbprintError};
+
+/// How often the source is read and the own certificate is chosen.
+const REFRESH: Duration = Duration::from_secs(5);
+const WATCHER: &str = "rsl-certificates";
+
+/// Why TLS settings are refused. Those before them stay in force [TLS-7].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// A thumbprint is malformed.
+    #[error(transparent)]
+    Thumbprint(#[from] ThumbprintError),
+    /// The certificates cannot be read.
+    #[error("cannot read the certificates in {}: {error}", path.display())]
+    Source {
+        /// The directory or file.
+        path: PathBuf,
+        /// The reason.
+        error: io::Error,
+    },
+    /// The text names no certificate source.
+    #[error(
+        "{0:?} is no certificate source; dir:/path, file:/path or winstore:LocalMachine/NAME is expected"
+    )]
+    UnknownSource(String),
+    /// No certificate with a private key fits the settings.
+    #[error("no certificate with a private key in {} has {wanted}; found: {found}", path.display())]
+    NoCertificate {
+        /// The directory or file.
+        path: PathBuf,
+        /// The thumbprints or subjects that were looked for.
+        wanted: String,
+        /// The thumbprints that are there, and the files that cannot be used.
+        found: String,
+    },
+    /// The certificate or its key cannot be used.
+    #[error("the TLS certificate cannot be used: {0}")]
+    Unusable(#[from] rustls::Error),
+}
+
+/// What a new connection uses.
+#[derive(Clone, Debug)]
+pub(crate) enum Mode {
+    /// TLS was never asked for, or was given up.
+    Plain,
+    /// TLS was asked for and cannot be had: no connection at all [DEC-7].
+    Refused,
+    Tls {
+        client: Arc<ClientConfig>,
+        server: Arc<ServerConfig>,
+        /// `None`: the configurations are the caller's own, and decide about peers.
+        policy: Option<Arc<Policy>>,
+        /// When the own certificate expires. `None`: it is the caller's.
+        expires: Option<SystemTime>,
+    },
+}
+
+/// Whether connections use TLS, with which certificate, and which peers are accepted. Clones share the settings.
+///
+/// A change affects the connections that are opened after it [TLS-22]. By default all replicas of a process use
+/// [`Tls::process`], as in the legacy library [TLS-1].
+#[derive(Clone, Debug)]
+pub struct Tls(Arc<Switch>);
+
+#[derive(Debug)]
+struct Switch {
+    mode: ArcSwap<Mode>,
+    settings: Mutex<Settings>,
+    checks_members: AtomicBool,
+    ends_refused: AtomicBool,
+    /// Whether the watcher was stopped, so that the next connection starts it again.
+    is_paused: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Settings {
+    rules: Rules,
+    /// `None`: the one of the environment.
+    source: Option<CertificateSource>,
+    /// `None` without TLS.
+    active: Option<Active>,
+    /// The thread that refreshes `active`. It ends when the sender is dropped.
+    watcher: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+}
+
+impl Default for Tls {
+    fn default() -> Tls {
+        Tls::plain()
+    }
+}
+
+impl Tls {
+    /// Connections without TLS, until a setter is called.
+    #[must_use]
+    pub fn plain() -> Tls {
+        Tls::with(Mode::Plain)
+    }
+
+    /// The settings of this process. The C, C++ and managed setters change them.
+    #[must_use]
+    pub fn process() -> Tls {
+        static PROCESS: LazyLock<Tls> = LazyLock::new(Tls::plain);
+        PROCESS.clone()
+    }
+
+    /// Connections with configurations of your own. They decide which certificate is shown and which peers are accepted. The
+    /// client gets the address of the server as its name.
+    #[must_use]
+    pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
+        Tls::with(Mode::Tls { client, server, policy: None, expires: None })
+    }
+
+    fn with(mode: Mode) -> Tls {
+        Tls(Arc::new(Switch {
+            mode: ArcSwap::from_pointee(mode),
+            settings: Mutex::default(),
+            checks_members: AtomicBool::new(false),
+            ends_refused: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
+        }))
+    }
+
+    pub(crate) fn mode(&self) -> Arc<Mode> {
+        self.0.mode.load_full()
+    }
+
+    /// Whether new connections use TLS.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        matches!(*self.mode(), Mode::Tls { .. })
+    }
+
+    /// When the certificate that this process shows expires. `None` without TLS, and with configurations of the caller's own.
+    #[must_use]
+    pub fn certificate_expires(&self) -> Option<SystemTime> {
+        match &*self.mode() {
+            Mode::Tls { expires, .. } => *expires,
+            Mode::Plain | Mode::Refused => None,
+        }
+    }
+
+    /// What new connections use, for connections of the caller's own. `None` without TLS.
+    #[must_use]
+    pub fn configurations(&self) -> Option<(Arc<ClientConfig>, Arc<ServerConfig>)> {
+        match &*self.mode() {
+            Mode::Tls { client, server, .. } => Some((Arc::clone(client), Arc::clone(server))),
+            Mode::Plain | Mode::Refused => None,
+        }
+    }
+
+    /// Sets whether a certificate must name the member that uses it: the alternative name `URI:rsl:member:ID`, once for each
+    /// member of the machine. Then a stolen certificate speaks for no other member. Default false, because the certificates
+    /// of legacy members have no such names.
+    pub fn set_member_names(&self, yes: bool) {
+        self.0.checks_members.store(yes, Ordering::Relaxed);
+    }
+
+    /// What [`set_member_names`](Self::set_member_names) has set.
+    pub fn checks_members(&self) -> bool {
+        self.0.checks_members.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether changed settings also end the open connections whose peer they would refuse [TLS-24]. By default those
+    /// stay, as in the legacy library.
+    pub fn set_end_refused(&self, yes: bool) {
+        self.0.ends_refused.store(yes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn ends_refused(&self) -> bool {
+        self.0.ends_refused.load(Ordering::Relaxed)
+    }
+
+    /// Whether TLS was asked for and cannot be had, so that there are no connections at all [DEC-7].
+    #[must_use]
+    pub fn is_refusing(&self) -> bool {
+        matches!(*self.mode(), Mode::Refused)
+    }
+
+    /// Sets where certificates and keys come from, instead of `RSL_TLS_CERTS` or `/etc/rsl/certs`. If TLS is on, it is
+    /// set up anew from there.
+    ///
+    /// # Errors
+    /// When TLS is on and no certificate there fits. Nothing changes then.
+    pub fn set_source(&self, source: CertificateSource) -> Result<(), TlsError> {
+        let mut settings = self.0.settings.lock();
+        if settings.active.is_some() {
+            let active = Active::new(&settings.rules, source.clone(), UnixTime::now())?;
+            self.activate(&mut settings, active)?;
+        }
+        settings.source = Some(source);
+        Ok(())
+    }
+
+    /// Accepts peers whose certificate has one of two thumbprints, and shows the first of these certificates that is here
+    /// with its key [TLS-7] [TLS-11]. `None` twice turns TLS off, unless subjects are set [TLS-4].
+    ///
+    /// `validate_chain`: the certificate must also lead to a trusted root and be valid now. `check_revocation`: it must
+    /// not be on a revocation list.
+    ///
+    /// # Errors
+    /// When a thumbprint is malformed, or none of them names a usable certificate here. Earlier settings stay in force; if there were
+    /// none, every connection is refused until a call succeeds [DEC-7].
+    pub fn set_thumbprints(
+        &self,
+        a: Option<&str>,
+        b: Option<&str>,
+        validate_chain: bool,
+        check_revocation: bool,
+    ) -> Result<(), TlsError> {
+        let read = |text: Option<&str>| text.map(Thumbprint::from_setting).transpose();
+        let turns_off = a.is_none() && b.is_none();
+        let changed = self.change(turns_off, |rules| {
+            Ok(Rules { thumbprints: [read(a)?, read(b)?], validate_chain, check_revocation, ..rules.clone() })
+        });
+        // A wrong character explains a missing certificate.
+        let malformed = [a, b].into_iter().flatten().find_map(|text| text.parse::<Thumbprint>().err());
+        changed.map_err(|error| malformed.map_or(error, TlsError::from))
+    }
+
+    /// Accepts peers whose certificate has one of two subjects and was issued by one of the listed certificates. A subject
+    /// counts only together with its list of thumbprints, which semicolons separate. `consider_thumbprints`: a
+    /// thumbprint of [`set_thumbprints`](Self::set_thumbprints) alone is enough, too.
+    ///
+    /// Beside thumbprints that count, a malformed entry of a list is logged and left out, as the legacy library goes by the
+    /// thumbprints then [HARD-708].
+    ///
+    /// # Errors
+    /// As with [`set_thumbprints`](Self::set_thumbprints). If TLS was not on and only the own certificate is missing, the subjects
+    /// are kept: thumbprints that are set next can name it [HARD-701].
+    pub fn set_subjects(
+        &self,
+        a: Option<(&str, &str)>,
+        b: Option<(&str, &str)>,
+        consider_thumbprints: bool,
+    ) -> Result<(), TlsError> {
+        self.change(false, |rules| {
+            let has_thumbprints = consider_thumbprints && rules.has_thumbprints();
+            let read = |given: Option<(&str, &str)>| {
+                given.map(|(subject, issuers)| subject_rule(subject, issuers, has_thumbprints)).transpose()
+            };
+            Ok(Rules { subjects: [read(a)?, read(b)?], consider_thumbprints, ..rules.clone() })
+        })
+    }
+
+    /// Applies a change, or leaves everything as it is. `turns_off`: it also ends a refusal.
+    fn change(
+        &self,
+        turns_off: bool,
+        new: impl FnOnce(&Rules) -> Result<Rules, TlsError>,
+    ) -> Result<(), TlsError> {
+        let mut settings = self.0.settings.lock();
+        let changed = new(&settings.rules).and_then(|mut rules| {
+            if turns_off && self.is_refusing() {
+                rules.subjects = [None, None];
+            }
+            self.apply(&mut settings, rules, turns_off)
+        });
+        changed.inspect_err(|error| {
+            let in_force = self.is_enabled();
+            tracing::error!(%error, in_force, "TLS settings refused");
+            if !in_force {
+                self.0.mode.store(Arc::new(Mode::Refused));
+            }
+        })
+    }
+
+    fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
+        if rules.is_empty() {
+            // Clearing subjects that were never in force does not take back a wish for TLS.
+            if turns_off || !self.is_refusing() {
+                self.0.mode.store(Arc::new(Mode::Plain));
+            }
+            (settings.rules, settings.active) = (rules, None);
+            return Ok(());
+        }
+        if !self.is_enabled() && !rules.has_thumbprints() {
+            settings.rules = rules.clone();
+        }
+        let source = settings.source.clone().map_or_else(CertificateSource::from_environment, Ok)?;
+        self.activate(settings, Active::new(&rules, source, UnixTime::now())?)?;
+        settings.rules = rules;
+        Ok(())
+    }
+
+    fn activate(&self, settings: &mut Settings, active: Active) -> Result<(), TlsError> {
+        self.0.mode.store(Arc::new(active.mode()?));
+        settings.active = Some(active);
+        self.watch(settings);
+        Ok(())
+    }
+
+    /// Follows changes of the source, and the clock [TLS-37].
+    pub(super) fn refresh(&self, now: UnixTime) {
+        let mut settings = self.0.settings.lock();
+        let Some(active) = &mut settings.active else { return };
+        if active.refresh(now) {
+            match active.mode() {
+                Ok(mode) => self.0.mode.store(Arc::new(mode)),
+                Err(error) => tracing::error!(%error, "changed TLS certificates are not used"),
+            }
+        }
+    }
+
+    fn watch(&self, settings: &mut Settings) {
+        if settings.watcher.is_some() || settings.active.is_none() {
+            return;
+        }
+        let (switch, (sender, stop)) = (Arc::downgrade(&self.0), mpsc::channel());
+        let body = move || {
+            while stop.recv_timeout(REFRESH) == Err(RecvTimeoutError::Timeout) {
+                let Some(switch) = switch.upgrade() else { return };
+                Tls(switch).refresh(UnixTime::now());
+            }
+        };
+        match thread::Builder::new().name(WATCHER.to_owned()).spawn(body) {
+            Ok(thread) => settings.watcher = Some((sender, thread)),
+            Err(error) => tracing::warn!(%error, "changed and expired certificates are not noticed"),
+        }
+    }
+
+    /// Ends the thread that watches the certificates, and waits for it: for a process that unloads this library. The settings stay.
+    /// The next connection or change of the settings starts the thread again.
+    pub fn stop_watching(&self) {
+        // On the thread itself, the call comes from a log callback, and the settings are locked.
+        if thread::current().name() == Some(WATCHER) {
+            return;
+        }
+        let Some((sender, watcher)) = self.0.settings.lock().watcher.take() else { return };
+        self.0.is_paused.store(true, Ordering::Relaxed);
+        drop(sender);
+        if watcher.join().is_err() {
+            tracing::error!("the thread that watches the TLS certificates has panicked");
+        }
+    }
+
+    /// Catches up with what has changed since [`stop_watching`](Self::stop_watching).
+    pub(super) fn resume_watching(&self) {
+        if self.0.is_paused.load(Ordering::Relaxed) {
+            self.refresh(UnixTime::now());
+            self.0.is_paused.store(false, Ordering::Relaxed);
+            self.watch(&mut self.0.settings.lock());
+        }
+    }
+}
+
+/// `has_thumbprints`: peers can be accepted without this rule.
+fn subject_rule(subject: &str, list: &str, has_thumbprints: bool) -> Result<SubjectRule, ThumbprintError> {
+    let mut issuers = Vec::new();
+    for entry in list.split(';') {
+        match Thumbprint::from_setting(entry) {
+            Ok(issuer) => issuers.push(issuer),
+            Err(error) if has_thumbprints => {
+                tracing::error!(%error, subject, "an issuer of a subject is left out")
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(SubjectRule { subject: subject.to_owned(), issuers })
+}

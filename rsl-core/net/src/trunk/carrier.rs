@@ -1,0 +1,151 @@
+//! The socket of a trunk, as a client of an event loop.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Interest, Token};
+
+use super::Trunks;
+use super::frame::MOST_BYTES;
+use super::table::TrunkId;
+use crate::socket::{self, Quiet};
+use crate::threads::event_loop::{Client, Place, Turn};
+
+/// The size of the buffer for reading. It holds several frames of any length.
+const READ_BUFFER: usize = 4 * MOST_BYTES;
+/// The number of reads before the other clients of the event loop get their turn.
+const READS: usize = 16;
+/// A longer buffer is released after its write.
+const KEPT_BUFFER: usize = 1024 * 1024;
+
+/// Moves frames between a socket and the table.
+pub(super) struct Carrier {
+    trunks: Arc<Trunks>,
+    id: TrunkId,
+    socket: TcpStream,
+    remote: SocketAddrV4,
+    readable: bool,
+    writable: bool,
+    /// The first `filled` bytes are the beginning of the next frames.
+    input: Vec<u8>,
+    filled: usize,
+    /// The first `written` bytes are sent.
+    output: Vec<u8>,
+    written: usize,
+}
+
+impl Carrier {
+    /// `received` was read from the socket before.
+    pub(super) fn new(
+        trunks: Arc<Trunks>,
+        id: TrunkId,
+        socket: TcpStream,
+        remote: SocketAddrV4,
+        received: &[u8],
+    ) -> Carrier {
+        let mut input = received.to_vec();
+        input.resize(received.len() + READ_BUFFER, 0);
+        let (filled, output) = (received.len(), Vec::new());
+        // The event loop drops an event that comes before it knows this client, so the first turn tries both.
+        let (readable, writable) = (true, true);
+        Carrier { trunks, id, socket, remote, readable, writable, input, filled, output, written: 0 }
+    }
+
+    /// Runs at `place` until the trunk has no lanes, or fails.
+    pub(super) fn start(mut self, place: Place) {
+        socket::give_up_unacknowledged(&self.socket, Duration::ZERO);
+        let (registry, token) = (place.registry(), Token(place.first_token()));
+        if let Err(error) =
+            registry.register(&mut self.socket, token, Interest::READABLE | Interest::WRITABLE)
+        {
+            self.fail(&error);
+        }
+        place.start(Box::new(self));
+    }
+
+    fn fail(&self, error: &dyn std::fmt::Display) {
+        let lanes = self.trunks.table.lock().remove_trunk(self.id);
+        if lanes > 0 {
+            tracing::info!(remote = %self.remote, lanes, %error, "a trunk has ended: its packets take their own connections");
+        }
+    }
+
+    fn read(&mut self) -> io::Result<()> {
+        for _ in 0..READS {
+            if !self.readable {
+                break;
+            }
+            match self.socket.read(&mut self.input[self.filled..]) {
+                Ok(0) => return Err(io::Error::other("the peer closed the connection")),
+                Ok(count) => self.filled += count,
+                Err(error) if must_wait(&error) => self.readable = false,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+            let used = self.trunks.table.lock().receive(self.id, &self.input[..self.filled])?;
+            self.input.copy_within(used..self.filled, 0);
+            self.filled -= used;
+        }
+        Ok(())
+    }
+
+    /// Completes the last write, and begins the next one.
+    fn write(&mut self) -> io::Result<()> {
+        if self.complete_write()? {
+            self.trunks.table.lock().take_output(self.id, &mut self.output);
+            self.complete_write()?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the socket has taken all of `output`.
+    fn complete_write(&mut self) -> io::Result<bool> {
+        while self.written < self.output.len() {
+            if !self.writable {
+                return Ok(false);
+            }
+            match Quiet(&mut self.socket).write(&self.output[self.written..]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) => self.written += count,
+                Err(error) if must_wait(&error) => self.writable = false,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.written = 0;
+        self.output.clear();
+        self.output.shrink_to(KEPT_BUFFER);
+        Ok(true)
+    }
+}
+
+/// Whether an event has to come first. While a socket connects, some systems say that it is not connected.
+fn must_wait(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::NotConnected)
+}
+
+impl Client for Carrier {
+    fn ready(&mut self, event: &Event) {
+        self.readable |= event.is_readable() || event.is_read_closed() || event.is_error();
+        self.writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+    }
+
+    fn turn(&mut self) -> Turn {
+        if let Err(error) = self.write().and_then(|()| self.read()) {
+            self.fail(&error);
+            return Turn::End;
+        }
+        if self.trunks.table.lock().remove_if_unused(self.id) {
+            return Turn::End;
+        }
+        Turn::Within(self.readable.then_some(Duration::ZERO))
+    }
+
+    fn panicked(&mut self, text: String) {
+        self.fail(&text);
+    }
+}

@@ -1,0 +1,120 @@
+//! The bytes on a trunk: a hello from the end that has connected, then frames in both directions [V7-28].
+
+use std::io;
+
+use bytes::{Buf, BufMut};
+
+use crate::wire::LaneAddress;
+
+/// Begins the hello, and the address of a lane. As the length of a packet it is above every limit.
+const MAGIC: &[u8; 8] = b"RSLTRUNK";
+/// The size of a frame without its bytes.
+const HEADER: usize = 20;
+/// The most bytes in a frame.
+pub(super) const MOST_BYTES: usize = 64 * 1024;
+/// The length field of the frame that closes a lane.
+const CLOSES: u32 = u32::MAX;
+
+/// The first bytes on a trunk. They name a lane of the receiver.
+pub(super) fn hello(lane: u64) -> Vec<u8> {
+    [*MAGIC, lane.to_le_bytes()].concat()
+}
+
+/// The lane that a hello names, and the bytes after it.
+pub(super) fn read_hello(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (lane, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*lane), rest))
+}
+
+/// Whether the first bytes of a connection are those of a trunk.
+pub(crate) fn is_hello(bytes: &[u8]) -> bool {
+    read_hello(bytes).is_some()
+}
+
+/// The address of an end of a lane.
+pub(super) fn address(process: u64, lane: u64) -> LaneAddress {
+    let mut address = [0; 32];
+    address[..24].copy_from_slice([*MAGIC, process.to_le_bytes(), lane.to_le_bytes()].as_flattened());
+    LaneAddress(address)
+}
+
+/// The process and the lane in an address, unless it is one of another kind.
+pub(super) fn read_address(address: &LaneAddress) -> Option<(u64, u64)> {
+    let mut numbers = address.0.strip_prefix(MAGIC)?;
+    Some((numbers.get_u64_le(), numbers.get_u64_le()))
+}
+
+/// A piece of one lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Frame<'a> {
+    /// The end of the lane at the receiver.
+    pub(super) lane: u64,
+    /// The number of bytes that the sender has read from this lane so far.
+    pub(super) read: u64,
+    /// The next bytes of the lane, perhaps none. `None` closes it.
+    pub(super) bytes: Option<&'a [u8]>,
+}
+
+impl<'a> Frame<'a> {
+    /// Appends the header of a frame. Its `length` bytes must follow.
+    pub(super) fn put_header(out: &mut Vec<u8>, lane: u64, read: u64, length: Option<usize>) {
+        assert!(length.is_none_or(|length| length <= MOST_BYTES), "the receiver refuses longer frames");
+        out.put_u64_le(lane);
+        out.put_u64_le(read);
+        out.put_u32_le(length.and_then(|length| u32::try_from(length).ok()).unwrap_or(CLOSES));
+    }
+
+    /// Takes the first frame off `input`, if it is complete.
+    ///
+    /// # Errors
+    /// When it is too long.
+    pub(super) fn take(input: &mut &'a [u8]) -> io::Result<Option<Frame<'a>>> {
+        let Some((mut header, rest)) = input.split_at_checked(HEADER) else { return Ok(None) };
+        let (lane, read, length) = (header.get_u64_le(), header.get_u64_le(), header.get_u32_le());
+        let length = (length != CLOSES).then_some(length as usize);
+        if length.is_some_and(|length| length > MOST_BYTES) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too long"));
+        }
+        let Some((bytes, rest)) = rest.split_at_checked(length.unwrap_or(0)) else { return Ok(None) };
+        *input = rest;
+        Ok(Some(Frame { lane, read, bytes: length.map(|_| bytes) }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Releases of different age share trunks, so the bytes must stay [V7-28].
+    #[test]
+    fn the_format_is_fixed() {
+        assert_eq!(hello(0x0102), b"RSLTRUNK\x02\x01\0\0\0\0\0\0");
+        assert_eq!(&address(3, 4).0, b"RSLTRUNK\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0");
+        assert_eq!(read_address(&address(3, 4)), Some((3, 4)));
+        assert_eq!(read_address(&LaneAddress([7; 32])), None);
+        let mut out = Vec::new();
+        Frame::put_header(&mut out, 5, 6, Some(2));
+        out.extend(b"ab");
+        Frame::put_header(&mut out, 5, 7, None);
+        let expected = ["0500000000000000", "0600000000000000", "02000000", "6162"].concat()
+            + &["0500000000000000", "0700000000000000", "ffffffff"].concat();
+        assert_eq!(hex::encode(&out), expected);
+        let mut input = &out[..];
+        assert_eq!(Frame::take(&mut input).unwrap(), Some(Frame { lane: 5, read: 6, bytes: Some(b"ab") }));
+        assert_eq!(Frame::take(&mut input).unwrap(), Some(Frame { lane: 5, read: 7, bytes: None }));
+        assert!(input.is_empty());
+        for length in 0..HEADER + 2 {
+            let mut input = &out[..length];
+            assert_eq!((Frame::take(&mut input).unwrap(), input.len()), (None, length));
+        }
+    }
+
+    /// Nothing is kept for a frame that is too long.
+    #[test]
+    fn long_frames_are_refused_by_their_header() {
+        for (length, is_refused) in [(0x1_0000_u32, false), (0x1_0001, true), (CLOSES - 1, true)] {
+            let header = [&[0; 16][..], &length.to_le_bytes()].concat();
+            assert_eq!(Frame::take(&mut &header[..]).is_err(), is_refused, "{length}");
+        }
+    }
+}

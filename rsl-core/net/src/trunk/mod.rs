@@ -1,0 +1,124 @@
+//! Trunks: one TCP connection carries the packets of many replicas between two processes.
+//!
+//! With a hundred sets, the system calls for their packets take a third of the processor time. On a trunk, all packets of a round of
+//! the event loop share one. Each pair of replicas keeps its own connection, and has a [lane](super::lane) on the trunk.
+//!
+//! | file | job |
+//! |---|---|
+//! | `frame.rs` | the bytes on a trunk |
+//! | `table.rs` | all lanes and trunks of a process: buffers and flow control |
+//! | `lane.rs` | one end of a lane, as its connection uses it |
+//! | `carrier.rs` | the socket of a trunk |
+
+mod carrier;
+mod frame;
+mod lane;
+mod table;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use mio::net::TcpStream;
+use parking_lot::Mutex;
+
+use self::carrier::Carrier;
+pub(super) use self::frame::is_hello;
+use self::lane::TrunkLane;
+pub(super) use self::table::NoLane;
+use self::table::Table;
+use super::lane::Lane;
+use crate::threads::event_loop::Place;
+
+/// A process with fewer replicas offers no lanes: their packets seldom meet, and would only take a detour.
+pub const FEWEST_REPLICAS: usize = 8;
+
+/// The trunks of a runtime. Two runtimes count as two processes.
+pub struct Trunks {
+    /// Tells this process from others.
+    id: u64,
+    table: Mutex<Table>,
+    replicas: AtomicUsize,
+}
+
+impl std::fmt::Debug for Trunks {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Trunks").field("replicas", &self.replicas).finish_non_exhaustive()
+    }
+}
+
+impl Trunks {
+    /// No trunk yet. Fails if the system has no random numbers.
+    pub fn new() -> io::Result<Arc<Trunks>> {
+        Ok(Arc::new(Trunks { id: random()?, table: Mutex::default(), replicas: AtomicUsize::new(0) }))
+    }
+
+    /// Trunks that count as another process, which has enough replicas to use them.
+    pub fn of_busy_process() -> io::Result<Arc<Trunks>> {
+        Trunks::new().inspect(|trunks| trunks.replicas.store(FEWEST_REPLICAS, Ordering::Relaxed))
+    }
+
+    /// The number of trunks, and of lanes on them.
+    pub fn counts(&self) -> (usize, usize) {
+        self.table.lock().counts()
+    }
+
+    /// Breaks all trunks, with what is on its way.
+    pub fn cut(&self) {
+        self.table.lock().cut();
+    }
+}
+
+fn random() -> io::Result<u64> {
+    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
+}
+
+/// How one replica uses the trunks of its process.
+#[derive(Debug)]
+pub(super) struct Access {
+    trunks: Arc<Trunks>,
+    /// The replica on its event loop.
+    place: Place,
+}
+
+impl Access {
+    pub(super) fn new(trunks: Arc<Trunks>, place: Place) -> Access {
+        trunks.replicas.fetch_add(1, Ordering::Relaxed);
+        Access { trunks, place }
+    }
+
+    /// Whether this process has enough replicas to gain from trunks.
+    pub(super) fn is_worthwhile(&self) -> bool {
+        self.trunks.replicas.load(Ordering::Relaxed) >= FEWEST_REPLICAS
+    }
+
+    /// Creates one end of a lane. The end that offers it names the addresses of its connection, because a trunk takes the same path.
+    pub(super) fn open(&self, path: Option<(Ipv4Addr, SocketAddrV4)>) -> io::Result<Box<dyn Lane>> {
+        Ok(Box::new(TrunkLane::new(Arc::clone(&self.trunks), self.place.clone(), random()?, path)))
+    }
+
+    /// Takes over an unregistered connection to the replica, whose first bytes are `received`.
+    ///
+    /// # Errors
+    /// Unless it names a lane that waits for a trunk. Only the member that has offered the lane knows its number.
+    pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
+        let (lane, rest) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
+        let mut table = self.trunks.table.lock();
+        if !table.is_waiting(lane) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it names no lane that was offered"));
+        }
+        let place = self.place.beside();
+        let trunk = table.add_trunk(place.clone(), None, Vec::new());
+        table.bind(lane, trunk);
+        drop(table);
+        Carrier::new(Arc::clone(&self.trunks), trunk, socket, remote, rest).start(place);
+        Ok(())
+    }
+}
+
+impl Drop for Access {
+    fn drop(&mut self) {
+        self.trunks.replicas.fetch_sub(1, Ordering::Relaxed);
+    }
+}

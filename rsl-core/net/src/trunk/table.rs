@@ -1,0 +1,301 @@
+//! All lanes and trunks of a process: their buffers and the flow control. It touches no socket.
+//!
+//! A trunk is always read, whatever its lanes do, so that a replica that is paused holds up no other. Each lane has a window
+//! instead.
+
+use std::collections::{HashMap, VecDeque};
+use std::io::{self, IoSlice, Read as _};
+use std::net::Ipv4Addr;
+
+use mio::Token;
+
+use super::frame::{Frame, MOST_BYTES};
+use crate::threads::event_loop::Place;
+
+/// The most bytes of a lane that the other end has not read. It is about what the buffers of a socket grow to [V7-28].
+pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
+/// A lane adds at most so many bytes to one write of its trunk, because the packets of all others follow them.
+pub(super) const SHARE: usize = 256 * 1024;
+/// A longer buffer of a lane is released when it is empty.
+const KEPT_BUFFER: usize = 16 * 1024;
+
+/// Why a lane on a trunk cannot be used. This is no news for the operator: the trunk reports its own end, once.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoLane {
+    #[error("the lane or its trunk has ended")]
+    Ended,
+    #[error("both replicas are in one process")]
+    SameProcess,
+}
+
+impl NoLane {
+    /// The cause of an error, if it is one of these.
+    pub(crate) fn of(error: &io::Error) -> Option<&NoLane> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+impl From<NoLane> for io::Error {
+    fn from(reason: NoLane) -> io::Error {
+        io::Error::other(reason)
+    }
+}
+
+/// Where a trunk leads. Lanes share it only if their connections have the same addresses, so that no set depends on a network
+/// that it does not use otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    process: u64,
+    addresses: [Ipv4Addr; 2],
+}
+
+impl Route {
+    pub(super) fn new(process: u64, local: Ipv4Addr, remote: Ipv4Addr) -> Route {
+        // All loopback addresses are one network.
+        let addresses = [local, remote].map(|ip| if ip.is_loopback() { Ipv4Addr::LOCALHOST } else { ip });
+        Route { process, addresses }
+    }
+}
+
+/// The number of a trunk. None is used twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct TrunkId(u64);
+
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    ends: HashMap<u64, End>,
+    trunks: HashMap<TrunkId, Trunk>,
+    next_trunk: u64,
+}
+
+#[derive(Debug)]
+struct Trunk {
+    /// Its carrier.
+    place: Place,
+    /// `None` if the other process has connected.
+    route: Option<Route>,
+    /// The frames for its next write.
+    out: Vec<u8>,
+    /// How often the carrier has taken `out`.
+    round: u64,
+    /// The lanes that have used their share of `out`.
+    blocked: Vec<u64>,
+    lanes: usize,
+}
+
+/// One end of a lane.
+#[derive(Debug, Default)]
+struct End {
+    /// Who is told when reading or writing is worth another try.
+    owner: Option<(Place, Token)>,
+    /// The other end.
+    peer: u64,
+    /// The other end has offered the lane, and its first frame names the trunk.
+    is_waiting: bool,
+    trunk: Option<TrunkId>,
+    has_ended: bool,
+    inbox: VecDeque<u8>,
+    /// The bytes that were read here, and how many of them the other end knows of.
+    read: u64,
+    reported: u64,
+    /// The bytes that were written here, and how many of them the other end has read.
+    written: u64,
+    confirmed: u64,
+    /// A round of the trunk, and the bytes that this lane has added in it.
+    share: (u64, usize),
+}
+
+impl End {
+    fn notify(&self) {
+        if let Some((place, token)) = &self.owner {
+            place.notify(*token);
+        }
+    }
+
+    fn end(&mut self) {
+        self.has_ended = true;
+        self.notify();
+    }
+
+    /// Begins a frame for the other end.
+    fn send(&mut self, trunk: &mut Trunk, length: Option<usize>) {
+        if trunk.out.is_empty() {
+            trunk.place.wake();
+        }
+        self.reported = self.read;
+        Frame::put_header(&mut trunk.out, self.peer, self.read, length);
+    }
+
+    fn receive(&mut self, frame: &Frame<'_>) {
+        let was_full = self.written - self.confirmed == WINDOW;
+        let is_possible = (self.confirmed..=self.written).contains(&frame.read);
+        if is_possible {
+            self.confirmed = frame.read;
+        }
+        let fits = |bytes: &&[u8]| is_possible && (self.inbox.len() + bytes.len()) as u64 <= WINDOW;
+        let Some(bytes) = frame.bytes.filter(fits) else { return self.end() };
+        if was_full || self.inbox.is_empty() && !bytes.is_empty() {
+            self.notify();
+        }
+        self.inbox.extend(bytes);
+    }
+}
+
+impl Table {
+    /// Creates an end that is not connected.
+    pub(super) fn add_end(&mut self, lane: u64) {
+        self.ends.insert(lane, End::default());
+    }
+
+    pub(super) fn set_owner(&mut self, lane: u64, owner: Option<(Place, Token)>) {
+        self.ends.entry(lane).and_modify(|end| end.owner = owner);
+    }
+
+    /// Names the other end. Without a trunk, the lane waits until the other end uses one.
+    pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
+        self.ends.entry(lane).and_modify(|end| (end.peer, end.is_waiting) = (peer, true));
+        trunk.into_iter().for_each(|trunk| self.bind(lane, trunk));
+    }
+
+    pub(super) fn is_waiting(&self, lane: u64) -> bool {
+        self.ends.get(&lane).is_some_and(|end| end.is_waiting)
+    }
+
+    /// Puts a lane on a trunk, if it waits for one.
+    pub(super) fn bind(&mut self, lane: u64, id: TrunkId) {
+        if let Some(end) = self.ends.get_mut(&lane).filter(|end| end.is_waiting)
+            && let Some(trunk) = self.trunks.get_mut(&id)
+        {
+            (end.is_waiting, end.trunk) = (false, Some(id));
+            trunk.lanes += 1;
+        }
+    }
+
+    /// Removes an end, and tells the other one.
+    pub(super) fn remove_end(&mut self, lane: u64) {
+        if let Some(mut end) = self.ends.remove(&lane)
+            && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
+        {
+            trunk.lanes -= 1;
+            end.send(trunk, None);
+            trunk.place.wake();
+        }
+    }
+
+    /// See [`Lane::write`](super::Lane::write).
+    pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
+        let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
+        let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
+        let used = if end.share.0 == trunk.round { end.share.1 } else { 0 };
+        let window = usize::try_from(WINDOW - (end.written - end.confirmed)).unwrap_or(usize::MAX);
+        let room = window.min(SHARE - used).min(MOST_BYTES);
+        if room == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let length = buffers.iter().map(|buffer| buffer.len()).sum::<usize>().min(room);
+        end.send(trunk, Some(length));
+        let mut left = length;
+        for buffer in buffers {
+            let part = &buffer[..left.min(buffer.len())];
+            trunk.out.extend_from_slice(part);
+            left -= part.len();
+        }
+        end.written += length as u64;
+        end.share = (trunk.round, used + length);
+        if used + length == SHARE {
+            trunk.blocked.push(lane);
+        }
+        Ok(length)
+    }
+
+    /// See [`Lane::read`](super::Lane::read).
+    pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let end = self.ends.get_mut(&lane).ok_or(NoLane::Ended)?;
+        if end.inbox.is_empty() {
+            end.inbox.shrink_to(KEPT_BUFFER);
+            let error = if end.has_ended { NoLane::Ended.into() } else { io::ErrorKind::WouldBlock.into() };
+            return Err(error);
+        }
+        let count = end.inbox.read(buffer)?;
+        end.read += count as u64;
+        // Usually the next answer reports it.
+        if end.read - end.reported >= WINDOW / 4
+            && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
+        {
+            end.send(trunk, Some(0));
+        }
+        Ok(count)
+    }
+
+    /// See [`Lane::confirmed`](super::Lane::confirmed).
+    pub(super) fn confirmed(&self, lane: u64) -> u64 {
+        self.ends.get(&lane).map_or(0, |end| end.confirmed)
+    }
+
+    /// Creates a trunk whose carrier is at `place`, and sends `first`.
+    pub(super) fn add_trunk(&mut self, place: Place, route: Option<Route>, first: Vec<u8>) -> TrunkId {
+        self.next_trunk += 1;
+        let trunk = Trunk { place, route, out: first, round: 0, blocked: Vec::new(), lanes: 0 };
+        self.trunks.insert(TrunkId(self.next_trunk), trunk);
+        TrunkId(self.next_trunk)
+    }
+
+    pub(super) fn find_trunk(&self, route: Route) -> Option<TrunkId> {
+        self.trunks.iter().find(|(_, trunk)| trunk.route == Some(route)).map(|(id, _)| *id)
+    }
+
+    /// Hands the frames for the next write to the carrier, in exchange for its empty buffer.
+    pub(super) fn take_output(&mut self, id: TrunkId, buffer: &mut Vec<u8>) {
+        assert!(buffer.is_empty(), "the last write is complete");
+        let Some(trunk) = self.trunks.get_mut(&id) else { return };
+        std::mem::swap(&mut trunk.out, buffer);
+        trunk.round += 1;
+        trunk.blocked.drain(..).filter_map(|lane| self.ends.get(&lane)).for_each(End::notify);
+    }
+
+    /// Passes the complete frames of `input` to their lanes, and returns their size.
+    ///
+    /// # Errors
+    /// When the bytes are no frames.
+    pub(super) fn receive(&mut self, id: TrunkId, input: &[u8]) -> io::Result<usize> {
+        let mut rest = input;
+        while let Some(frame) = Frame::take(&mut rest)? {
+            self.bind(frame.lane, id);
+            // Frames for a lane that has ended may still be on their way.
+            let end = self.ends.get_mut(&frame.lane).filter(|end| end.trunk == Some(id) && !end.has_ended);
+            end.into_iter().for_each(|end| end.receive(&frame));
+        }
+        Ok(input.len() - rest.len())
+    }
+
+    /// Removes a trunk if it has no lanes. Returns whether it is gone.
+    pub(super) fn remove_if_unused(&mut self, id: TrunkId) -> bool {
+        let is_unused = self.trunks.get(&id).is_none_or(|trunk| trunk.lanes == 0);
+        if is_unused {
+            self.trunks.remove(&id);
+        }
+        is_unused
+    }
+
+    /// Removes a trunk and ends its lanes. Returns how many there were.
+    pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
+        self.ends.values_mut().filter(|end| end.trunk == Some(id)).for_each(End::end);
+        self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)
+    }
+
+    pub(super) fn cut(&mut self) {
+        for (id, place) in
+            self.trunks.iter().map(|(id, trunk)| (*id, trunk.place.clone())).collect::<Vec<_>>()
+        {
+            self.remove_trunk(id);
+            place.wake();
+        }
+    }
+
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.trunks.len(), self.trunks.values().map(|trunk| trunk.lanes).sum())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,209 @@
+//! How far the engine acts on what one member alone reports [HARD-391].
+//!
+//! A member may report something wrong: that the set has another configuration, that this replica is behind,
+//! that it has a checkpoint. Proof is only what a majority accepts, or a log or checkpoint that can be fetched.
+//! So the engine acts on a report, and ignores further reports of that kind from that member for a while,
+//! unless the first one proves right. The pause doubles each time.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use super::core::{Engine, Role};
+use super::report::Report;
+use crate::types::{Decree, Instant, MemberId, Position};
+
+/// The shortest pause after a report.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause, as a multiple of the first one.
+const MAX_PAUSE_FACTOR: u32 = 64;
+/// The operator is informed after this many reports that proved wrong.
+const REPORT_AFTER: u32 = 4;
+/// The most entries in each table. Non-members can add entries too.
+const MAX_ENTRIES: usize = 256;
+/// How long a primary or candidate waits for a majority to refute an objection.
+const OBJECTION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most JoinRequests in answer to one member's messages of a later configuration. After that its reports
+/// are ignored for a while.
+const MAX_JOIN_REQUESTS: u32 = 16;
+
+/// What a member reports about itself or the set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Claim {
+    /// This is its current configuration.
+    Configuration(u32),
+    /// This configuration is defunct.
+    Defunct(u32),
+    /// It has accepted this vote or promised this ballot.
+    Position(Position),
+    /// It has a checkpoint of this decree.
+    Checkpoint(Decree),
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Claim::Configuration(number) => write!(f, "configuration {number} as the current one"),
+            Claim::Defunct(number) => write!(f, "configuration {number} as defunct"),
+            Claim::Position(position) => {
+                write!(f, "decree {} and ballot {}", position.decree, position.ballot)
+            }
+            Claim::Checkpoint(decree) => write!(f, "a checkpoint of decree {decree}"),
+        }
+    }
+}
+
+/// The kind of a report. A member can be wrong about one thing and right about others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    /// The set has a later configuration.
+    Configuration,
+    /// This replica's configuration is defunct.
+    Defunct,
+    /// The member has accepted a vote that this replica does not have.
+    Position,
+    /// The member has a checkpoint.
+    Checkpoint,
+    /// A refusal that made this replica give up leadership or a candidacy.
+    Refusal,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Backoff {
+    /// How many reports in a row have led to a pause.
+    times: u32,
+    /// The length of the last pause.
+    pause: Duration,
+    /// The end of the last pause.
+    until: Instant,
+}
+
+/// Reports that proved wrong, and reports that are not proved yet.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    /// The reports that are ignored at present.
+    ignored: BTreeMap<(MemberId, Subject), Backoff>,
+    /// The members that report that this primary or candidate is out of date, since when, and their report.
+    objections: BTreeMap<MemberId, (Instant, Claim)>,
+    /// The number of JoinRequests sent to each member in this configuration.
+    join_requests: BTreeMap<MemberId, u32>,
+}
+
+impl Claims {
+    /// Forgets reports about the previous configuration.
+    pub(super) fn configuration_changed(&mut self) {
+        self.ignored.retain(|(_, subject), _| !matches!(subject, Subject::Configuration | Subject::Defunct));
+        self.join_requests.clear();
+        self.objections.clear();
+    }
+
+    /// Forgets objections to the previous role.
+    pub(super) fn role_changed(&mut self) {
+        self.objections.clear();
+    }
+}
+
+impl Engine {
+    /// Whether the engine may act on a report of this member.
+    pub(super) fn may_act_on(&self, member: MemberId, subject: Subject) -> bool {
+        self.claims.ignored.get(&(member, subject)).is_none_or(|backoff| self.now >= backoff.until)
+    }
+
+    /// Whether the engine has acted on such a report of this member lately, and it proved wrong.
+    pub(super) fn claimed_wrongly(&self, member: MemberId, subject: Subject) -> bool {
+        let forgotten = self.settings.initialize_retry_interval.max(MIN_PAUSE) * MAX_PAUSE_FACTOR;
+        let known = self.claims.ignored.get(&(member, subject));
+        known.is_some_and(|backoff| self.now.since(backoff.until) < forgotten)
+    }
+
+    /// Ignores further reports of this kind from this member for a pause, which doubles each time. The engine
+    /// calls this when it acts on a report, and when a report has proved wrong.
+    pub(super) fn back_off(&mut self, member: MemberId, subject: Subject, claim: Claim) {
+        let first = self.settings.initialize_retry_interval.max(MIN_PAUSE);
+        let known = self.claims.ignored.get(&(member, subject));
+        let known = known.filter(|backoff| self.now.since(backoff.until) < first * MAX_PAUSE_FACTOR);
+        let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
+        let pause = known.map_or(first, |backoff| (backoff.pause * 2).min(first * MAX_PAUSE_FACTOR));
+        self.claims.ignored.insert((member, subject), Backoff { times, pause, until: self.now + pause });
+        if self.claims.ignored.len() > MAX_ENTRIES {
+            let oldest =
+                self.claims.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);
+            oldest.and_then(|key| self.claims.ignored.remove(&key));
+        }
+        // Refusals are normal while several candidates compete.
+        if times >= REPORT_AFTER && subject != Subject::Refusal {
+            self.report(Report::Unproved { member, claim });
+        }
+    }
+
+    /// A report proved right: ends the pause.
+    pub(super) fn end_back_off(&mut self, member: MemberId, subject: Subject) {
+        self.claims.ignored.remove(&(member, subject));
+    }
+
+    /// Whether to answer a message of a later configuration with a JoinRequest. The number of answers without a
+    /// Join is limited.
+    pub(super) fn may_request_join(&mut self, member: MemberId, configuration: u32) -> bool {
+        if self.configuration.number == 0 {
+            return true;
+        }
+        if !self.may_act_on(member, Subject::Configuration) {
+            return false;
+        }
+        if self.claims.join_requests.len() >= MAX_ENTRIES {
+            self.claims.join_requests.clear();
+        }
+        let requests = self.claims.join_requests.entry(member).or_insert(0);
+        *requests += 1;
+        if *requests > MAX_JOIN_REQUESTS {
+            *requests = 0;
+            self.back_off(member, Subject::Configuration, Claim::Configuration(configuration));
+        }
+        true
+    }
+
+    /// A member reports that this primary or candidate is out of date. If that is true, a majority no longer
+    /// answers. Only that ends the role, not the report of one member.
+    pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
+        debug_assert!(
+            matches!(self.role, Role::Primary | Role::Preparing),
+            "only a primary or candidate can be out of date"
+        );
+        if self.claims.objections.len() < MAX_ENTRIES {
+            self.claims.objections.entry(member).or_insert((self.now, claim));
+        }
+        let objecting = self.peers.keys().filter(|peer| self.claims.objections.contains_key(peer)).count();
+        if self.peers.len() + 1 - objecting < self.quorum() || self.objections_are_confirmed() {
+            self.initialize();
+        }
+    }
+
+    /// There are objections, and a majority has not answered this primary or candidate for a while.
+    pub(super) fn objections_are_confirmed(&self) -> bool {
+        let first = self.claims.objections.values().map(|(since, _)| *since).min();
+        let asked_at = match self.role {
+            Role::Primary => first.and(self.outstanding.front().map(|outstanding| outstanding.proposed_at)),
+            Role::Preparing => first,
+            Role::Inactive | Role::Secondary | Role::Initializing => None,
+        };
+        asked_at.is_some_and(|at| self.now.since(at) >= OBJECTION_TIMEOUT)
+    }
+
+    /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier objections.
+    pub(super) fn refute_objections(&mut self, at: Instant) {
+        if self.claims.objections.is_empty() {
+            return;
+        }
+        let (refuted, open) =
+            std::mem::take(&mut self.claims.objections).into_iter().partition(|(_, (since, _))| *since <= at);
+        self.claims.objections = open;
+        let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
+        for (member, (_, claim)) in refuted {
+            if !matches!(claim, Claim::Position(_)) {
+                self.report(Report::Contradicted { member, claim });
+            }
+            self.back_off(member, Subject::Refusal, claim);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! What a turn asks the driver to do.
+//!
+//! The contract for drivers (the replica and the simulator):
+//! 1. Perform the effects in order, and those of one turn before the inputs of the next.
+//! 2. Write appends in the order of their numbers. `Input::Appended` reports that they are on stable storage,
+//!    and never falls. One write and one sync may cover the appends of several turns: turns may continue before
+//!    an append is durable.
+//! 3. Send a message with `after` only when that append is durable; [`Outbox`](super::Outbox) does this for
+//!    both drivers. Send a message without `after` before the log write of the turn starts [DEC-11].
+//! 4. Stop the replica for good when an append fails: there is no input for it [PROTO-30].
+//! 5. Queue the `Apply` effects for the application in order (FIFO). Three of them take effect before the
+//!    queue: `Save` and `Release` directly after the decree that they name; `Hold` and `Status { is_primary:
+//!    true }` before the next decree starts.
+//! 6. Late answers to questions and late results of transfers do no harm: the engine drops them by their id.
+//! 7. If [`Consensus::return_mark`](super::Consensus::return_mark) has changed in a turn, record that durably
+//!    in the directory before performing the effects of the turn.
+//! 8. Write what [`Consensus::take_progress`](super::Consensus::take_progress) returns after the appends of the turn
+//!    are durable.
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use super::input::ConnectionId;
+use super::report::Report;
+use crate::format::Record;
+use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use crate::wire::{Message, PrimaryCookie, Vote};
+
+/// Number of an append, counted from 1 in each run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AppendSeq(pub u64);
+
+/// Number of a question to the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct QuestionId(pub u64);
+
+/// Number of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FetchId(pub u64);
+
+/// The application's handle on a request that it submitted here. It is neither `Clone` nor `Copy`, so that each
+/// token ends in exactly one `Apply::Execute` or `Apply::Abort` [DEC-12].
+#[derive(Debug, PartialEq, Eq)]
+pub struct RequestToken(pub u64);
+
+/// The application's handle on a configuration change that it requested here. It is moved like a
+/// [`RequestToken`].
+#[derive(Debug, PartialEq, Eq)]
+pub struct ChangeToken(pub u64);
+
+/// The application's handle on a call of Bootstrap. It ends in one `Effect::BootstrapEnded`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BootstrapToken(pub u64);
+
+/// How a Bootstrap call ends [PROTO-160].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BootstrapResult {
+    /// The new configuration has elected a primary.
+    Success,
+    /// The set is invalid in the current protocol version.
+    InvalidParameter,
+    /// The replica already belongs to a set that has had a primary.
+    AlreadyBootstrapped,
+    /// This replica is not in the set, the replica has adopted another set, or the time is over.
+    Failed,
+}
+
+/// One thing that the driver has to do.
+#[derive(Debug)]
+pub enum Effect {
+    /// Append a record to the log.
+    Append {
+        /// The number of the append: one more than the last.
+        seq: AppendSeq,
+        /// The record.
+        record: Record,
+        /// Start a new log file with this record; the file is named after this decree [STOR-23].
+        new_log: Option<Decree>,
+    },
+    /// Send a message.
+    Send {
+        /// The receiver.
+        to: Destination,
+        /// The message.
+        message: Message,
+        /// Hold the message back until this append is durable [PROTO-27].
+        after: Option<AppendSeq>,
+    },
+    /// Close an inbound connection [WIRE-102].
+    Disconnect(ConnectionId),
+    /// The members of this configuration, except this replica, are the peers from here on.
+    /// `Destination::AllPeers` and `Destination::Peer` refer to them. The engine gives this effect before its
+    /// first message to a peer and at every change.
+    Peers(Configuration),
+    /// Persist the first member set in a checkpoint without application state [STOR-52].
+    /// `Input::MembersPersisted` reports the result.
+    PersistMembers(SaveRequest),
+    /// A call of Bootstrap has ended.
+    BootstrapEnded {
+        /// Its token.
+        token: BootstrapToken,
+        /// The result.
+        result: BootstrapResult,
+    },
+    /// Ask the application; the answer comes as `Input::Answered`.
+    Ask {
+        /// The question's number.
+        question: QuestionId,
+        /// The question.
+        ask: Question,
+    },
+    /// Work for the thread that runs the application.
+    Apply(Apply),
+    /// Start a transfer from the learn port of another replica.
+    Fetch {
+        /// Its number.
+        fetch: FetchId,
+        /// The learn port to connect to.
+        from: SocketAddrV4,
+        /// The message to send there: FetchVotes or FetchCheckpoint.
+        request: Message,
+        /// What the transfer brings.
+        kind: FetchKind,
+    },
+    /// Stop a transfer. The engine ignores whatever still arrives from it.
+    CancelFetch(FetchId),
+    /// There is a new checkpoint. Serve log files from this one on, and delete what the retention settings
+    /// allow [STOR-55] [STOR-57].
+    CleanUp {
+        /// The name of the oldest log file that is still served.
+        serve_from: Decree,
+    },
+    /// Write the highest defunct configuration number to `defunct.txt`, but only when the append is durable
+    /// [STOR-8].
+    PersistDefunct {
+        /// The number.
+        through: u32,
+        /// The append of the vote that proves it.
+        after: Option<AppendSeq>,
+    },
+    /// A majority has accepted a decree that this replica proposed; for statistics [PROTO-184].
+    Voted {
+        /// The decree.
+        decree: Decree,
+        /// The time from the proposal to the majority.
+        took: Duration,
+    },
+    /// Inform the operator.
+    Report(Report),
+    /// The replica has ended. No effect follows.
+    Stop(StopReason),
+}
+
+/// The receiver of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// Every peer of the current configuration, on the connections that this replica opened [WIRE-7].
+    AllPeers,
+    /// One peer, on the connection that this replica opened.
+    Peer(MemberId),
+    /// The connection that a message arrived on. The answer is dropped if that connection is closed [WIRE-8].
+    Connection(ConnectionId),
+}
+
+/// A question to the application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// May this replica become primary, and with which cookie [PROTO-124]?
+    CanBecomePrimary,
+    /// May this replica answer the message positively [PROTO-85]?
+    AcceptMessage {
+        /// The sender.
+        from: MemberId,
+        /// The cookie of its vote or Prepare.
+        cookie: PrimaryCookie,
+    },
+}
+
+/// Work for the thread that runs the application, in order.
+#[derive(Debug)]
+pub enum Apply {
+    /// Execute the next decree, which is chosen (committed).
+    Execute {
+        /// The chosen vote.
+        vote: Vote,
+        /// One token per request if the application submitted the requests to this replica, else empty.
+        tokens: Vec<RequestToken>,
+        /// The token of the configuration change, if the application requested it here.
+        change: Option<ChangeToken>,
+    },
+    /// This replica will not complete a configuration change that the application requested here [PROTO-145].
+    AbortChange {
+        /// Its token.
+        token: ChangeToken,
+        /// The reason.
+        reason: AbortReason,
+    },
+    /// This replica will not complete a request that the application submitted here. Another primary may still
+    /// execute it.
+    Abort {
+        /// Its token.
+        token: RequestToken,
+        /// The reason.
+        reason: AbortReason,
+    },
+    /// `true`: start no further decree until `Hold(false)` or `Status { is_primary: true }`. The engine gives
+    /// it when this replica has won an election while the application still has passed decrees to execute
+    /// [PROTO-129].
+    Hold(bool),
+    /// NotifyStatus: the replica has become primary, or is no longer primary [PROTO-128] [PROTO-131]. The
+    /// driver accepts or refuses new requests from this moment; the callback follows in the order of the queue.
+    Status {
+        /// The new role.
+        is_primary: bool,
+    },
+    /// NotifyPrimaryRecovered. Skip it if the replica is no longer primary at that moment [PROTO-130].
+    PrimaryRecovered,
+    /// The first member set is persisted. Call StateSaved for checkpoint 0, then NotifyConfigurationChanged
+    /// without a cookie [PROTO-162] [HARD-350].
+    MembersPersisted,
+    /// Save a checkpoint directly after executing decree `at`, before the next decree [XFER-33].
+    Save(SaveRequest),
+    /// Continue after a decree that requested a checkpoint: none is saved now.
+    Release {
+        /// The decree that `Input::Executed` reported with `save_state`.
+        decree: Decree,
+    },
+    /// StateCopied: the checkpoint that a primary copied in the background has arrived [XFER-25].
+    StateCopied {
+        /// The decree of the checkpoint.
+        decree: Decree,
+    },
+}
+
+/// The contents of a checkpoint's header.
+#[derive(Clone, Debug)]
+pub struct SaveRequest {
+    /// The checkpoint holds the state after this decree.
+    pub at: Decree,
+    /// The vote of the next decree, which is durable here [XFER-34]. `None`: take the first vote in the
+    /// execution queue, which is durable as well.
+    pub next_vote: Option<Vote>,
+    /// The highest promised ballot at this moment [STOR-40].
+    pub promised: Ballot,
+    /// The version of the header. The engine has raised it already where HARD-42 requires that.
+    pub version: ProtocolVersion,
+    /// The configuration of the saved state.
+    pub configuration: Configuration,
+}
+
+/// Why a request was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AbortReason {
+    /// The replica is no longer primary.
+    NotPrimary,
+    /// The replica is shutting down.
+    ShuttingDown,
+}
+
+/// What a transfer brings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FetchKind {
+    /// Log records, delivered as `Input::Fetched`.
+    Votes,
+    /// A checkpoint file, which appears under its final name when it is complete.
+    Checkpoint {
+        /// Its decree.
+        decree: Decree,
+        /// The file size that the source has announced; 0 if unknown [HARD-47].
+        size: u64,
+        /// The header of the copy gets at least this promised ballot [STOR-53].
+        promised: Ballot,
+    },
+}
+
+/// Why a replica ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// The replica was too far behind and has copied a checkpoint. A restart loads it [XFER-24].
+    CheckpointCopied,
+    /// The replica has given up leadership at the request of the application, and that vote is chosen
+    /// [PROTO-113].
+    Relinquished,
+    /// The application has unloaded the replica.
+    Unloaded,
+    /// The in-place restart failed [PROTO-169].
+    ReloadFailed(String),
+    /// A log write or sync failed, so this replica can make no further promise [PROTO-30].
+    LogFailed(String),
+    /// The poll call of the operating system failed permanently.
+    NetworkFailed(String),
+    /// A thread of the replica panicked, in a callback of the application or by a failed assertion.
+    Panicked(String),
+}

@@ -1,0 +1,335 @@
+//! Elections: the status round, the candidacy, and the changes of role.
+
+use std::time::Duration;
+
+use super::core::{Engine, Role};
+use super::effect::{Apply, Destination, Question, QuestionId};
+use super::membership::checksum_of;
+use super::proposer::{Candidate, Proposal};
+use super::receive::MAX_BALLOT_ID;
+use super::report::Report;
+use super::timers::{RESEND_INTERVAL, is_due};
+use crate::types::{Ballot, Instant};
+use crate::wire::{EncodeError, Header, Message, Prepare, PrepareAccepted, PrimaryCookie, Vote, VoteContent};
+
+/// A candidate gives up after this many election delays [PROTO-95].
+const CANDIDACY_DELAYS: u32 = 30;
+/// The pause before AttemptPromotion is tried again [HARD-332].
+const PROMOTION_RETRY: Duration = Duration::from_millis(100);
+/// The longest random pause, in microseconds, before a candidate that cannot win tries another ballot
+/// [HARD-325].
+const MAX_RETRY_PAUSE: u64 = 1_000_000;
+
+/// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
+/// and the legacy library then forgets the call [PROTO-122]. Here the call is valid for one election delay, or
+/// until a Prepare is sent [HARD-332].
+#[derive(Debug)]
+pub(super) struct Promotion {
+    /// When to start another status round.
+    pub(super) again_at: Instant,
+    /// The call expires at this time.
+    until: Instant,
+}
+
+impl Engine {
+    /// Handles AttemptPromotion: calls an election at once [PROTO-122].
+    pub(super) fn attempt_promotion(&mut self) {
+        self.force_election = true;
+        if !matches!(self.role, Role::Preparing | Role::Primary) {
+            let again_at = self.now + PROMOTION_RETRY;
+            self.promotion = Some(Promotion { again_at, until: self.now + self.election_delay });
+        }
+    }
+
+    /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
+    pub(super) fn renew_promotion(&mut self) {
+        if self.role != Role::Secondary {
+            return;
+        }
+        self.promotion.take_if(|promotion| promotion.until <= self.now);
+        if let Some(promotion) = self.promotion.as_mut().filter(|promotion| promotion.again_at <= self.now) {
+            promotion.again_at = self.now + PROMOTION_RETRY;
+            self.force_election = true;
+        }
+    }
+
+    /// Lets an inactive replica start when it is a member of the configuration [PROTO-59] [PROTO-162].
+    pub(super) fn enter_configuration(&mut self) {
+        if self.role != Role::Inactive || self.stopped {
+            return;
+        }
+        self.persist_members();
+        if self.is_member() {
+            self.rebuild_peers();
+            self.initialize();
+        } else if self.invites_members() && self.peers.is_empty() {
+            // It has left the set and was restarted: the new members may know of their configuration from nobody else.
+            self.rebuild_peers();
+        }
+    }
+
+    /// INIT: starts a status round, which finds out whether this replica is behind [PROTO-60].
+    pub(super) fn initialize(&mut self) {
+        assert!(self.is_member(), "only members run status rounds [HARD-334]");
+        self.set_role(Role::Initializing);
+        self.learner.start_round();
+        if self.quorum() > 1 {
+            self.inquire(Destination::AllPeers);
+        }
+        if self.learner.is_busy() {
+            // The round starts when the running transfer has ended [XFER-21] [HARD-341].
+            return;
+        }
+        self.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
+        if self.quorum() > 1 {
+            self.query_status();
+        } else {
+            self.continue_round();
+        }
+    }
+
+    /// Acts on the answers of the status round. A sole member needs none.
+    pub(super) fn continue_round(&mut self) {
+        if self.quorum() > 1 {
+            self.decide_round();
+        } else if !self.must_relearn() {
+            self.election_at = Some(self.now);
+            self.consider_candidacy();
+        }
+    }
+
+    pub(super) fn query_status(&mut self) {
+        if self.log_hangs() {
+            // While the log hangs, the replica can use no answer. The next round asks again.
+            return;
+        }
+        let query = self.own_header(self.accepted.ballot());
+        self.send(Destination::AllPeers, Message::StatusQuery(query));
+    }
+
+    /// SEC: follows the votes of a primary [PROTO-61].
+    pub(super) fn become_secondary(&mut self) {
+        self.force_election = false;
+        self.set_role(Role::Secondary);
+    }
+
+    /// Leaves the current role and enters `role`, which may be the same one. Drops the answers, the candidacy, the
+    /// question and the timers that belong to the old role; the caller sets those of the new one.
+    pub(super) fn set_role(&mut self, role: Role) {
+        if self.role != role {
+            self.claims.role_changed();
+            self.lacks_members_since = None;
+            tracing::info!(from = ?self.role, to = ?role, accepted = %self.accepted.position(), promised = %self.promised, "role changes");
+        }
+        self.role = role;
+        self.acks.clear();
+        self.candidate = None;
+        self.election_question = None;
+        self.status_round_at = None;
+        self.resend_at = None;
+        if role != Role::Primary {
+            // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
+            self.relinquishing = false;
+        }
+    }
+
+    /// ELECT?: no member is ahead of this replica. Stands for election if an election is due and nothing
+    /// prevents it [PROTO-62].
+    pub(super) fn consider_candidacy(&mut self) {
+        let own_ballot = self.promised.member == self.settings.member;
+        if is_due(self.election_at, self.now) || own_ballot || self.force_election {
+            // A replica that takes no more requests leaves leadership to the others [HARD-322].
+            let draining = self.draining && self.quorum() > 1;
+            if !self.checkpoints.is_saving() && !draining {
+                self.checkpoints.cancel_automatic_save();
+                if self.execution_is_ready() {
+                    self.election_question = Some(self.ask(Question::CanBecomePrimary));
+                    self.status_round_at = None;
+                    return;
+                }
+            }
+            self.election_at = Some(self.now + self.settings.heartbeat_interval);
+        }
+        self.become_secondary();
+    }
+
+    /// The application has answered whether this replica may become primary [PROTO-121] [PROTO-124].
+    pub(super) fn on_may_lead(&mut self, question: QuestionId, verdict: Option<PrimaryCookie>) {
+        if self.election_question.take_if(|asked| *asked == question).is_none() {
+            return;
+        }
+        assert_eq!(self.role, Role::Initializing, "a change of role voids the question");
+        match verdict {
+            Some(cookie) => {
+                self.cookie = cookie;
+                if self.vote_cache.is_empty() || self.force_election {
+                    self.prepare();
+                } else {
+                    // Another primary has sent votes meanwhile. Handle them first.
+                    self.become_secondary();
+                }
+            }
+            None => {
+                self.promotion = None;
+                self.election_at = Some(self.now + self.settings.heartbeat_interval);
+                self.become_secondary();
+            }
+        }
+    }
+
+    /// PREP: sends a Prepare with a new ballot to the other members (phase 1a) [PROTO-63].
+    fn prepare(&mut self) {
+        let me = self.settings.member;
+        let mut ballot = Ballot::new(self.promised.id.saturating_add(1), me);
+        if ballot < self.highest_seen {
+            ballot.id = self.highest_seen.id.saturating_add(1);
+        }
+        if ballot.id > MAX_BALLOT_ID {
+            self.report(Report::BallotsExhausted);
+            self.election_at = Some(self.now + self.settings.heartbeat_interval);
+            return self.become_secondary();
+        }
+        assert!(ballot > self.promised, "a new ballot is above the promise");
+        self.set_role(Role::Preparing);
+        self.promotion = None;
+        self.resend_at = Some(self.now + RESEND_INTERVAL);
+        let header = Header { payload: self.mark_of(&self.newest()), ..self.own_header(ballot) };
+        let mut prepare = Prepare { header, cookie: self.cookie.clone() };
+        if self.quorum() > 1 {
+            // The Prepare leaves before it is durable here [PROTO-9], without a message checksum [PROTO-31].
+            self.send(Destination::AllPeers, Message::Prepare(prepare.clone()));
+        }
+        self.log_promise(prepare.clone());
+        prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
+        self.candidate = Some(Candidate {
+            prepare,
+            promised: self.log.last(),
+            freshest: self.accepted.clone(),
+            sent_at: self.now,
+            gives_up_at: self.now + self.election_delay * CANDIDACY_DELAYS,
+            retry_at: None,
+        });
+    }
+
+    /// Handles a promise (phase 1b) [PROTO-94].
+    pub(super) fn on_prepare_accepted(&mut self, promise: PrepareAccepted) {
+        let position = promise.header.position();
+        let Some(candidate) = &mut self.candidate else { return };
+        if !position.is_same(&candidate.prepare.header.position()) {
+            return;
+        }
+        let reported = promise.vote.position();
+        // The log of a candidate with a linked vote holds all that is chosen [V7-17].
+        let is_linked = candidate.freshest.is_linked();
+        if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
+            return;
+        }
+        let freshest = candidate.freshest.position();
+        if !is_linked && reported.decree == freshest.decree && reported.ballot > freshest.ballot {
+            if !reported_vote_is_sound(&promise) {
+                return self.report(Report::BadVoteChecksum(promise.header.member));
+            }
+            candidate.freshest = promise.vote;
+        }
+        self.acks.insert(promise.header.member, position.decree);
+        self.check_promises();
+    }
+
+    /// Becomes primary when a majority has promised and the replica's own promise is durable [PROTO-27].
+    pub(super) fn check_promises(&mut self) {
+        if self.role == Role::Preparing
+            && self.acks_suffice()
+            && let Some(candidate) =
+                self.candidate.take_if(|candidate| self.log.is_durable(candidate.promised))
+        {
+            self.become_primary(candidate);
+        }
+    }
+
+    /// PRIM: becomes primary, and proposes the freshest vote again under the new ballot [PROTO-64].
+    fn become_primary(&mut self, candidate: Candidate) {
+        assert_eq!(candidate.prepare.header.ballot, self.promised, "a candidate owns the promised ballot");
+        assert_eq!(
+            candidate.freshest.decree(),
+            self.accepted.decree(),
+            "nothing is accepted while preparing [PROTO-96]"
+        );
+        self.force_election = false;
+        self.set_role(Role::Primary);
+        self.outstanding.clear();
+        if !self.execution_is_idle() {
+            self.execution_held = true;
+            self.apply(Apply::Hold(true));
+        }
+        match self.reproposal(&candidate.freshest) {
+            Ok(vote) => self.propose(vote, Proposal::default()),
+            Err(error) => {
+                // The vote arrived in a message, so it should fit into one. If not, start another round instead
+                // of crashing.
+                tracing::error!(%error, "the freshest vote cannot be proposed");
+                self.initialize();
+            }
+        }
+    }
+
+    /// The value of the freshest vote under this replica's ballot [PROTO-21]. An empty vote that nobody has
+    /// proposed gets the current version [HARD-314].
+    fn reproposal(&self, freshest: &Vote) -> Result<Vote, EncodeError> {
+        let header = self.own_header(self.promised);
+        let cookie = self.cookie.clone();
+        if freshest.ballot() == Ballot::EMPTY {
+            assert!(freshest.is_empty(), "a vote with the empty ballot has no value");
+            let content = VoteContent { cookie, ..VoteContent::default() };
+            return Vote::with_link(header, &content, self.next_link());
+        }
+        freshest.repropose(Header { payload: self.passed.0, ..header }, cookie)
+    }
+
+    /// A peer has promised a ballot above this candidate's, so this ballot cannot win. Tries a higher one soon
+    /// [HARD-325].
+    pub(super) fn retry_candidacy_soon(&mut self) {
+        let pause = Duration::from_micros(self.prng.below(MAX_RETRY_PAUSE));
+        let at = self.now + pause;
+        if let Some(candidate) = &mut self.candidate {
+            candidate.retry_at.get_or_insert(at);
+        }
+    }
+
+    /// Runs the timers of a candidate [PROTO-95].
+    pub(super) fn run_candidate_timers(&mut self, resend_due: bool) {
+        let Some(candidate) = &self.candidate else { return };
+        if is_due(candidate.retry_at, self.now) {
+            self.prepare();
+        } else if resend_due && (self.now > candidate.gives_up_at || self.objections_are_confirmed()) {
+            self.initialize();
+        } else if resend_due {
+            let message = Message::Prepare(candidate.prepare.clone());
+            // A peer may have missed the Prepare. The usual rule waits until no message has gone to the peer
+            // for a while, and the Joins of every second would prevent that [PROTO-150]. So the Prepare is also
+            // resent after twice that time, whatever else was sent.
+            let unheard = candidate.sent_at + self.settings.receive_timeout;
+            self.resend(&message, self.settings.prepare_retry_interval, unheard);
+            // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
+            if self.now >= unheard + self.settings.receive_timeout {
+                let now = self.now;
+                self.candidate.iter_mut().for_each(|candidate| candidate.sent_at = now);
+            }
+            self.resend_at = Some(self.now + RESEND_INTERVAL);
+        }
+    }
+
+    /// Sets the election timer from the peers' answers, if it is not set yet [PROTO-117].
+    pub(super) fn set_election_time(&mut self) {
+        if self.election_at.is_none() {
+            let youngest = self.learner.min_received_ago().unwrap_or(i64::MAX).max(0);
+            let age = Duration::from_millis(youngest.unsigned_abs());
+            self.election_at = Some(self.now - age.min(self.now.since(Instant(0))) + self.election_delay);
+        }
+    }
+}
+
+/// The empty vote that stands for the first decree of a configuration has no checksum [WIRE-92] [HARD-31].
+fn reported_vote_is_sound(promise: &PrepareAccepted) -> bool {
+    let vote = &promise.vote;
+    (vote.ballot() == Ballot::EMPTY && vote.header().checksum == 0) || vote.checksum_is_valid()
+}

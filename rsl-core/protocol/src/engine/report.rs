@@ -1,0 +1,92 @@
+//! What the engine reports to the operator.
+
+use std::time::Duration;
+
+use super::claims::Claim;
+use crate::types::{Decree, MemberId};
+
+/// A condition that the operator should know about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Report {
+    /// A vote has had no majority for too long, and the primary steps down [DEC-2].
+    VoteOutstandingTooLong(Decree),
+    /// No majority has answered anything for this long, and the primary steps down.
+    MajorityLost(Duration),
+    /// The log of the primary has not become durable for this long, and the primary steps down.
+    LogHangs(Duration),
+    /// A vote with a wrong message checksum was dropped [HARD-303].
+    BadVoteChecksum(MemberId),
+    /// A peer has sent two different values under one decree and ballot [DEC-21].
+    ConflictingVote(MemberId),
+    /// A ballot far above every known one was refused [HARD-306].
+    AbsurdBallot(MemberId),
+    /// No higher ballot is left for a candidate to choose [HARD-306].
+    BallotsExhausted,
+    /// A message of this member was dropped: the current protocol version cannot encode a member id in the
+    /// answer [HARD-13].
+    CannotEncode(MemberId),
+    /// A ReconfigurationDecision names a vote that changes no configuration [HARD-310].
+    BadDecision(MemberId),
+    /// RelinquishPrimary was ignored: no other member can take over [HARD-564].
+    NoSuccessor,
+    /// The votes of a majority contradict what this member reports [HARD-391].
+    Contradicted {
+        /// The member.
+        member: MemberId,
+        /// What it reports.
+        claim: Claim,
+    },
+    /// The engine has acted several times on what this member reports, without success [HARD-391].
+    Unproved {
+        /// The member.
+        member: MemberId,
+        /// What it reports.
+        claim: Claim,
+    },
+}
+
+impl Report {
+    /// Its text for the operator, and the peer that caused it.
+    #[must_use]
+    pub const fn text(&self) -> (&'static str, Option<MemberId>) {
+        match self {
+            Report::VoteOutstandingTooLong(_) => {
+                ("no majority accepted a vote in time: the primary steps down", None)
+            }
+            Report::MajorityLost(_) => ("no majority of the members answers: the primary steps down", None),
+            Report::LogHangs(_) => ("the disk hangs: the primary steps down", None),
+            Report::BadVoteChecksum(from) => ("a vote with a wrong checksum was dropped", Some(*from)),
+            Report::ConflictingVote(from) => (
+                "a vote was dropped: the accepted vote of this decree and ballot has another value",
+                Some(*from),
+            ),
+            Report::AbsurdBallot(from) => (
+                "a ballot far above all known ballots was refused; if this continues, stop this member and run `rsl \
+             verify` on its directory",
+                Some(*from),
+            ),
+            Report::BallotsExhausted => {
+                ("the ballot numbers are exhausted: this replica cannot start an election", None)
+            }
+            Report::CannotEncode(from) => (
+                "a message was dropped: the answer cannot be encoded in the version of the message",
+                Some(*from),
+            ),
+            Report::BadDecision(from) => {
+                ("a ReconfigurationDecision was dropped: its vote is not a reconfiguration", Some(*from))
+            }
+            Report::Contradicted { member, .. } => (
+                "the status that this member reports contradicts a majority and is ignored; stop the member and run `rsl \
+             verify` on its directory",
+                Some(*member),
+            ),
+            Report::Unproved { member, .. } => (
+                "several transfers from this member did not deliver what its status promised, so this replica tries it \
+             less often; check its learn port, and run `rsl verify` on its directory",
+                Some(*member),
+            ),
+            Report::NoSuccessor => ("relinquishing was ignored: no other member can take over", None),
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! A directory that may have lost promises or votes: when it may vote [HARD-395].
+//!
+//! An acceptor that forgets can break consensus, and an empty directory cannot tell whether it is new or wiped. The rule:
+//! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
+//! `returning/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
+//!
+//! What it learns must not pass for its own history after a restart. So the driver marks the directory first
+//! (`promise.dat`), and the replica votes only after the mark is gone.
+
+mod rule;
+mod wait;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+pub use wait::Wait;
+
+use super::core::{Engine, Role};
+use super::effect::{AppendSeq, Destination, Effect};
+use super::input::{Direction, Origin};
+use super::recovered::Recovered;
+use super::report::Report;
+use super::window::Newest;
+use crate::format::{Progress, Promise};
+use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
+use crate::wire::{Doubt, Header, Join, Message, Numbered, Prepare, PrimaryCookie, StatusResponse};
+
+/// A wait is reported after this time, and again after each interval.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The most callers to remember.
+const MAX_CALLERS: usize = 64;
+
+/// The answer of another member to an inquiry of this run.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    newest: Newest,
+    promised: Ballot,
+    version: ProtocolVersion,
+    /// `None`: the member is sound.
+    doubt: Option<Doubt>,
+    /// When the member has last answered.
+    heard_at: Instant,
+}
+
+/// A directory that may have lost something, and what it has found out.
+#[derive(Debug)]
+pub(super) struct Loss {
+    /// Whether the directory is marked. An empty one needs no mark.
+    is_marked: bool,
+    /// What its files prove.
+    proved: Progress,
+    /// The first configuration that began after the loss, if a primary has said so.
+    known_from: Option<u32>,
+    is_vouched: bool,
+    /// The highest configuration that this directory has heard of. The mark keeps it.
+    heard_of: u32,
+    /// The configuration that the answers are about.
+    configuration: u32,
+    /// How long this replica has listened in it, and when it last did.
+    listened: Duration,
+    listened_at: Option<Instant>,
+    answers: BTreeMap<MemberId, Answer>,
+    /// The number of the last inquiry.
+    asked: u64,
+    /// Sound members count only with an answer to this inquiry or a later one.
+    valid_from: u64,
+    /// When each replica last sent a message.
+    callers: BTreeMap<MemberId, Instant>,
+    /// The last Prepare in this configuration. Its candidate would repeat it only after seconds.
+    prepare: Option<(Origin, Prepare)>,
+    /// Nothing is missing any more. The loss ends when this append is durable.
+    ends_at: Option<AppendSeq>,
+    /// When to tell the operator what this replica waits for, and what it was told last.
+    report_at: Instant,
+    reported: Option<Wait>,
+}
+
+impl Loss {
+    /// The loss that a restart has found. Takes its mark out of `disk.relearn`.
+    pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
+        let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
+        // A new set has a checkpoint 0, which contains only the members.
+        let is_empty = disk.accepted.ballot() == Ballot::EMPTY
+            && disk.promised == Ballot::EMPTY
+            && disk.checkpoint.is_none_or(|checkpoint| checkpoint.decree == Decree::ZERO)
+            && disk.logs.iter().all(|log| log.len == 0);
+        (is_empty || mark.is_some()).then(|| Loss {
+            is_marked: mark.is_some(),
+            proved: Progress::default(),
+            known_from: mark.and_then(Promise::known_from),
+            is_vouched: false,
+            configuration: disk.voting_configuration.number,
+            listened: Duration::ZERO,
+            listened_at: None,
+            heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
+            answers: BTreeMap::new(),
+            asked: run,
+            valid_from: run,
+            callers: BTreeMap::new(),
+            prepare: None,
+            ends_at: None,
+            report_at: now + REPORT_AFTER,
+            reported: None,
+        })
+    }
+}
+
+impl Engine {
+    /// The position that the driver has to record as missing in the directory; a restart gets it as
+    /// [`Recovered::relearn`]. The driver records a change before it performs the effects of the turn. `None`:
+    /// nothing is missing.
+    #[must_use]
+    pub fn return_mark(&self) -> Option<Position> {
+        let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
+        Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
+    }
+
+    /// Takes what the progress file proves, before the first turn.
+    pub const fn restore_progress(&mut self, progress: Progress) {
+        if let Some(loss) = &mut self.loss {
+            loss.proved = progress;
+        }
+    }
+
+    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
+    pub const fn vouch(&mut self) {
+        self.relearn = None;
+        if let Some(loss) = &mut self.loss {
+            loss.is_vouched = true;
+        }
+    }
+
+    /// Whether the directory may lack something, so that this replica does not vote. [`waits_for`](Self::waits_for) has the
+    /// reason.
+    #[must_use]
+    pub const fn must_relearn(&self) -> bool {
+        self.loss.is_some() || self.relearn.is_some()
+    }
+
+    /// Marks the directory before the first learned record or checkpoint is written to it.
+    pub(super) const fn mark_directory(&mut self) {
+        if let Some(loss) = &mut self.loss {
+            loss.is_marked = true;
+        }
+    }
+
+    /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
+    pub(super) fn inquire(&mut self, to: Destination) {
+        let Some(loss) = &mut self.loss else { return };
+        loss.asked += 1;
+        let message = Message::StatusQuery(Numbered::Inquiry(loss.asked).query(self.version));
+        self.out.push(Effect::Send { to, message, after: None });
+    }
+
+    /// What this replica says about its directory in answer to an inquiry.
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let has_history = match &self.loss {
+            Some(loss) if self.holds_all(loss) => return None,
+            Some(loss) => self.has_history(loss),
+            None => self.relearn.map(|_| true)?,
+        };
+        Some(Doubt { run: self.run, has_history })
+    }
+
+    /// Notes the answer to the inquiry with this number.
+    pub(super) fn note_inquiry_answer(&mut self, number: u64, response: &StatusResponse) {
+        let header = &response.header;
+        let (newest, doubt) = (self.newest_in(header), response.doubt());
+        let (promised, version) = (response.max_ballot, header.version);
+        let answer = Answer { newest, promised, version, doubt, heard_at: self.now };
+        let first = self.run;
+        let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
+            return;
+        };
+        let known = loss.answers.get(&header.member).copied();
+        // The first answer of a sound member is enough, so that a primary under load cannot outrun this replica.
+        if let Some(first) = loss.answers.get_mut(&header.member)
+            && first.doubt.or(doubt).is_none()
+            && !newest.is_behind(&first.newest)
+        {
+            first.heard_at = answer.heard_at;
+            return;
+        }
+        if doubt.is_none() && number < loss.valid_from {
+            return self.inquire(Destination::Peer(header.member));
+        }
+        loss.answers.insert(header.member, answer);
+        let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
+        if doubt.is_some() && run(doubt) != run(known.and_then(|known| known.doubt)) {
+            // That member may have been a primary which counted an acknowledgement that this one has forgotten. Only
+            // answers from after its loss are sure to show what it has got chosen.
+            loss.valid_from = loss.asked + 1;
+            let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
+            for (member, _) in void {
+                RareBranch::AskedAgain.reached();
+                self.inquire(Destination::Peer(member));
+            }
+        }
+    }
+
+    /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
+    pub(super) fn note_query(&mut self, from: &Origin, query: &Header) {
+        self.note_caller(from, query);
+        let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
+        if is_missing && self.role == Role::Initializing && self.peers.contains_key(&query.member) {
+            self.inquire(Destination::Peer(query.member));
+        }
+    }
+
+    /// Remembers who sends messages to a directory that might found a set.
+    pub(super) fn note_caller(&mut self, from: &Origin, header: &Header) {
+        let Some(loss) = &mut self.loss else { return };
+        if from.direction != Direction::Learn && !header.member.is_empty() {
+            loss.callers.insert(header.member, self.now);
+            loss.heard_of = loss.heard_of.max(header.configuration);
+            if loss.callers.len() > MAX_CALLERS {
+                loss.callers.pop_first();
+            }
+        }
+    }
+
+    /// An invitation that names this run says that its configuration began after the loss.
+    pub(super) fn note_invitation(&mut self, join: &Join) {
+        if let Some(loss) = self.loss.as_mut().filter(|_| join.header.checksum == self.run) {
+            loss.known_from.get_or_insert(join.header.configuration);
+            loss.is_marked = true;
+        }
+    }
+
+    /// The answers so far are about another configuration.
+    pub(super) fn forget_answers(&mut self) {
+        let number = self.configuration.number;
+        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
+            loss.answers.clear();
+            loss.prepare = None;
+            loss.configuration = number;
+            // A sole founder has listened for callers since its start.
+            if number > 1 || self.configuration.members.nodes.len() > 1 {
+                loss.listened = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Ends the loss when nothing is missing any more, and that is durable. Otherwise says why not.
+    pub(super) fn review_loss(&mut self) {
+        if !self.must_relearn() || self.stopped {
+            return;
+        }
+        self.loss.iter_mut().for_each(|loss| loss.listen(self.now));
+        let durable = self.durable_acceptor_state().newest;
+        self.relearn.take_if(|missing| durable.covers(*missing));
+        if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
+            match self.judge_loss() {
+                Ok(reason) => self.end_loss(reason),
+                Err(wait) => self.report_wait(wait),
+            }
+        }
+        let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
+        if self.must_relearn() || self.role != Role::Initializing || self.learner.is_busy() {
+            return;
+        }
+        let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.promised;
+        match ended.and_then(|loss| loss.prepare).filter(is_open) {
+            Some((from, prepare)) => {
+                self.become_secondary();
+                self.on_prepare(&from, prepare);
+            }
+            None => self.continue_round(),
+        }
+    }
+
+    /// Keeps a Prepare until the directory may vote.
+    pub(super) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
+        if let Some(loss) = &mut self.loss {
+            loss.prepare = Some((*from, prepare));
+        }
+    }
+
+    /// When [`review_loss`](Self::review_loss) may come to another result without an input.
+    pub(super) fn loss_deadline(&self) -> Option<Instant> {
+        self.loss.as_ref()?.listens_at()
+    }
+
+    fn end_loss(&mut self, reason: RareBranch) {
+        reason.reached();
+        self.promise_highest_reported();
+        tracing::info!(?reason, accepted = %self.accepted.position(), promised = %self.promised, "this directory may vote");
+        if let Some(loss) = &mut self.loss {
+            loss.ends_at = Some(self.log.last());
+        }
+    }
+
+    /// Promises the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
+    fn promise_highest_reported(&mut self) {
+        let answers = self.loss.iter().flat_map(|loss| &loss.answers);
+        // A ballot without a member comes from a change of configuration. Nobody owns it.
+        let (honest, absurd): (Vec<_>, Vec<_>) = answers
+            .map(|(member, answer)| (*member, *answer))
+            .filter(|(_, answer)| answer.promised > self.promised && !answer.promised.member.is_empty())
+            .partition(|(_, answer)| self.is_plausible(answer.promised));
+        for (member, _) in absurd {
+            self.report(Report::AbsurdBallot(member));
+        }
+        if let Some((_, highest)) = honest.into_iter().max_by_key(|(_, answer)| answer.promised) {
+            let version = highest.version.max(self.version);
+            let header = Header { version, ..self.own_header(highest.promised) };
+            self.log_promise(Prepare { header, cookie: PrimaryCookie::new() });
+        }
+    }
+
+    fn report_wait(&mut self, wait: Wait) {
+        let Some(loss) = &mut self.loss else { return };
+        if wait.ends_by_itself() {
+            return;
+        }
+        if loss.reported.as_ref().is_some_and(|last| *last != wait) {
+            loss.report_at = loss.report_at.min(self.now + REPORT_AFTER);
+        }
+        if self.now < loss.report_at {
+            return;
+        }
+        match wait {
+            Wait::Founders { .. } => tracing::warn!("this replica does not vote: {wait}"),
+            _ => tracing::error!(alert = true, "this replica does not vote: {wait}"),
+        }
+        match wait {
+            Wait::OtherSet => RareBranch::FoundingRefused.reached(),
+            Wait::SoundMembers { .. } => RareBranch::TooFewSound.reached(),
+            Wait::Change => RareBranch::AwaitedChange.reached(),
+            _ => {}
+        }
+        (loss.report_at, loss.reported) = (self.now + REPORT_INTERVAL, Some(wait));
+    }
+}

@@ -1,0 +1,134 @@
+//! The names of files in a working directory: `N.log`, `N.codex`, and how the legacy library reads other names
+//! [STOR-4] [STOR-5].
+
+use crate::types::Decree;
+
+/// Suffix of log files.
+const LOG: &str = ".log";
+/// Suffix of checkpoint files.
+const CHECKPOINT: &str = ".codex";
+/// Suffix of the marks of copied checkpoints.
+const COPY_MARK: &str = ".copied";
+
+/// The file with the highest defunct configuration number [STOR-7].
+pub const DEFUNCT_FILE: &str = "defunct.txt";
+/// The file with promises that no log or checkpoint contains [HARD-41]. Legacy replicas do not know it.
+pub const PROMISE_FILE: &str = "promise.dat";
+/// The file that names the set, member and addresses of the directory [V7-25]. Legacy replicas do not know it.
+pub const IDENTITY_FILE: &str = "identity.dat";
+/// The file that names the journal with the newest records of the directory. A clean end removes it.
+pub const JOURNAL_FILE: &str = "journal.dat";
+/// The file that exists while a legacy replica must not start. That takes it for a log, finds no number in the name, and fails
+/// before it changes anything [STOR-5].
+pub const LEGACY_GUARD_FILE: &str = "journal.log";
+/// The sub-directory for temporary files. A start empties it [STOR-3].
+pub const TEMP_DIRECTORY: &str = "Temp";
+/// The file that a replica locks while it uses the directory [DEC-26].
+pub const LOCK_FILE: &str = "rsl.lock";
+/// The file that names the process with the lock.
+pub const OWNER_FILE: &str = "rsl.owner";
+
+/// The name of the empty file which says that the state after `decree` came from another member. The linked votes that the log
+/// holds up to there may never have been chosen [V7-21].
+pub fn copy_mark(decree: Decree) -> String {
+    format!("{decree}{COPY_MARK}")
+}
+
+/// The decree in the name of a [`copy_mark`].
+pub fn parse_copy_mark(name: &str) -> Option<Decree> {
+    name.strip_suffix(COPY_MARK)?.parse().ok().map(Decree).filter(|decree| copy_mark(*decree) == name)
+}
+
+/// A log or a checkpoint, from its file name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum FileName {
+    /// The log that starts with this decree [STOR-6].
+    Log(Decree),
+    /// The checkpoint of the state after this decree [STOR-6].
+    Checkpoint(Decree),
+}
+
+impl FileName {
+    /// Reads a valid name: decimal digits without sign and leading zeroes, and a lower-case suffix [HARD-57].
+    #[must_use]
+    pub fn parse(name: &str) -> Option<FileName> {
+        let number = |suffix| {
+            let digits = name.strip_suffix(suffix)?;
+            let decree: u64 = digits.parse().ok()?;
+            (decree.to_string() == digits).then_some(Decree(decree))
+        };
+        number(LOG).map(FileName::Log).or_else(|| number(CHECKPOINT).map(FileName::Checkpoint))
+    }
+
+    /// The decree in the name.
+    #[must_use]
+    pub const fn decree(self) -> Decree {
+        match self {
+            FileName::Log(decree) | FileName::Checkpoint(decree) => decree,
+        }
+    }
+}
+
+impl std::fmt::Display for FileName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            FileName::Log(decree) => write!(f, "{decree}{LOG}"),
+            FileName::Checkpoint(decree) => write!(f, "{decree}{CHECKPOINT}"),
+        }
+    }
+}
+
+/// Whether a name resembles that of a log or checkpoint but is not valid. Such a file is ignored and reported
+/// [HARD-57].
+#[must_use]
+pub fn is_foreign(name: &str) -> bool {
+    pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
+}
+
+/// The legacy search pattern, `*.log` or `*.codex`, that a name matches on a file system that ignores case. A
+/// longer extension that starts with `log` matches by its short name.
+fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
+    let (start, extension) = name.rsplit_once('.')?;
+    let extension = extension.to_ascii_lowercase();
+    if start.is_empty() || name.starts_with('.') {
+        None
+    } else if extension == CHECKPOINT[1..] {
+        Some(FileName::Checkpoint)
+    } else if extension.starts_with(&LOG[1..]) {
+        Some(FileName::Log)
+    } else {
+        None
+    }
+}
+
+/// How a legacy replica treats a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LegacyName {
+    /// It ignores the file.
+    Ignored,
+    /// It uses the file as this one. Only the number at the start counts, whatever follows.
+    File(FileName),
+    /// It fails to start.
+    Fatal,
+}
+
+impl LegacyName {
+    /// How a legacy replica treats a file with this name [STOR-5].
+    #[must_use]
+    pub fn parse(name: &str) -> LegacyName {
+        let Some(file) = pattern(name) else { return LegacyName::Ignored };
+        let text = name.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
+        let (negative, text) = match text.as_bytes().first() {
+            Some(b'-') => (true, &text[1..]),
+            Some(b'+') => (false, &text[1..]),
+            _ => (false, text),
+        };
+        let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+        if digits == 0 {
+            return LegacyName::Fatal;
+        }
+        let number = text[..digits].parse().unwrap_or(u64::MAX);
+        let decree = Decree(if negative { number.wrapping_neg() } else { number });
+        LegacyName::File(file(decree))
+    }
+}

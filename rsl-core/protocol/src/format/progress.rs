@@ -1,0 +1,91 @@
+//! The progress file: how far the log of a directory has once reached. Legacy directories do not have it.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::types::{Decree, Position, ProtocolVersion};
+use crate::wire::checksum;
+use crate::wire::codec::{Reader, put_ballot};
+
+/// The name of the file. Legacy replicas do not know it.
+pub const PROGRESS_FILE: &str = "progress.dat";
+/// The empty file with which an operator lets a directory vote that may have lost something.
+pub const VOUCH_FILE: &str = "vouched";
+
+const MAGIC: &[u8] = b"RSLPROG1";
+
+/// What the log of a directory is known to have held. It is a lower bound, so an outdated or missing file is never wrong.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The configuration at that time.
+    pub configuration: u32,
+    /// A chosen decree that the log has held. The newest vote of a whole log is never below it.
+    pub chosen: Decree,
+    /// The name of the newest log file with a record, if that is known.
+    pub log: Option<Decree>,
+    /// The newest vote of a damaged log, if the damage was only before it. With that vote again, the log lacks none.
+    pub newest: Option<Position>,
+    /// The file was found damaged. It proves only that the directory has been in use.
+    pub is_damaged: bool,
+}
+
+impl Progress {
+    /// What a damaged file proves.
+    pub const DAMAGED: Progress =
+        Progress { configuration: 0, chosen: Decree::ZERO, log: None, newest: None, is_damaged: true };
+
+    /// The same without the vote that completes the log, for a directory that has lost something more.
+    #[must_use]
+    pub const fn without_newest(self) -> Progress {
+        Progress { newest: None, ..self }
+    }
+
+    /// The size of the file. It is less than a sector, so that it can be overwritten in place.
+    pub const SIZE: usize = 115;
+
+    /// The contents of the file: "RSLPROG1", configuration (4), chosen decree (8), flag and log name (1 + 8), flag, decree
+    /// and ballot of the newest vote (1 + 8 + 4 + 64), the flag of damage (1), and a checksum of everything before it.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let newest = self.newest.unwrap_or_default();
+        let mut out = BytesMut::with_capacity(Progress::SIZE);
+        out.put_slice(MAGIC);
+        out.put_u32_le(self.configuration);
+        out.put_u64_le(self.chosen.0);
+        out.put_u8(self.log.is_some().into());
+        out.put_u64_le(self.log.unwrap_or_default().0);
+        out.put_u8(self.newest.is_some().into());
+        out.put_u64_le(newest.decree.0);
+        put_ballot(newest.ballot, ProtocolVersion::V6, &mut out).expect("version 6 can encode every id");
+        out.put_u8(self.is_damaged.into());
+        let sum = checksum(&out);
+        out.put_u64_le(sum);
+        assert_eq!(out.len(), Progress::SIZE, "size of a progress file");
+        out.freeze()
+    }
+
+    /// Decodes the file. `None` if it is damaged, as it may be after a power failure.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Option<Progress> {
+        let (fields, sum) = bytes.get(..Progress::SIZE)?.split_last_chunk::<8>()?;
+        if !fields.starts_with(MAGIC) || checksum(fields).to_le_bytes() != *sum {
+            return None;
+        }
+        let mut reader = Reader::new(bytes);
+        reader.skip("magic", MAGIC.len() as u64).ok()?;
+        let configuration = reader.u32("configuration").ok()?;
+        let chosen = Decree(reader.u64("chosen decree").ok()?);
+        let has_log = reader.u8("flag").ok()? != 0;
+        let log = Decree(reader.u64("log").ok()?);
+        let has_newest = reader.u8("flag").ok()? != 0;
+        let decree = Decree(reader.u64("decree").ok()?);
+        let newest = Position::new(decree, reader.ballot(ProtocolVersion::V6).ok()?);
+        Some(Progress {
+            configuration,
+            chosen,
+            log: has_log.then_some(log),
+            newest: has_newest.then_some(newest),
+            is_damaged: reader.u8("flag").ok()? != 0,
+        })
+    }
+}

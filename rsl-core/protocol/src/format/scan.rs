@@ -1,0 +1,326 @@
+//! Reads a log file record by record, and tells an incomplete write at its end from damage [STOR-29] [STOR-30].
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
+use crate::wire::Header;
+
+/// Bytes that can be read at any offset, such as a file or a slice.
+pub trait ReadAt {
+    /// Number of bytes.
+    ///
+    /// # Errors
+    /// Of the device.
+    fn size(&self) -> io::Result<u64>;
+
+    /// Reads into `into` from `offset`. Returns fewer bytes than requested only at the end.
+    ///
+    /// # Errors
+    /// Those of the device.
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize>;
+}
+
+impl ReadAt for [u8] {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.len() as u64)
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        let rest = usize::try_from(offset).ok().and_then(|offset| self.get(offset..)).unwrap_or_default();
+        let count = rest.len().min(into.len());
+        into[..count].copy_from_slice(&rest[..count]);
+        Ok(count)
+    }
+}
+
+/// What follows the last valid record of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tail {
+    /// Nothing.
+    Clean,
+    /// Zeroes up to the end of the file, at least one page.
+    Zeros,
+    /// 1 to 511 bytes. A legacy replica crashes on them [HARD-33].
+    PartialPage {
+        /// The number of bytes.
+        length: u64,
+    },
+    /// The file ends inside a record, because a write was interrupted. If the log is written over zeroes, a
+    /// damaged record with a page of zeroes in it is an interrupted write too.
+    Torn(TailRecord),
+    /// The first page is zero and other bytes follow, because a write was interrupted. Only in a log that is
+    /// written over zeroes.
+    Headless,
+    /// A complete record with a wrong checksum, followed only by zeroes. Either a write was interrupted, or an
+    /// acknowledged record is damaged [HARD-34].
+    Damaged(TailRecord),
+}
+
+/// The rejected record at the end of a log, as its first page describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TailRecord {
+    /// Its header, which is not verified.
+    pub header: Header,
+    /// Its kind.
+    pub id: RecordId,
+    /// Its length field.
+    pub length: u32,
+}
+
+/// The end of a log without damage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogEnd {
+    /// The end of the last valid record. The next append starts there.
+    pub offset: u64,
+    /// What follows that record.
+    pub tail: Tail,
+    /// The size of the file.
+    pub size: u64,
+}
+
+/// Damage before the end of a log, or a read error. The scanner reads nothing after it.
+#[derive(Debug, thiserror::Error)]
+#[error("offset {offset}: {reason}")]
+pub struct LogFault {
+    /// The offset of the damaged record.
+    pub offset: u64,
+    /// The kind of damage.
+    pub reason: FaultReason,
+}
+
+/// What is wrong with a log.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FaultReason {
+    /// These bytes are not a record, and other bytes follow.
+    #[error(transparent)]
+    Record(RecordError),
+    /// The device failed.
+    #[error("reading failed: {0}")]
+    Io(#[source] io::Error),
+}
+
+/// The result of one step through a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A record.
+    Record {
+        /// The offset of the record.
+        offset: u64,
+        /// The record.
+        record: Record,
+    },
+    /// The end of the log.
+    End(LogEnd),
+}
+
+/// How many bytes are read at once.
+const WINDOW: usize = 256 * 1024;
+
+/// Reads the records of a log in order.
+#[derive(Debug)]
+pub struct LogScanner<'a, S: ?Sized> {
+    source: &'a S,
+    size: u64,
+    /// The offset of the next record.
+    at: u64,
+    /// The bytes that were read ahead.
+    window: Vec<u8>,
+    /// Their offset in the log.
+    window_at: u64,
+    /// Whether the log was written over zeroes. `None` counts as no, until the scanner reads a linked vote.
+    over_zeroes: Option<bool>,
+}
+
+impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
+    /// Starts at the beginning of a log, and notes its size.
+    ///
+    /// # Errors
+    /// If the device does not return the size.
+    pub fn new(source: &'a S) -> io::Result<LogScanner<'a, S>> {
+        let size = source.size()?;
+        Ok(LogScanner { source, size, at: 0, window: Vec::new(), window_at: 0, over_zeroes: None })
+    }
+
+    /// Starts at `offset`, which must be the start of a record, and stops at `end`.
+    #[must_use]
+    pub const fn within(source: &'a S, offset: u64, end: u64) -> LogScanner<'a, S> {
+        LogScanner {
+            source,
+            size: end,
+            at: offset,
+            window: Vec::new(),
+            window_at: 0,
+            over_zeroes: Some(false),
+        }
+    }
+
+    /// Says whether the log was written over zeroes [DEC-20]. After an interrupted write, any pages of the last record
+    /// may then be missing, even the first. Without this call, a whole log counts as such after its first linked vote.
+    #[must_use]
+    pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
+        self.over_zeroes = Some(yes);
+        self
+    }
+
+    /// The offset of the next record.
+    #[must_use]
+    pub const fn offset(&self) -> u64 {
+        self.at
+    }
+
+    /// Returns the next record or the end of the log. After the end or a fault, it returns the same result
+    /// again.
+    ///
+    /// # Errors
+    /// If the log is damaged before its last record.
+    pub fn step(&mut self) -> Result<Step, LogFault> {
+        let offset = self.at;
+        let fault = |reason| LogFault { offset, reason };
+        let remaining = self.size.saturating_sub(offset);
+        if remaining == 0 {
+            return Ok(self.end(Tail::Clean));
+        }
+        if remaining < PAGE {
+            return Ok(self.end(Tail::PartialPage { length: remaining }));
+        }
+        let page = self.bytes(offset, PAGE).map_err(|error| fault(FaultReason::Io(error)))?;
+        let (raw, id) = match record_head(&page) {
+            Ok(head) => head,
+            Err(error @ RecordError::Header(_)) => {
+                return if self.is_zero_from(offset).map_err(|error| fault(FaultReason::Io(error)))? {
+                    Ok(self.end(Tail::Zeros))
+                } else if self.over_zeroes == Some(true) && is_zero(&page) {
+                    Ok(self.end(Tail::Headless))
+                } else {
+                    Err(fault(FaultReason::Record(error)))
+                };
+            }
+            Err(error) => return Err(fault(FaultReason::Record(error))),
+        };
+        let padded = round_to_page(u64::from(raw.length));
+        let tail = TailRecord { header: raw.header, id, length: raw.length };
+        // Compared in 64 bits, before anything of that length is allocated [HARD-37].
+        if padded > remaining {
+            return Ok(self.end(Tail::Torn(tail)));
+        }
+        let bytes =
+            self.bytes(offset, u64::from(raw.length)).map_err(|error| fault(FaultReason::Io(error)))?;
+        match Record::decode_own(&bytes) {
+            Ok(record) => {
+                self.at = offset + padded;
+                if matches!(&record, Record::Vote(vote) if vote.is_linked()) {
+                    self.over_zeroes.get_or_insert(true);
+                }
+                Ok(Step::Record { offset, record })
+            }
+            Err(error @ RecordError::BadChecksum { .. }) => {
+                if self.is_zero_from(offset + padded).map_err(|error| fault(FaultReason::Io(error)))? {
+                    let torn = self.over_zeroes == Some(true) && bytes.chunks(page.len()).any(is_zero);
+                    Ok(self.end(if torn { Tail::Torn(tail) } else { Tail::Damaged(tail) }))
+                } else {
+                    Err(fault(FaultReason::Record(error)))
+                }
+            }
+            Err(error) => Err(fault(FaultReason::Record(error))),
+        }
+    }
+
+    /// Calls `each` for every complete record that starts at a page boundary from `offset` on, with its offset,
+    /// whatever is between them. A record that extends beyond the end of the file ends the search, unless its
+    /// length field is damaged.
+    ///
+    /// # Errors
+    /// Those of the device.
+    pub fn records_from(&mut self, offset: u64, mut each: impl FnMut(u64, &Record)) -> io::Result<()> {
+        let visit = |at, record: &Record| {
+            each(at, record);
+            None::<()>
+        };
+        self.find_from(offset, visit).map(drop)
+    }
+
+    /// As [`LogScanner::records_from`], until `each` returns something.
+    pub fn find_from<T>(
+        &mut self,
+        offset: u64,
+        mut each: impl FnMut(u64, &Record) -> Option<T>,
+    ) -> io::Result<Option<T>> {
+        let mut at = offset;
+        while self.size.saturating_sub(at) >= PAGE {
+            let page = self.bytes(at, PAGE)?;
+            let mut step = PAGE;
+            if let Ok((raw, _)) = record_head(&page) {
+                let padded = round_to_page(u64::from(raw.length));
+                if padded <= self.size - at
+                    && let Ok(record) = Record::decode_own(&self.bytes(at, u64::from(raw.length))?)
+                {
+                    if let Some(found) = each(at, &record) {
+                        return Ok(Some(found));
+                    }
+                    step = padded;
+                }
+            }
+            at += step;
+        }
+        Ok(None)
+    }
+
+    fn end(&self, tail: Tail) -> Step {
+        Step::End(LogEnd { offset: self.at, tail, size: self.size })
+    }
+
+    /// The `length` bytes at `offset`, which must be inside the file.
+    fn bytes(&mut self, offset: u64, length: u64) -> io::Result<Bytes> {
+        let wanted = usize::try_from(length).map_err(io::Error::other)?;
+        let start = usize::try_from(offset.wrapping_sub(self.window_at)).unwrap_or(usize::MAX);
+        if let Some(bytes) = self.window.get(start..).and_then(|rest| rest.get(..wanted)) {
+            return Ok(Bytes::copy_from_slice(bytes));
+        }
+        if wanted > WINDOW {
+            let mut bytes = vec![0; wanted];
+            read_exact_at(self.source, offset, &mut bytes)?;
+            return Ok(bytes.into());
+        }
+        let ahead = self.size.saturating_sub(offset).min(WINDOW as u64);
+        self.window.resize(usize::try_from(ahead).unwrap_or(WINDOW), 0);
+        self.window_at = offset;
+        if let Err(error) = read_exact_at(self.source, offset, &mut self.window) {
+            self.window.clear();
+            return Err(error);
+        }
+        Ok(Bytes::copy_from_slice(&self.window[..wanted]))
+    }
+
+    /// Whether only zeroes follow, or nothing.
+    fn is_zero_from(&self, mut offset: u64) -> io::Result<bool> {
+        let mut buffer = vec![0; WINDOW];
+        while offset < self.size {
+            let rest = usize::try_from(self.size - offset).unwrap_or(WINDOW).min(WINDOW);
+            read_exact_at(self.source, offset, &mut buffer[..rest])?;
+            if !is_zero(&buffer[..rest]) {
+                return Ok(false);
+            }
+            offset += rest as u64;
+        }
+        Ok(true)
+    }
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().all(|&byte| byte == 0)
+}
+
+/// Fills `into`, or fails with `UnexpectedEof`.
+///
+/// # Errors
+/// Those of the device, or if the bytes end early.
+pub fn read_exact_at<S: ReadAt + ?Sized>(source: &S, offset: u64, into: &mut [u8]) -> io::Result<()> {
+    if source.read_at(offset, into)? == into.len() {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+}

@@ -1,0 +1,121 @@
+//! The small files of a working directory: `defunct.txt`, and the promise file that legacy does not have.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
+use crate::wire::codec::{Reader, put_ballot};
+use crate::wire::{DecodeError, checksum};
+
+/// Reads `defunct.txt`: its first four bytes, or 0 if there are fewer [STOR-7].
+#[must_use]
+pub fn decode_defunct(bytes: &[u8]) -> u32 {
+    bytes.first_chunk::<4>().map_or(0, |number| u32::from_le_bytes(*number))
+}
+
+/// The four bytes of `defunct.txt` [STOR-7].
+#[must_use]
+pub const fn encode_defunct(number: u32) -> [u8; 4] {
+    number.to_le_bytes()
+}
+
+/// What a replica must remember although no log or checkpoint that a restart reads contains it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Promise {
+    /// The highest ballot that was promised or accepted. Checkpoints of versions 1 and 2 do not contain it
+    /// [HARD-41] [HARD-370].
+    pub promised: Ballot,
+    /// The newest accepted vote in a part of the history that is no longer readable [HARD-374].
+    pub relearn: Option<Position>,
+}
+
+/// Why a promise file is invalid. A promise is lost then, so the replica must not start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PromiseError {
+    /// The file is not a promise file.
+    #[error("not a promise file")]
+    Magic,
+    /// A field does not decode.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+}
+
+const MAGIC: &[u8] = b"RSLPROM1";
+
+impl Promise {
+    /// The value of `relearn` while the directory may have lost anything. Every version that knows this file then refuses to
+    /// vote after a restart. `configuration` is the one in which the loss was found, or 0.
+    #[must_use]
+    pub const fn all_lost(configuration: u32) -> Position {
+        Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::EMPTY))
+    }
+
+    /// Like [`all_lost`](Self::all_lost), but the loss is older than this configuration, so the directory may vote there.
+    pub fn lost_before(configuration: u32) -> Position {
+        Position::new(Decree(u64::MAX), Ballot::new(configuration, MemberId::from_number(1)))
+    }
+
+    /// The configuration of [`lost_before`](Self::lost_before).
+    pub fn known_from(relearn: Position) -> Option<u32> {
+        Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
+    }
+
+    /// The configuration, if `relearn` says that everything is missing.
+    #[must_use]
+    pub fn lost_in(relearn: Position) -> Option<u32> {
+        (relearn.decree == Decree(u64::MAX)).then_some(relearn.ballot.id)
+    }
+
+    /// Combines two promises: the higher one of each field.
+    #[must_use]
+    pub fn merge(self, other: Promise) -> Promise {
+        // A later linked vote may have a lower decree, so both parts have to be learned again. The mark of a total loss has no vote.
+        let both = |a: Position, b: Position| match (Promise::lost_in(a), Promise::lost_in(b)) {
+            (Some(_), None) => a,
+            (None, Some(_)) => b,
+            _ => Position::new(a.decree.max(b.decree), a.ballot.max(b.ballot)),
+        };
+        let relearn = self.relearn.into_iter().chain(other.relearn).reduce(both);
+        Promise { promised: self.promised.max(other.promised), relearn }
+    }
+
+    /// The contents of the file: "RSLPROM1", ballot (4 + 64), flag, decree (8), ballot (4 + 64), and a checksum
+    /// of everything before it.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let put = |ballot, out: &mut BytesMut| {
+            put_ballot(ballot, ProtocolVersion::V6, out).expect("version 6 can encode every id");
+        };
+        let relearn = self.relearn.unwrap_or_default();
+        let mut out = BytesMut::new();
+        out.put_slice(MAGIC);
+        put(self.promised, &mut out);
+        out.put_u8(self.relearn.is_some().into());
+        out.put_u64_le(relearn.decree.0);
+        put(relearn.ballot, &mut out);
+        let sum = checksum(&out);
+        out.put_u64_le(sum);
+        out.freeze()
+    }
+
+    /// Decodes the contents of the file.
+    ///
+    /// # Errors
+    /// If they are damaged.
+    pub fn decode(bytes: &Bytes) -> Result<Promise, PromiseError> {
+        let mut reader = Reader::new(bytes);
+        if reader.take("magic", MAGIC.len() as u64)? != MAGIC {
+            return Err(PromiseError::Magic);
+        }
+        let promised = reader.ballot(ProtocolVersion::V6)?;
+        let flag = reader.u8("flag")? != 0;
+        let decree = Decree(reader.u64("decree")?);
+        let position = Position::new(decree, reader.ballot(ProtocolVersion::V6)?);
+        let expected = checksum(&bytes[..reader.offset()]);
+        let found = reader.u64("checksum")?;
+        if expected != found {
+            return Err(DecodeError::BadChecksum { expected, found }.into());
+        }
+        Ok(Promise { promised, relearn: flag.then_some(position) })
+    }
+}

@@ -1,0 +1,83 @@
+//! Counts the rare branches of the engine and the replay, so that a simulation can name those that it never reaches.
+
+use std::cell::Cell;
+
+macro_rules! branches {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A branch that only faults, or an unusual order of events, lead to.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum RareBranch {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl RareBranch {
+            /// All of them.
+            pub const ALL: &[RareBranch] = &[$(RareBranch::$name,)*];
+        }
+    };
+}
+
+branches! {
+    /// A directory votes because the primary knew it before its member was added.
+    AdmittedAsKnown,
+    /// A directory votes again because all other members have answered.
+    Returned,
+    /// A damaged log counts as sound again, because it holds its newest vote.
+    RelearnedAll,
+    /// A set or a configuration begins with all its members.
+    BeganWithAll,
+    /// A set begins with a majority of its founders.
+    BeganWithMajority,
+    /// A directory votes because an operator vouches for it.
+    Vouched,
+    /// A directory does not found a set, because another set calls it.
+    FoundingRefused,
+    /// A directory waits, because too many others have lost something as well.
+    TooFewSound,
+    /// A directory waits until a change of members is decided.
+    AwaitedChange,
+    /// Answers are void, because they may be older than the loss at another member.
+    AskedAgain,
+    /// A copy of a vote arrives after later votes of its primary.
+    LateVote,
+    /// A vote replaces accepted values.
+    ValuesReplaced,
+    /// A secondary passes its newest vote because the primary's answer says that it is chosen.
+    ChosenByAnswer,
+    /// A learner continues over a re-proposal that the log of its source lacks.
+    LearnedOverReproposal,
+    /// A learner needs the checkpoint of its source, because the log alone proves nothing.
+    LearnedOverCheckpoint,
+    /// A learner adds a synthetic vote between two ballots.
+    SyntheticVote,
+    /// A start finds that the logs are missing, or end before its own checkpoint.
+    LogsMissing,
+    /// A start finds less than the progress file names.
+    Shortfall,
+    /// A start sets a damaged log aside.
+    LogRepaired,
+    /// A start finds a gap that only an unusable checkpoint covers.
+    GapInLogs,
+    /// A start finds complete records after a torn one.
+    RecordsAfterTorn,
+    /// A start replaces a damaged promise file.
+    PromiseRepaired,
+}
+
+thread_local! {
+    static COUNTS: [Cell<u64>; RareBranch::ALL.len()] = const { [const { Cell::new(0) }; RareBranch::ALL.len()] };
+}
+
+impl RareBranch {
+    /// Counts the branch. No decision depends on the counts.
+    pub fn reached(self) {
+        COUNTS.with(|counts| counts[self as usize].update(|count| count + 1));
+    }
+
+    /// How often this thread has reached the branch since the last call.
+    #[must_use]
+    pub fn take_count(self) -> u64 {
+        COUNTS.with(|counts| counts[self as usize].take())
+    }
+}

@@ -1,0 +1,226 @@
+//! The announcement: a trailer of status messages and invitations that describes the sender: its version,
+//! process, directory, set and addresses. Legacy replicas ignore it [PROTO-32].
+
+use std::net::Ipv4Addr;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::codec::{Reader, put_ballot};
+use super::{DecodeError, EncodeError, Message, checksum};
+use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, SetId, SetProposal};
+
+/// The first bytes of the trailer.
+const MAGIC: &[u8; 8] = b"RSLHELLO";
+/// The size of the fields that every announcement has.
+const SIZE: u16 = 161;
+/// The size of the passed decree, which follows them in some answers.
+const PASSED: u16 = 8;
+/// The passed decree of a message that has none, but a lane after it.
+const NOT_PASSED: Decree = Decree(u64::MAX);
+/// The size of the address of a lane.
+const LANE: u16 = 32;
+/// The longest trailer to read. Later versions may add fields before the checksum.
+const MAX_SIZE: u16 = 1024;
+/// The role of a primary in a StatusResponse [WIRE-96].
+const PRIMARY: u32 = 1;
+/// The position of the message length in the header.
+const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
+
+/// What a replica announces about itself after the fields of a StatusQuery, a StatusResponse or a Join [V7-1].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Announcement {
+    /// The highest protocol version that the sender understands.
+    pub highest_version: u16,
+    /// The sender's features, one bit each.
+    pub features: u64,
+    /// A random number that identifies the process.
+    pub incarnation: u64,
+    /// Its data directory.
+    pub directory: DirectoryId,
+    /// What it knows about the identity of its set.
+    pub claim: SetClaim,
+    /// The sender's configured address.
+    pub ip: Ipv4Addr,
+    /// The port where it listens for packets.
+    pub rsl_port: u16,
+    /// The port where it serves its log.
+    pub learn_port: u16,
+    /// In a StatusResponse: the sender has got its vote of this decree chosen. Only earlier releases read it.
+    pub passed: Option<Decree>,
+    /// The sender's end of a lane that it offers or accepts on this connection.
+    pub lane: Option<LaneAddress>,
+}
+
+/// What the other end of a lane needs to connect to this one. Each kind of lane has its own format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LaneAddress(pub [u8; LANE as usize]);
+
+impl Announcement {
+    /// The same for one message, which names a chosen decree or the end of a lane.
+    #[must_use]
+    pub const fn with(self, passed: Option<Decree>, lane: Option<LaneAddress>) -> Announcement {
+        Announcement { passed, lane, ..self }
+    }
+
+    /// The feature bit of replicas that know votes with a [`Link`](super::Link).
+    pub const LINKS: u64 = 1;
+    /// The feature bit of replicas that accept [lanes](crate::wire::LaneAddress).
+    pub const LANES: u64 = 2;
+    /// The feature bit of replicas that accept lanes on a trunk, which the replicas of two processes share [V7-28].
+    pub const TRUNKS: u64 = 4;
+
+    /// The announcement of a process that knows nothing about its set yet.
+    #[must_use]
+    pub const fn new(
+        incarnation: u64,
+        directory: DirectoryId,
+        ip: Ipv4Addr,
+        rsl_port: u16,
+        learn_port: u16,
+    ) -> Announcement {
+        let claim = SetClaim { settled: None, proposal: None };
+        let highest_version = ProtocolVersion::V6.number();
+        Announcement {
+            highest_version,
+            features: Announcement::LINKS,
+            incarnation,
+            directory,
+            claim,
+            ip,
+            rsl_port,
+            learn_port,
+            passed: None,
+            lane: None,
+        }
+    }
+
+    /// Whether a message can carry an announcement. A question of nobody announces nobody.
+    #[must_use]
+    pub fn fits(message: &Message) -> bool {
+        message.traits().has_announcement && !message.header().member.is_empty()
+    }
+
+    /// The newest vote of a primary, if this answer of the primary says that it is chosen.
+    #[deprecated(
+        note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
+    )]
+    #[must_use]
+    pub fn chosen(&self, message: &Message) -> Option<Position> {
+        let Message::StatusResponse(response) = message else { return None };
+        let header = &response.header;
+        let own = response.state == PRIMARY && header.ballot.member == header.member;
+        (own && self.passed == Some(header.decree)).then(|| header.position())
+    }
+
+    /// The bytes of the trailer.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let passed = self.passed.or(self.lane.map(|_| NOT_PASSED));
+        let size = SIZE + passed.map_or(0, |_| PASSED) + self.lane.map_or(0, |_| LANE);
+        let mut out = BytesMut::with_capacity(size.into());
+        out.put_slice(MAGIC);
+        out.put_u16_le(size);
+        out.put_u16_le(self.highest_version);
+        out.put_u64_le(self.features);
+        out.put_u64_le(self.incarnation);
+        out.put_slice(&self.directory.to_bytes());
+        put_claim(&self.claim, &mut out);
+        out.put_slice(&self.ip.octets());
+        out.put_u16_le(self.rsl_port);
+        out.put_u16_le(self.learn_port);
+        if let Some(passed) = passed {
+            out.put_u64_le(passed.0);
+        }
+        if let Some(lane) = self.lane {
+            out.put_slice(&lane.0);
+        }
+        let sum = checksum(&out);
+        out.put_u64_le(sum);
+        assert_eq!(out.len(), usize::from(size), "size of a trailer");
+        out.freeze()
+    }
+
+    /// The trailer after the fields of `message`, which was decoded from `bytes`. `None` if the trailer is
+    /// missing, damaged or unknown.
+    #[must_use]
+    pub fn find(message: &Message, bytes: &Bytes) -> Option<Announcement> {
+        let start = usize::try_from(message.encoded_len()).ok().filter(|_| Announcement::fits(message))?;
+        let rest = bytes.get(start..)?;
+        let length = rest.strip_prefix(MAGIC)?.first_chunk::<2>()?;
+        let length = u16::from_le_bytes(*length);
+        if !(SIZE..=MAX_SIZE).contains(&length) {
+            return None;
+        }
+        let (fields, sum) = rest.get(..length.into())?.split_at(usize::from(length) - 8);
+        if checksum(fields).to_le_bytes() != *sum {
+            return None;
+        }
+        Announcement::read(&bytes.slice_ref(fields)).ok().flatten()
+    }
+
+    /// Returns `None` for a trailer without a directory.
+    fn read(fields: &Bytes) -> Result<Option<Announcement>, DecodeError> {
+        let mut reader = Reader::new(fields);
+        reader.skip("magic and length", MAGIC.len() as u64 + 2)?;
+        let highest_version = reader.u16("highest version")?;
+        let features = reader.u64("features")?;
+        let incarnation = reader.u64("incarnation")?;
+        let directory = DirectoryId::from_bytes(reader.array("directory id")?);
+        let claim = read_claim(&mut reader)?;
+        let ip = Ipv4Addr::from(reader.array::<4>("address")?);
+        let (rsl_port, learn_port) = (reader.u16("rsl port")?, reader.u16("learn port")?);
+        let passed = reader.u64("passed decree").ok().map(Decree).filter(|&passed| passed != NOT_PASSED);
+        let lane = reader.array("lane").ok().map(LaneAddress);
+        Ok(directory.map(|directory| Announcement {
+            highest_version,
+            features,
+            incarnation,
+            directory,
+            claim,
+            ip,
+            rsl_port,
+            learn_port,
+            passed,
+            lane,
+        }))
+    }
+}
+
+impl Message {
+    /// Encodes the message like [`encode`](Message::encode), and adds the trailer if the message can carry one.
+    ///
+    /// # Errors
+    /// Those of [`encode`](Message::encode).
+    pub fn encode_announcing(&self, announcement: Option<&Announcement>) -> Result<Bytes, EncodeError> {
+        let bytes = self.encode()?;
+        let Some(announcement) = announcement.filter(|_| Announcement::fits(self)) else { return Ok(bytes) };
+        let trailer = announcement.encode();
+        let length = u32::try_from(bytes.len() + trailer.len());
+        let length = length.expect("messages that carry a trailer are short");
+        let mut out = BytesMut::with_capacity(bytes.len() + trailer.len());
+        out.put_slice(&bytes);
+        out.put_slice(&trailer);
+        out[MESSAGE_LENGTH].copy_from_slice(&length.to_le_bytes());
+        Ok(out.freeze())
+    }
+}
+
+/// Appends what a replica knows about the identity of its set: 101 bytes. The identity file uses this too.
+pub(crate) fn put_claim(claim: &SetClaim, out: &mut BytesMut) {
+    let bytes = |set: Option<SetId>| set.map_or([0; 16], SetId::to_bytes);
+    out.put_slice(&bytes(claim.settled));
+    out.put_slice(&bytes(claim.proposal.map(|proposal| proposal.set)));
+    out.put_u8(claim.proposal.is_some_and(|proposal| proposal.accepted).into());
+    let ballot = claim.proposal.map(|proposal| proposal.ballot).unwrap_or_default();
+    put_ballot(ballot, ProtocolVersion::V6, out).expect("version 6 can encode every id");
+}
+
+/// Reads what [`put_claim`] wrote.
+pub(crate) fn read_claim(reader: &mut Reader<'_>) -> Result<SetClaim, DecodeError> {
+    let settled = SetId::from_bytes(reader.array("set identity")?);
+    let set = SetId::from_bytes(reader.array("proposed identity")?);
+    let accepted = reader.u8("accepted")? != 0;
+    let ballot = reader.ballot(ProtocolVersion::V6)?;
+    Ok(SetClaim { settled, proposal: set.map(|set| SetProposal { ballot, set, accepted }) })
+}

@@ -1,0 +1,56 @@
+//! Encodes and decodes messages. This module opens no socket.
+//!
+//! | file | job |
+//! |---|---|
+//! | `message.rs` | the messages as values |
+//! | `traits.rs` | what holds for each kind of message; how to add one |
+//! | `vote.rs` | the Vote message, which keeps its encoded bytes |
+//! | `header.rs` | the header of every message |
+//! | `announcement.rs` | the trailer in which a replica describes itself |
+//! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
+//! | `numbered.rs` | status queries with a number, and what their answers add |
+//! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |
+//! | [`codec`] | integers, ids, ballots, cookies, member sets; also used by files |
+//! | `checksum.rs` | the 64-bit checksum, incremental and combined |
+//! | [`packet`] | packet framing |
+//! | [`learn`] | the length of messages on the learn port |
+//! | `error.rs` | why decoding or encoding failed |
+//!
+//! A message starts with version (u16), length (u32), checksum (u64), magic (u32), id (u16), sender, decree,
+//! configuration number (version 3 on), ballot, payload (version 6); the body follows. All little-endian [WIRE-58].
+
+mod announcement;
+mod checksum;
+pub mod codec;
+mod encode;
+mod error;
+mod header;
+mod lane_trailer;
+pub mod learn;
+mod message;
+mod numbered;
+pub mod packet;
+mod traits;
+mod vote;
+
+pub use announcement::{Announcement, LaneAddress};
+pub(crate) use announcement::{put_claim, read_claim};
+pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
+pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
+pub use encode::message_checksum;
+pub use error::{DecodeError, EncodeError};
+pub use header::{CHECKSUM_FROM, MAGIC, PREFIX_SIZE, RawHeader};
+pub use lane_trailer::{
+    LANE_TRAILER, lane_trailer, may_be_lane_trailer, offer_lane, offered_lane, read_lane_trailer,
+};
+pub use message::{
+    Bootstrap, Header, Join, LogRange, Message, MessageId, Prepare, PrepareAccepted, PrimaryCookie,
+    StatusResponse,
+};
+pub(crate) use numbered::{Doubt, Numbered};
+pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
+pub use traits::MessageTraits;
+pub use vote::{Link, Vote, VoteContent};
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,70 @@
+//! Requests and reads whose bytes stay with the caller: the replica checks its limits before it copies them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::handle::Replica;
+use crate::replica::shared::{Cookie, Grouping, Refused};
+use crate::types::Decree;
+
+/// Copying up to this many bytes in vain costs less than taking the queue's lock twice for every request.
+const SMALL: usize = 64 << 10;
+
+/// A copy of `request`, unless `admits` refuses it. Without memory for it, the queue counts as full.
+fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<Bytes, Refused> {
+    if request.len() > SMALL {
+        admits()?;
+    }
+    let mut copy = Vec::new();
+    copy.try_reserve_exact(request.len()).map_err(|_| Refused::QueueFull)?;
+    copy.extend_from_slice(request);
+    Ok(copy.into())
+}
+
+impl Replica {
+    /// [`replicate`](Self::replicate) with a copy of `request`. A large request that is refused is not copied.
+    ///
+    /// # Errors
+    /// As `replicate`; `QueueFull` also when there is no memory for the copy.
+    pub fn replicate_copy(&self, request: &[u8], cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
+        self.replicate(
+            copy(request, || self.shared().admission.admits(request.len() as u64))?,
+            cookie,
+            grouping,
+        )
+    }
+
+    /// [`fast_read`](Self::fast_read) with a copy of `request`. A large request that is refused is not copied.
+    ///
+    /// # Errors
+    /// As `fast_read`; `QueueFull` also when there is no memory for the copy.
+    pub fn fast_read_copy(
+        &self,
+        at: Decree,
+        request: &[u8],
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let admits = || {
+            let shared = self.shared();
+            let at = if shared.is_early_read()? { Decree::ZERO } else { at };
+            shared.reads.admits(at, request.len(), timeout)
+        };
+        self.fast_read(at, copy(request, admits)?, cookie, timeout)
+    }
+
+    /// [`consistent_read`](Self::consistent_read) with a copy of `request`. A large request that is refused is not copied.
+    ///
+    /// # Errors
+    /// As `consistent_read`; `QueueFull` also when there is no memory for the copy.
+    pub fn consistent_read_copy(
+        &self,
+        request: &[u8],
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let admits = || self.shared().reads.admits(Decree::ZERO, request.len(), timeout);
+        self.consistent_read(copy(request, admits)?, cookie, timeout)
+    }
+}

@@ -1,0 +1,545 @@
+//! The handle of a replica. The application calls it from any thread.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use arc_swap::{ArcSwap, Guard};
+use bytes::Bytes;
+
+use super::newcomers;
+use crate::engine::{Command, Input, Role, Status, StopReason};
+use crate::replica::shared::{
+    Answer, Cookie, Grouping, Life, LoopMessage, PeerHealth, Refused, Shared, Stats, Watcher,
+};
+use crate::threads::is_loop_thread;
+use crate::types::{Decree, MemberId, MemberSet, Node, SetId};
+
+/// The legacy Bootstrap looks for success after this time, at least once.
+const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
+
+/// A replica. Clones are cheap and refer to the same replica. Dropping the handle does not end the replica:
+/// [`unload`] does, and the replica ends itself when it must be restarted.
+///
+/// No method waits for a callback, so a callback may call every method unless its description forbids that [API-107].
+/// The library never ends the process [DEC-24]; [`wait`](Replica::wait) returns why a replica has ended. With
+/// [`Setup::reload_in_place`](crate::replica::Setup::reload_in_place), a replica that copied a checkpoint to catch up, or
+/// relinquished leadership, restarts in place and keeps its handle.
+///
+/// [`unload`]: Replica::unload
+#[derive(Clone, Debug)]
+pub struct Replica {
+    node: Arc<Node>,
+    /// Replaced when the replica restarts in place.
+    current: Arc<ArcSwap<Shared>>,
+}
+
+impl Replica {
+    pub(crate) fn new(shared: Arc<Shared>) -> Replica {
+        Replica { node: Arc::new(shared.node.clone()), current: Arc::new(ArcSwap::new(shared)) }
+    }
+
+    /// Lets the runtime and its metrics know this replica as long as it has a handle.
+    pub(crate) fn register(&self) {
+        self.shared().runtime.0.replicas.add(&self.node, &self.current);
+    }
+
+    /// The state of the current run of the replica.
+    pub(crate) fn shared(&self) -> Guard<Arc<Shared>> {
+        self.current.load()
+    }
+
+    /// Makes the handle refer to the next run after a restart in place [PROTO-169].
+    pub(crate) fn continue_as(&self, next: Arc<Shared>) {
+        self.current.swap(next).reloaded().into_iter().for_each(|watcher| self.watch(watcher));
+    }
+
+    /// Submits a request [API-64..74]. After `Ok`, exactly one `execute` or `abort_request` returns the cookie. Never
+    /// blocks.
+    ///
+    /// # Errors
+    /// `InvalidParameter` when the request is empty or above the message limit [DEC-1], `NotPrimary`,
+    /// `ShuttingDown`, or `QueueFull`. Then no callback gets the cookie.
+    pub fn replicate(
+        &self,
+        request: impl Into<Bytes>,
+        cookie: Cookie,
+        grouping: Grouping,
+    ) -> Result<(), Refused> {
+        let shared = self.shared();
+        shared.admission.submit(request.into(), cookie, grouping)?;
+        if shared.admission.is_due() {
+            shared.mailbox.wake();
+        }
+        Ok(())
+    }
+
+    /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback
+    /// `execute_fast_read` gets the request when the local state is new enough. The replica asks a majority for that, many
+    /// reads with one question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request`
+    /// with `FastReadStale`.
+    ///
+    /// While a legacy member is connected, a question may take up to 100 ms longer, because such members log it.
+    ///
+    /// # Errors
+    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `QueueFull`, or `ShuttingDown`.
+    pub fn consistent_read(
+        &self,
+        request: impl Into<Bytes>,
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let payload = request.into();
+        self.shared().reads.check_len(payload.len())?;
+        self.ask_for_read(Answer::Callback { payload, cookie }, timeout)
+    }
+
+    /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale`
+    /// after `timeout`. A thread of the replica calls it, so it must return quickly. After a restart in place the state may
+    /// be older again.
+    ///
+    /// # Errors
+    /// `QueueFull` or `ShuttingDown`. Then `done` is not called.
+    pub fn when_current(
+        &self,
+        timeout: Duration,
+        done: impl FnOnce(Result<(), Refused>) + Send + 'static,
+    ) -> Result<(), Refused> {
+        self.ask_for_read(Answer::Call(Box::new(done)), timeout)
+    }
+
+    fn ask_for_read(&self, answer: Answer, timeout: Duration) -> Result<(), Refused> {
+        let shared = self.shared();
+        if !shared.takes_reads() {
+            return Err(Refused::ShuttingDown);
+        }
+        let read = shared.reads.submit_consistent(answer, timeout)?;
+        shared.mailbox.post(LoopMessage::Read(read));
+        Ok(())
+    }
+
+    /// Submits a fast read that needs the state of decree `at` or a later one [API-75..78]. With a timeout of zero,
+    /// the read is refused if it would have to wait. After `Ok`, exactly one callback returns the cookie.
+    ///
+    /// # Errors
+    /// `InvalidParameter` when the request is empty or [too large](crate::replica::Setup::queue_limit), `FastReadStale`,
+    /// `QueueFull`, or `ShuttingDown`. The last one also before the start and after the end.
+    pub fn fast_read(
+        &self,
+        at: Decree,
+        request: impl Into<Bytes>,
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let shared = self.shared();
+        if shared.is_early_read()? {
+            return shared.reads.submit_early(at, request.into(), cookie, timeout);
+        }
+        shared.reads.submit(at, request.into(), cookie, timeout)
+    }
+
+    /// Adopts the first member set: stores it, sends it to the members, and waits for the first primary [API-89].
+    /// It then waits up to a second for the callbacks that tell the application its role. The set stays adopted after a timeout.
+    ///
+    /// # Errors
+    /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`: this node is not in the set, another set was
+    /// adopted, or the timeout expired.
+    pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
+        if !self.shared().is_running() {
+            return Err(Refused::BootstrapFailed);
+        }
+        if self.is_primary() && members.verify(self.shared().progress.version()).is_ok() {
+            // The loop may wait for the callback that makes this call.
+            return Err(Refused::AlreadyBootstrapped);
+        }
+        let (members, timeout) = (Arc::new(members), timeout.max(BOOTSTRAP_ROUND));
+        let (done, result) = mpsc::channel();
+        self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
+        // A paused loop does not see the time pass.
+        result
+            .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
+            .unwrap_or(Err(Refused::BootstrapFailed))?;
+        // Services count on a primary that takes requests by then.
+        let (shared, begun) = (self.current.load_full(), Instant::now());
+        while !shared.execution.is_told(shared.progress.role() == Role::Primary)
+            && begun.elapsed() < BOOTSTRAP_ROUND
+        {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
+    }
+
+    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
+    /// `abort_change_configuration` returns the cookie.
+    ///
+    /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for them. One that answers votes as
+    /// soon as it has caught up. Any other one needs an answer from all members first [HARD-395].
+    ///
+    /// # Errors
+    /// `InvalidParameter` when the set cannot be used, the version is below 3 [HARD-568], or a legacy replica is added to a set
+    /// with several votes in flight; `NotPrimary`, or `ShuttingDown`.
+    pub fn change_configuration(&self, members: MemberSet, cookie: Cookie) -> Result<(), Refused> {
+        let version = self.shared().progress.version();
+        if let Err(error) = members.verify(version) {
+            tracing::warn!(%error, "configuration change refused");
+            return Err(Refused::InvalidParameter);
+        }
+        if !version.has_configuration() {
+            return Err(Refused::InvalidParameter);
+        }
+        let (number, present) = self.configuration();
+        let present: BTreeSet<MemberId> = present.nodes.iter().map(|node| node.id).collect();
+        let is_added = |node: &Node| !present.contains(&node.id);
+        if self.is_primary() && members.nodes.iter().any(is_added) {
+            // A member that stays may not have its right to vote yet, and the added ones cannot tell it what they never knew.
+            let peers =
+                self.replicas_information().into_iter().filter(|peer| peer.connected && !peer.is_primary);
+            let connected: BTreeSet<MemberId> = peers.map(|peer| peer.member).collect();
+            let asked = members.nodes.iter().filter(|node| is_added(node) || connected.contains(&node.id));
+            let answers = newcomers::ask(asked.cloned().collect(), version, &self.current.load_full());
+            self.ask(|done| LoopMessage::Introduce(answers, done)).unwrap_or(Err(Refused::ShuttingDown))?;
+            if self.configuration().0 != number {
+                // The caller has made its list from members that another change has replaced meanwhile.
+                return Err(Refused::NotPrimary);
+            }
+        }
+        self.shared().admission.change(Arc::new(members), version, cookie)?;
+        self.shared().mailbox.wake();
+        Ok(())
+    }
+
+    /// Copies a checkpoint from a peer whose checkpoint is at least as new as the replica's own [API-101]. After
+    /// `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
+    ///
+    /// # Errors
+    /// `ShuttingDown`, also when no thread can be created. A call during a start that then fails has no callback.
+    pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
+        let shared = self.current.load_full();
+        if shared.admission.is_draining() || shared.mailbox.is_closed() {
+            return Err(Refused::ShuttingDown);
+        }
+        if shared.is_starting() || is_loop_thread() {
+            shared.mailbox.post(LoopMessage::CopyState { cookie, caller: None });
+            return Ok(());
+        }
+        let copy = self.ask(|caller| LoopMessage::CopyState { cookie, caller: Some(caller) });
+        copy.ok_or(Refused::ShuttingDown)?().map_err(|_| Refused::ShuttingDown)
+    }
+
+    /// Asks the replica to start one election [API-85]. If a checkpoint or the execution prevents that, the replica
+    /// keeps trying for up to an election delay [HARD-332].
+    pub fn attempt_promotion(&self) {
+        self.command(Command::AttemptPromotion);
+    }
+
+    /// Relinquishes leadership. After a majority has accepted, the replica ends with `StopReason::Relinquished`
+    /// [API-86], or [steps down in place](crate::replica::Setup::step_down_in_place). The call is ignored if the replica is not
+    /// primary, the version is below 5, or no other member can take over [HARD-564].
+    pub fn relinquish_primary(&self) {
+        let shared = self.shared();
+        if shared.admission.relinquish() {
+            shared.mailbox.wake();
+        } else {
+            drop(shared);
+            self.command(Command::RelinquishPrimary);
+        }
+    }
+
+    /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms
+    /// [HARD-566].
+    pub fn change_election_delay(&self, delay: Duration) {
+        // An election needs time, and a multiple of the delay limits it. The upper limit is the legacy parameter's.
+        let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
+        self.command(Command::ChangeElectionDelay(delay));
+    }
+
+    /// Sets the payload of this replica's answers to votes, from the next answer on [API-84].
+    pub fn set_vote_payload(&self, payload: u64) {
+        self.shared().vote_payload.store(payload, Ordering::Relaxed);
+        self.command(Command::SetVotePayload(payload));
+    }
+
+    /// Sets whether the replica answers messages positively. It applies only if the configuration enables this flag
+    /// [API-83].
+    pub fn set_accept_messages(&self, accept: bool) {
+        self.command(Command::SetAcceptMessages(accept));
+    }
+
+    /// Disables or enables saving checkpoints [API-99].
+    pub fn allow_save_state(&self, allow: bool) {
+        self.shared().allows_saving.store(allow, Ordering::SeqCst);
+        self.command(Command::AllowSaveState(allow));
+    }
+
+    fn command(&self, command: Command) {
+        self.shared().mailbox.input(Input::Command(command));
+    }
+
+    /// The last executed decree. Inside `execute`, the decree that is being executed [API-103].
+    #[must_use]
+    pub fn current_sequence_number(&self) -> Decree {
+        self.shared().progress.executed()
+    }
+
+    /// The last decree that this replica knows to be chosen.
+    #[must_use]
+    pub fn highest_passed_sequence_number(&self) -> Decree {
+        self.shared().progress.passed()
+    }
+
+    /// Whether the application is primary. This is true from just before `notify_status(true)` until just before the
+    /// aborts that precede `notify_status(false)`. There is no lease: another primary may already exist [PROTO-125].
+    #[must_use]
+    pub fn is_primary(&self) -> bool {
+        self.shared().admission.is_open()
+    }
+
+    /// Whether the replica is primary, and the callbacks have told the application of the end of every earlier term.
+    #[cfg(feature = "replicated")]
+    pub(crate) fn is_primary_as_told(&self) -> bool {
+        self.is_primary() && !self.shared().progress.has_untold_demotion()
+    }
+
+    /// Whether the replica is a stable primary or a stable secondary [API-88].
+    #[must_use]
+    pub fn is_in_stable_state(&self) -> bool {
+        self.shared().is_running() && self.shared().progress.is_stable()
+    }
+
+    /// Whether a chosen decree waits for execution or is being executed [PROTO-138].
+    #[must_use]
+    pub fn is_any_request_pending_execution(&self) -> bool {
+        self.shared().is_running() && self.shared().progress.is_pending()
+    }
+
+    /// The node in the newest accepted ballot, with its effective learn port. This is only a hint [API-104].
+    #[must_use]
+    pub fn current_primary(&self) -> Option<Node> {
+        let node = self.shared().current_primary.lock().clone()?;
+        Some(Node { learn_port: node.effective_learn_port(), ..node })
+    }
+
+    /// The member that leads the set, as far as this replica knows: itself, or the primary that it follows. `None` while there
+    /// is an election.
+    #[must_use]
+    pub fn leader(&self) -> Option<Node> {
+        let shared = self.shared();
+        if self.is_primary() {
+            return Some(shared.node.clone());
+        }
+        let follows = shared.is_running() && shared.progress.role() == Role::Secondary;
+        self.current_primary().filter(|primary| follows && primary.id != shared.node.id)
+    }
+
+    /// The other members save a checkpoint after executing `decree`, and this primary copies it. Returns false if there are no
+    /// others.
+    #[cfg(feature = "replicated")]
+    pub(crate) fn copy_checkpoint(&self, decree: Decree) -> bool {
+        let has_others = self.configuration().1.nodes.len() > 1;
+        if has_others {
+            self.shared().mailbox.post(LoopMessage::CopyCheckpoint(decree));
+        }
+        has_others
+    }
+
+    /// The configuration in the executed state, and its number. The number is 0 before the bootstrap [API-93].
+    #[must_use]
+    pub fn configuration(&self) -> (u32, Arc<MemberSet>) {
+        let shared = self.shared();
+        let configuration = shared.configuration.lock();
+        (configuration.number, Arc::clone(&configuration.members))
+    }
+
+    /// The identity of the replica set. All members have the same identity, and every other set has another one.
+    /// `None` until a majority of the members has agreed on it, which requires that no member is a legacy replica
+    /// [V7-26].
+    #[must_use]
+    pub fn set_identity(&self) -> Option<SetId> {
+        *self.shared().set_identity.lock()
+    }
+
+    /// This node.
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The engine's state. `None` before the start; after the end, the last state.
+    #[must_use]
+    pub fn status(&self) -> Option<Status> {
+        match self.shared().life() {
+            Life::Starting | Life::Reloaded => None,
+            Life::Running => self.ask(LoopMessage::Status).or_else(|| match self.shared().life() {
+                Life::Ended { last, .. } => last.map(|status| *status),
+                Life::Starting | Life::Running | Life::Reloaded => None,
+            }),
+            Life::Ended { last, .. } => last.map(|status| *status),
+        }
+    }
+
+    /// On a primary: the health of the peers in the order of the configuration, then of this replica. Empty on other
+    /// replicas [API-28] [HARD-523].
+    #[must_use]
+    pub fn replicas_information(&self) -> Vec<PeerHealth> {
+        if !self.shared().is_running() {
+            return Vec::new();
+        }
+        self.ask(LoopMessage::Health).unwrap_or_default()
+    }
+
+    /// On a primary: the health of one member, which may be this replica [API-28].
+    #[must_use]
+    pub fn replica_information(&self, member: MemberId) -> Option<PeerHealth> {
+        self.replicas_information().into_iter().find(|health| health.member == member)
+    }
+
+    /// Asks the loop. `None` means that the loop has ended, or that a loop itself asks: from the handler of a log line. The loop
+    /// never waits for a callback.
+    fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
+        if is_loop_thread() {
+            return None;
+        }
+        let (sender, receiver) = mpsc::channel();
+        self.shared().mailbox.post(note(sender));
+        receiver.recv().ok()
+    }
+
+    /// The changes of the counters since the previous call [API-29].
+    #[must_use]
+    pub fn take_stats(&self) -> Stats {
+        self.shared().counters.snapshot(self.shared().clock.now(), self.shared().progress.executed())
+    }
+
+    /// Stops the loop from handling messages and timers, and waits until it has stopped. Execution and fast reads
+    /// continue. This is for tests [API-54]. It is ignored if the loop is already paused [HARD-546].
+    pub fn pause(&self) {
+        self.set_paused(true);
+    }
+
+    /// Ends a pause. Ignored if there is none.
+    pub fn resume(&self) {
+        self.set_paused(false);
+    }
+
+    fn set_paused(&self, paused: bool) {
+        if self.shared().is_running() {
+            // An answer means that the loop has done it. No answer means that the replica has ended.
+            let _ = self.ask(|done| LoopMessage::Pause(paused, done));
+        }
+    }
+
+    /// Ends the replica [API-55] [PROTO-170]: executes the remaining chosen decrees, aborts waiting requests with
+    /// `ShuttingDown`, calls `shut_down`, then ends all threads and closes the ports. The aborts and `shut_down` run on this
+    /// thread. Inside a callback of this replica it is [`begin_unload`](Self::begin_unload) [HARD-576]. It may be called
+    /// repeatedly.
+    pub fn unload(&self) {
+        if self.is_inside_callback() {
+            return self.begin_unload();
+        }
+        loop {
+            let shared = self.current.load_full();
+            if !shared.can_stop() {
+                return;
+            }
+            if let Ok(ending) = shared.unload().recv() {
+                ending.callbacks.join();
+                (ending.finish)();
+            }
+            if shared.wait_for_end().is_some() {
+                return;
+            }
+            // The replica was restarting in place. The next run must end as well.
+        }
+    }
+
+    /// Like [`unload`](Self::unload), but returns at once. The last callbacks run on the callback thread.
+    pub fn begin_unload(&self) {
+        let shared = self.shared();
+        if shared.can_stop() {
+            shared.stop(StopReason::Unloaded);
+        }
+    }
+
+    /// Whether the calling thread is inside a callback of this replica. Those of other replicas do not count.
+    #[must_use]
+    pub fn is_inside_callback(&self) -> bool {
+        self.shared().callbacks.is_inside()
+    }
+
+    /// Waits until the replica has ended, and returns the reason. A restart in place does not count as an end.
+    /// Returns `None` inside a callback of this replica, which would wait for itself.
+    #[must_use]
+    pub fn wait(&self) -> Option<StopReason> {
+        if self.is_inside_callback() {
+            return None;
+        }
+        loop {
+            if let Some(reason) = self.current.load_full().wait_for_end() {
+                return Some(reason);
+            }
+        }
+    }
+
+    /// Calls `then` with the reason when the replica has ended, or now if it has. It runs on a thread that ends other replicas as
+    /// well, so it must return quickly. A restart in place does not count as an end.
+    pub fn when_ended(&self, then: impl FnOnce(StopReason) + Send + 'static) {
+        self.watch(Box::new(then));
+    }
+
+    fn watch(&self, mut watcher: Watcher) {
+        while let Some(again) = self.current.load_full().watch(watcher) {
+            watcher = again;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::testing::TestDirectory;
+    use crate::runtime::NativeThreads;
+    use crate::settings::Setup;
+    use crate::types::ProtocolVersion;
+
+    fn replica(version: ProtocolVersion) -> Replica {
+        let place = TestDirectory::new();
+        let setup = Setup::new(place.config().build().unwrap(), version, place.node(0));
+        let setup = setup.spawner(Arc::new(NativeThreads));
+        let shared = Arc::new(Shared::new(&setup));
+        shared.progress.set_version(version);
+        Replica::new(shared)
+    }
+
+    /// Every election delay is taken, also those that are invalid in the configuration [HARD-566].
+    #[test]
+    fn every_election_delay_is_taken() {
+        let replica = replica(ProtocolVersion::V6);
+        let (day, longest) = (Duration::from_secs(86_400), Duration::from_secs(u32::MAX.into()));
+        for (given, used) in
+            [(Duration::ZERO, Duration::from_millis(100)), (day, day), (Duration::MAX, longest)]
+        {
+            replica.change_election_delay(given);
+            let notes = replica.shared().mailbox.take();
+            assert!(
+                matches!(notes[..], [LoopMessage::Input(Input::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
+            );
+        }
+    }
+
+    /// An unusable set is refused in every state, before any other check. Below version 3 every set is refused
+    /// [HARD-568] [HARD-313] [HARD-511] [API-90].
+    #[test]
+    fn unusable_member_sets_are_refused() {
+        let node = TestDirectory::new().node(0);
+        let set = MemberSet { nodes: vec![node], ..MemberSet::default() };
+        let change = |version, set: &MemberSet| replica(version).change_configuration(set.clone(), Cookie(1));
+        assert_eq!(change(ProtocolVersion::V2, &set), Err(Refused::InvalidParameter));
+        assert_eq!(change(ProtocolVersion::V3, &set), Err(Refused::NotPrimary));
+        assert_eq!(change(ProtocolVersion::V3, &MemberSet::default()), Err(Refused::InvalidParameter));
+        let cookie = vec![0; 8193].into();
+        let long = MemberSet { cookie, ..set };
+        assert_eq!(change(ProtocolVersion::V6, &long), Err(Refused::InvalidParameter));
+    }
+}

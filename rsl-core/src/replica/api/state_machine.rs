@@ -1,0 +1,279 @@
+//! The callbacks that the application implements: those of the legacy `RSLStateMachine` as a Rust trait.
+
+use std::fmt;
+use std::io::{Read, Seek, Write};
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::path::Path;
+
+use super::handle::Replica;
+use crate::replica::shared::{Cookie, Refused};
+use crate::storage::SaveAnswer;
+use crate::types::{Decree, Node};
+
+/// The request that is being executed.
+#[derive(Debug)]
+pub struct Execution {
+    decree: Decree,
+    cookie: Cookie,
+    save_state: bool,
+}
+
+impl Execution {
+    pub(crate) const fn new(decree: Decree, cookie: Cookie) -> Execution {
+        Execution { decree, cookie, save_state: false }
+    }
+
+    /// The decree that is being executed: the current sequence number [API-69].
+    #[must_use]
+    pub const fn decree(&self) -> Decree {
+        self.decree
+    }
+
+    /// The cookie of the request. Only the replica that accepted the request returns it, and only once; otherwise
+    /// this is [`Cookie::NONE`] [API-70].
+    #[must_use]
+    pub const fn cookie(&self) -> Cookie {
+        self.cookie
+    }
+
+    /// Requests a checkpoint directly after this decree, on every replica [API-97].
+    pub const fn save_state(&mut self) {
+        self.save_state = true;
+    }
+
+    pub(crate) const fn wants_save(&self) -> bool {
+        self.save_state
+    }
+}
+
+/// Receives the primary cookie from [`StateMachine::can_become_primary`] [API-27].
+#[derive(Debug, Default)]
+pub struct CookieSink {
+    cookie: Vec<u8>,
+    limit: Option<u64>,
+    /// The length of the last cookie, if it was too long to be copied.
+    refused: Option<usize>,
+}
+
+impl CookieSink {
+    /// Sets the cookie. A later call replaces it [HARD-522].
+    pub fn set(&mut self, cookie: &[u8]) {
+        self.cookie.clear();
+        let too_long = self.limit.is_some_and(|limit| cookie.len() as u64 > limit);
+        self.refused =
+            (too_long || self.cookie.try_reserve_exact(cookie.len()).is_err()).then_some(cookie.len());
+        if self.refused.is_none() {
+            self.cookie.extend_from_slice(cookie);
+        }
+    }
+
+    pub(crate) fn with_limit(limit: u64) -> CookieSink {
+        CookieSink { limit: Some(limit), ..CookieSink::default() }
+    }
+
+    /// The cookie, or the length of one that is too long.
+    pub(crate) fn into_bytes(self) -> Result<Vec<u8>, usize> {
+        self.refused.map_or(Ok(self.cookie), Err)
+    }
+}
+
+/// Reads the application's part of a checkpoint. Headers and block checksums are hidden. A damaged block causes an
+/// error of the kind `InvalidData` [API-36].
+pub trait StateReader: Read + Seek + fmt::Debug {
+    /// The size of the application state in bytes [API-39].
+    fn size(&self) -> u64;
+    /// The path of the checkpoint file.
+    fn path(&self) -> &Path;
+    /// The bytes of state in each checksummed block; no read crosses its end. `None` if the file has no blocks.
+    fn block_len(&self) -> Option<u64> {
+        None
+    }
+    /// The bytes of the file before the state.
+    fn header_len(&self) -> u64 {
+        0
+    }
+}
+
+/// The application. One object serves all threads; the table of [API-61] says what can overlap:
+///
+/// | callbacks | thread | overlap |
+/// |---|---|---|
+/// | `load_state`, and execution of what the log holds | the one that starts the replica | nothing else runs |
+/// | `before_execute`, `execute`, `after_execute`, `notify_configuration_changed`, `notify_primary_recovered` | execute | nothing of this row and the next two |
+/// | `notify_status`, `abort_request` and `abort_change_configuration` of replicated requests, the two notifications of a bootstrap | callback | likewise, and no question |
+/// | `try_save_state`, `state_saved`, `state_copied` | execute, copy | each other and fast reads |
+/// | `execute_fast_read`, `abort_request(FastReadStale)` | readers | each other; anything unless fast reads are serialized |
+/// | `can_become_primary`, `accept_message_from_replica` | callback | anything but the other callbacks of that thread |
+/// | `resolve_node` | resolver | anything |
+/// | `abort_request(ShuttingDown)`, then `shut_down` | the one that unloads, else callback | nothing; they are the last calls |
+///
+/// Every callback may call the replica's request methods and getters: none of them waits for a callback [PROTO-174].
+/// A panic in a callback ends the replica with `StopReason::Panicked`.
+pub trait StateMachine: Send + Sync + 'static {
+    /// Receives the handle of the replica that this state machine belongs to. This is the first call, and it comes
+    /// only once. The handle's request methods return `NotPrimary` until the replica runs.
+    fn attach(&self, replica: &Replica) {
+        let _ = replica;
+    }
+
+    /// Loads a checkpoint, or the empty initial state if there is none. If it returns `false`, the next older
+    /// checkpoint is tried, so the application must be able to start again from an empty state [API-95].
+    fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool;
+
+    /// Announces the requests of one decree, which follow [API-71].
+    fn before_execute(&self) {}
+
+    /// Executes a request. The bytes are valid only during the call.
+    fn execute(&self, request: &[u8], execution: &mut Execution);
+
+    /// Reports that all requests of the decree are executed.
+    fn after_execute(&self) {}
+
+    /// Executes a fast read. The state is as new as the read needs it.
+    fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
+        let _ = (request, cookie);
+    }
+
+    /// Reports that a request or fast read will not be executed with its cookie. For a replicated request,
+    /// `NotPrimary` and `ShuttingDown` mean that the outcome is unknown [API-73].
+    fn abort_request(&self, why: Refused, cookie: Cookie) {
+        let _ = (why, cookie);
+    }
+
+    /// Writes the state. Returning `false` declines: no checkpoint is saved until `allow_save_state(true)` [API-99].
+    fn try_save_state(&self, writer: &mut dyn Write) -> bool;
+
+    /// Like `try_save_state`, for an application that can also fail: the replica then tries again later. The replica calls
+    /// only this method.
+    fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
+        if self.try_save_state(writer) { SaveAnswer::Saved } else { SaveAnswer::Refused }
+    }
+
+    /// Reports that the checkpoint of the state after `decree` is durable under this path [API-98].
+    fn state_saved(&self, decree: Decree, file: &Path) {
+        let _ = (decree, file);
+    }
+
+    /// Reports that a checkpoint was copied from another replica. If `file` is `None`, a copy requested with
+    /// `copy_state_from_replica` found no source [API-101].
+    fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
+        let _ = (decree, file, cookie);
+    }
+
+    /// Reports that the replica has become primary or has ceased to be. It is called only on changes, and a replica
+    /// starts as not primary [API-79].
+    fn notify_status(&self, is_primary: bool) {
+        let _ = is_primary;
+    }
+
+    /// Reports that this replica has executed everything that was chosen under earlier primaries [PROTO-130].
+    fn notify_primary_recovered(&self) {}
+
+    /// Reports that the configuration has changed. If this replica requested the change, the cookie is that of the
+    /// request.
+    fn notify_configuration_changed(&self, cookie: Cookie) {
+        let _ = cookie;
+    }
+
+    /// Reports that no notification with this cookie will follow for a configuration change requested on this
+    /// replica.
+    fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
+        let _ = (why, cookie);
+    }
+
+    /// Decides whether this replica may start an election. Its Prepare and votes carry the cookie that is set in
+    /// `sink` [API-81].
+    fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
+        let _ = sink;
+        true
+    }
+
+    /// Decides whether the replica answers a vote or Prepare of this member. The message is already in the log
+    /// [API-82].
+    fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
+        let _ = (from, cookie);
+        true
+    }
+
+    /// Fills in the address of a peer. Returns `true` if it can be used [API-94].
+    fn resolve_node(&self, node: &mut Node) -> bool {
+        default_resolve(node)
+    }
+
+    /// Decides whether the replica restarts in place after it copied a checkpoint or relinquished leadership. By
+    /// default it ends, so that the process can be restarted [DEC-3]. The callback thread asks this after all
+    /// other callbacks, unless `Setup::reload_in_place` is set.
+    fn reload_in_place(&self) -> bool {
+        false
+    }
+
+    /// Reports that the replica has ended or is about to end. This is the last callback [API-106].
+    fn shut_down(&self, why: Refused) {
+        let _ = why;
+    }
+}
+
+/// The built-in resolver. It keeps a known address; otherwise it takes the first IPv4 address of the host name
+/// [API-94] [HARD-569].
+#[must_use]
+pub fn default_resolve(node: &mut Node) -> bool {
+    if node.rsl_port == 0 {
+        return false;
+    }
+    if !node.ip.is_unspecified() {
+        return true;
+    }
+    let first = addresses(node).into_iter().find(|ip| !ip.is_unspecified());
+    first.map(|ip| node.ip = ip).is_some()
+}
+
+/// All addresses of a node's host name.
+pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
+    let Ok(host) = std::str::from_utf8(&node.host_name) else { return Vec::new() };
+    let Ok(found) = (host, node.rsl_port).to_socket_addrs() else { return Vec::new() };
+    let v4 = found.filter_map(|address| match address {
+        SocketAddr::V4(v4) => Some(*v4.ip()),
+        SocketAddr::V6(_) => None,
+    });
+    v4.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::Ipv4Addr;
+
+    fn node(ip: Ipv4Addr, host: &'static str, rsl_port: u16) -> Node {
+        Node { id: "1".parse().unwrap(), ip, rsl_port, learn_port: 0, app_port: 0, host_name: host.into() }
+    }
+
+    /// The built-in resolver keeps a known address and otherwise resolves the host name [API-94] [HARD-569] [WIRE-4].
+    #[test]
+    fn the_built_in_resolver_keeps_addresses_and_looks_names_up() {
+        let mut known = node(Ipv4Addr::new(10, 0, 0, 1), "localhost", 1);
+        assert!(default_resolve(&mut known));
+        assert_eq!(known.ip, Ipv4Addr::new(10, 0, 0, 1));
+        let mut named = node(Ipv4Addr::UNSPECIFIED, "localhost", 1);
+        assert!(default_resolve(&mut named));
+        assert!(named.ip.is_loopback());
+        assert!(!default_resolve(&mut node(Ipv4Addr::LOCALHOST, "localhost", 0)));
+        // Windows takes the empty name for this machine.
+        assert_eq!(default_resolve(&mut node(Ipv4Addr::UNSPECIFIED, "", 1)), cfg!(windows));
+    }
+
+    /// The last cookie is used [HARD-522].
+    #[test]
+    fn the_last_primary_cookie_wins() {
+        let mut sink = CookieSink::default();
+        sink.set(b"first and longer");
+        sink.set(b"second");
+        assert_eq!(sink.into_bytes().unwrap(), b"second");
+        let limited = |cookies: &[&[u8]]| {
+            let mut sink = CookieSink::with_limit(2);
+            cookies.iter().for_each(|cookie| sink.set(cookie));
+            (sink.cookie.capacity() < 100, sink.into_bytes())
+        };
+        assert_eq!(limited(&[b"ab", &[0; 100]]), (true, Err(100)));
+        assert_eq!(limited(&[b"abc", b"ab"]), (true, Ok(b"ab".to_vec())));
+    }
+}

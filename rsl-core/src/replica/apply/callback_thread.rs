@@ -1,0 +1,302 @@
+//! The callback thread: asks the application consensus questions, announces its role, and ends the replica.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
+
+use super::announcing::announce;
+use crate::engine::{Answer, Input, Question, QuestionId, Status, StopReason};
+use crate::replica::api::{CookieSink, StateMachine};
+use crate::replica::catch_up::{Copier, StateCopy};
+use crate::replica::peers::Resolver;
+use crate::replica::shared::{Ending, Refused, Shared, aborts};
+use crate::runtime::ThreadGroup;
+use crate::threads::{Signal, catch_panic};
+use crate::types::Node;
+
+/// A task for the callback thread. Tasks run in order.
+#[derive(Debug)]
+pub(crate) enum CallbackTask {
+    /// Ask the application.
+    Ask {
+        question: QuestionId,
+        ask: Question,
+        /// The member that an AcceptMessage question concerns, if it is still a member.
+        from: Option<Node>,
+    },
+    /// Make the announcements up to this number, each when execution has reached it.
+    Announce(u64),
+    /// Look up the members of a new configuration.
+    Resolve,
+    /// Start a copy of a checkpoint for the application [XFER-26].
+    Start(StateCopy),
+    /// End the replica after the loop has ended, or leave that to the caller that unloads it.
+    Finish { reason: StopReason, last: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
+}
+
+/// Submits tasks to the callback thread.
+#[derive(Clone, Debug)]
+pub(crate) struct CallbackTasks {
+    pub(crate) sender: Sender<CallbackTask>,
+    /// Wakes the task of the workers that takes the place of the thread.
+    pub(crate) signal: Arc<Signal>,
+}
+
+impl CallbackTasks {
+    /// Returns the task if the thread has ended.
+    pub(crate) fn send(&self, task: CallbackTask) -> Option<CallbackTask> {
+        let returned = self.sender.send(task).err().map(|SendError(task)| task);
+        self.signal.notify_one();
+        returned
+    }
+
+    /// Ends the replica after the loop has ended. The callback thread does the remaining work. If that thread is gone,
+    /// the replica ends here.
+    pub(crate) fn finish(
+        &self,
+        shared: &Shared,
+        reason: StopReason,
+        last: Option<Box<Status>>,
+        unloader: Option<Sender<Ending>>,
+    ) {
+        shared.mailbox.close();
+        shared.execution.engine_gone();
+        if let Some(CallbackTask::Finish { reason, last, .. }) =
+            self.send(CallbackTask::Finish { reason, last, unloader })
+        {
+            shared.end(reason, last);
+        }
+    }
+}
+
+/// The threads and objects that the callback thread needs to end the replica.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ThreadGroups {
+    /// The execution thread.
+    pub(crate) execution: ThreadGroup,
+    /// The threads that run fast reads.
+    pub(crate) readers: ThreadGroup,
+    /// The resolver thread.
+    pub(crate) resolver: ThreadGroup,
+    /// The resolver itself.
+    pub(crate) resolving: Arc<Resolver>,
+    /// The loop's threads and the threads that the loop started.
+    pub(crate) native: ThreadGroup,
+    /// The callback thread.
+    pub(crate) callbacks: ThreadGroup,
+}
+
+/// Restarts a replica in place [PROTO-169].
+pub(crate) trait Reload: Send {
+    /// Whether a replica that ended for this reason does that.
+    fn wants(&self, reason: &StopReason) -> bool;
+
+    /// Starts the next run after the previous one has ended completely. `load_state` runs on this thread.
+    fn run(&self, last: &Shared, reason: &StopReason);
+}
+
+/// The callback thread.
+pub(crate) struct CallbackThread {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) machine: Arc<dyn StateMachine>,
+    pub(crate) tasks: Receiver<CallbackTask>,
+    pub(crate) groups: ThreadGroups,
+    pub(crate) copier: Arc<Copier>,
+    pub(crate) reload: Box<dyn Reload>,
+    /// The number of the announcement that comes before the next task.
+    pub(crate) announcing: u64,
+}
+
+impl CallbackThread {
+    /// Performs tasks until the replica has ended, which returns true. If it does not wait for tasks, it returns false when
+    /// there is none at the moment.
+    pub(crate) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
+        while let Some(thread) = slot {
+            if !thread.announce() {
+                return false;
+            }
+            let task = match thread.tasks.try_recv() {
+                Err(TryRecvError::Empty) if waits => thread.tasks.recv().ok(),
+                Err(TryRecvError::Empty) => return false,
+                task => task.ok(),
+            };
+            match task {
+                // Without a sender, the start of the replica has failed.
+                None => break,
+                Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
+                    let answer = ask_application(&thread.shared, &*thread.machine, &ask, from.as_ref());
+                    thread.shared.mailbox.input(Input::Answered { question, answer });
+                }),
+                Some(CallbackTask::Announce(last)) => thread.announcing = last,
+                Some(CallbackTask::Resolve) => thread.survive(|| {
+                    let _inside = thread.shared.callbacks.unlocked();
+                    thread.groups.resolving.resolve_due(&*thread.machine, &thread.shared.mailbox);
+                }),
+                Some(CallbackTask::Start(copy)) => thread.survive(|| copy.start_or_report()),
+                Some(CallbackTask::Finish { reason, last, unloader }) => {
+                    let Some(thread) = slot.take() else { break };
+                    thread.end(reason, last, unloader, waits);
+                }
+            }
+        }
+        true
+    }
+
+    /// Calls the application. After a panic this thread is still needed to end the replica.
+    fn survive(&self, call: impl FnOnce()) {
+        if let Err(text) = catch_panic("rsl callbacks", call) {
+            self.shared.stop(StopReason::Panicked(text));
+        }
+    }
+
+    /// Makes the announcements that come before the next task. A task of the workers returns false when it has to wait.
+    fn announce(&mut self) -> bool {
+        let path = |decree| self.copier.checkpoint_path(decree);
+        let tell = |due| self.survive(|| announce(&self.shared, &*self.machine, path, due));
+        if self.announcing > 0 && self.shared.execution.announce(self.announcing, tell) {
+            self.announcing = 0;
+        }
+        self.announcing == 0
+    }
+
+    /// Leaves the last callbacks to the caller that unloads the replica, or makes them. A task of the workers makes them on another
+    /// thread, because its own may have to run the callbacks that the end waits for.
+    fn end(
+        self,
+        reason: StopReason,
+        last: Option<Box<Status>>,
+        unloader: Option<Sender<Ending>>,
+        is_thread: bool,
+    ) {
+        let (shared, callbacks) = (Arc::clone(&self.shared), self.groups.callbacks.clone());
+        let endings = Arc::clone(&shared.runtime.0.endings);
+        let finish = move || {
+            if let Err(text) = catch_panic("rsl ending", || self.make_last_callbacks(reason, last)) {
+                shared.end(StopReason::Panicked(text), None);
+            }
+        };
+        let ending = Ending { callbacks, finish: Box::new(finish) };
+        let left = match unloader {
+            Some(unloader) => unloader.send(ending).err().map(|SendError(ending)| ending),
+            None => Some(ending),
+        };
+        let Some(Ending { finish, .. }) = left else { return };
+        if is_thread {
+            finish();
+        } else if let Err(error) = endings.run(finish) {
+            tracing::error!(%error, "cannot create a thread to end a replica");
+        }
+    }
+
+    /// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees, aborts
+    /// requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
+    fn make_last_callbacks(self, reason: StopReason, last: Option<Box<Status>>) {
+        let CallbackThread { shared, machine, groups, copier, reload, .. } = self;
+        copier.end();
+        let late = shared.admission.shut_down();
+        shared.execution.stop();
+        groups.execution.join();
+        let mut left = shared.execution.take_announcements();
+        left.extend(late.into_iter().flat_map(|command| aborts(command, Refused::ShuttingDown)));
+        announce(&shared, &*machine, |decree| copier.checkpoint_path(decree), left);
+        // This releases the directory. It may be opened again as soon as the replica has ended.
+        drop(copier);
+        shared.reads.close();
+        groups.readers.join();
+        groups.resolving.stop();
+        groups.resolver.join();
+        let inside = shared.callbacks.unlocked();
+        for cookie in shared.reads.drain() {
+            machine.abort_request(Refused::ShuttingDown, cookie);
+        }
+        if !shared.is_unload_wanted() && reload.wants(&reason) {
+            // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
+            if shared.admission.is_open() {
+                shared.admission.ended();
+                machine.notify_status(false);
+            }
+            groups.native.join();
+            return reload.run(&shared, &reason);
+        }
+        machine.shut_down(Refused::ShuttingDown);
+        drop(inside);
+        shared.admission.ended();
+        groups.native.join();
+        shared.end(reason, last);
+    }
+}
+
+/// Asks the application without holding the callback lock. The two questions never overlap, because only this thread
+/// asks them [PROTO-173].
+fn ask_application(
+    shared: &Shared,
+    machine: &dyn StateMachine,
+    ask: &Question,
+    from: Option<&Node>,
+) -> Answer {
+    let _inside = shared.callbacks.unlocked();
+    match ask {
+        Question::CanBecomePrimary => {
+            if shared.no_candidate_until.is_some_and(|until| shared.clock.now() < until) {
+                return Answer::MayLead(None);
+            }
+            let mut sink = CookieSink::with_limit(shared.admission.max_cookie_len());
+            if !machine.can_become_primary(&mut sink) {
+                return Answer::MayLead(None);
+            }
+            let cookie = sink.into_bytes().inspect_err(|len| {
+                tracing::error!(
+                    len,
+                    "the primary cookie exceeds the message size limit: this replica does not start an election \
+                     [HARD-522]"
+                );
+            });
+            let Ok(cookie) = cookie else { return Answer::MayLead(None) };
+            shared.admission.set_cookie_len(cookie.len() as u64);
+            Answer::MayLead(Some(cookie.into()))
+        }
+        Question::AcceptMessage { cookie, .. } => {
+            Answer::Accept(from.is_some_and(|node| machine.accept_message_from_replica(node, cookie)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::replica::testing::Recorder;
+    use crate::settings::{Config, Setup};
+    use crate::types::{MemberId, ProtocolVersion};
+
+    /// The application answers consensus questions while a callback holds the exclusive lock, so they overlap
+    /// execution. A single thread asks them one after another [PROTO-173].
+    #[test]
+    fn questions_wait_for_no_callback() {
+        let node = Node {
+            id: MemberId::from_number(1),
+            ip: std::net::Ipv4Addr::LOCALHOST,
+            rsl_port: 1,
+            learn_port: 0,
+            app_port: 0,
+            host_name: bytes::Bytes::new(),
+        };
+        let config = Config::builder("unused").build().unwrap();
+        let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, node.clone())));
+        let (_executing, _inside) = shared.callbacks.exclusive();
+        let (sender, answers) = mpsc::channel();
+        let for_thread = Arc::clone(&shared);
+        std::thread::spawn(move || {
+            let machine = Recorder::default();
+            let asked =
+                Question::AcceptMessage { from: node.id, cookie: bytes::Bytes::from_static(b"refuse") };
+            for (question, from) in [(Question::CanBecomePrimary, None), (asked, Some(&node))] {
+                sender.send(ask_application(&for_thread, &machine, &question, from)).unwrap();
+            }
+        });
+        let answer = || answers.recv_timeout(Duration::from_secs(60));
+        assert_eq!(answer(), Ok(Answer::MayLead(Some(bytes::Bytes::from_static(b"cookie")))));
+        assert_eq!(answer(), Ok(Answer::Accept(false)));
+    }
+}

@@ -1,0 +1,170 @@
+//! CopyStateFromReplica: copies a checkpoint for the application on a separate thread [XFER-26].
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddrV4;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::engine::{CheckpointInfo, Command, Input, StopReason};
+use crate::net::learn::{self, LearnCanceller};
+use crate::replica::api::StateMachine;
+use crate::replica::files::Files;
+use crate::replica::shared::{Cookie, Shared};
+use crate::runtime::{Membership, Priority, ThreadGroup, ThreadSpawner, random};
+use crate::types::{Ballot, Decree, ProtocolVersion};
+use crate::wire::{Header, Message};
+
+/// The possible sources of a checkpoint, and what it must satisfy.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    /// Learn ports of the peers.
+    pub(crate) peers: Vec<SocketAddrV4>,
+    /// The protocol version of the requests.
+    pub(crate) version: ProtocolVersion,
+    /// The highest ballot of the copy is raised to this value.
+    pub(crate) promised: Ballot,
+    /// Older checkpoints are rejected.
+    pub(crate) at_least: Decree,
+}
+
+/// Copies checkpoints for the application.
+pub(crate) struct Copier {
+    shared: Arc<Shared>,
+    machine: Arc<dyn StateMachine>,
+    files: Arc<Files>,
+    spawner: Arc<dyn ThreadSpawner>,
+    /// The copies that are prepared or run.
+    group: ThreadGroup,
+    cancellers: Mutex<Vec<LearnCanceller>>,
+}
+
+/// A copy that the end of the replica waits for. The loop cannot start it, because the application's spawner may block.
+pub(crate) struct StateCopy {
+    copier: Arc<Copier>,
+    cookie: Cookie,
+    sources: Sources,
+    canceller: LearnCanceller,
+    _membership: Membership,
+}
+
+impl fmt::Debug for StateCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StateCopy").field("cookie", &self.cookie).finish_non_exhaustive()
+    }
+}
+
+impl StateCopy {
+    /// Starts the thread of the copy.
+    pub(crate) fn start(self) -> io::Result<()> {
+        let StateCopy { copier, cookie, sources, canceller, _membership } = self;
+        let (spawner, group, shared) =
+            (Arc::clone(&copier.spawner), copier.group.clone(), Arc::clone(&copier.shared));
+        let copy = move || copier.run(cookie, sources, &canceller);
+        let panicked = move |text| shared.stop(StopReason::Panicked(text));
+        let spawned = group.spawn(&*spawner, "rsl copy", Priority::Normal, copy, panicked);
+        spawned.inspect_err(|error| tracing::error!(%error, "cannot create a thread to copy a checkpoint"))
+    }
+
+    /// For a caller that does not wait: without a thread the application is told that no source was found.
+    pub(crate) fn start_or_report(self) {
+        let (copier, cookie) = (Arc::clone(&self.copier), self.cookie);
+        if self.start().is_err() {
+            let (_guard, _inside) = copier.shared.callbacks.shared();
+            copier.machine.state_copied(Decree::ZERO, None, cookie);
+        }
+    }
+}
+
+impl Copier {
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        machine: &Arc<dyn StateMachine>,
+        files: &Arc<Files>,
+        spawner: &Arc<dyn ThreadSpawner>,
+    ) -> Arc<Copier> {
+        let (shared, machine, files, spawner) =
+            (Arc::clone(shared), Arc::clone(machine), Arc::clone(files), Arc::clone(spawner));
+        Arc::new(Copier {
+            shared,
+            machine,
+            files,
+            spawner,
+            group: ThreadGroup::default(),
+            cancellers: Mutex::default(),
+        })
+    }
+
+    /// Where a checkpoint is, or would be.
+    pub(crate) fn checkpoint_path(&self, decree: Decree) -> PathBuf {
+        self.files.checkpoint_path(decree)
+    }
+
+    pub(crate) fn prepare(self: &Arc<Self>, cookie: Cookie, sources: Sources) -> StateCopy {
+        let canceller = LearnCanceller::default();
+        let mut cancellers = self.cancellers.lock();
+        cancellers.retain(|canceller| !canceller.is_cancelled());
+        cancellers.push(canceller.clone());
+        StateCopy { copier: Arc::clone(self), cookie, sources, canceller, _membership: self.group.join_in() }
+    }
+
+    /// Cancels all copies, and waits for their callbacks.
+    pub(crate) fn end(&self) {
+        self.cancellers.lock().iter().for_each(LearnCanceller::cancel);
+        self.group.join();
+    }
+
+    /// Tries the peers in random order. Tells the application the result in any case [API-101].
+    fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
+        let mut copied = None;
+        while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {
+            let at = usize::try_from(random() >> 32).unwrap_or_default() % sources.peers.len();
+            let peer = sources.peers.swap_remove(at);
+            match self.copy(peer, &sources, canceller) {
+                Ok(info) => copied = Some(info),
+                Err(why) => tracing::info!(%peer, why, "no checkpoint from this replica"),
+            }
+        }
+        // This closes the connection.
+        canceller.cancel();
+        if let Some(info) = copied.filter(|info| info.size > 0) {
+            // From this point on, other replicas can copy this checkpoint [XFER-27].
+            self.files.set_checkpoint(info.decree);
+            self.shared.mailbox.input(Input::Command(Command::InstallCheckpoint(info)));
+        }
+        let path: Option<PathBuf> = copied.map(|info| self.files.checkpoint_path(info.decree));
+        let decree = copied.map_or(Decree::ZERO, |info| info.decree);
+        let (_guard, _inside) = self.shared.callbacks.shared();
+        self.machine.state_copied(decree, path.as_deref(), cookie);
+    }
+
+    fn copy(
+        &self,
+        peer: SocketAddrV4,
+        sources: &Sources,
+        canceller: &LearnCanceller,
+    ) -> Result<CheckpointInfo, String> {
+        let header = |decree| Header::new(sources.version, self.shared.node.id, decree, 1, Ballot::EMPTY);
+        let query = Message::StatusQuery(header(Decree::ZERO));
+        let answer = learn::status_with(peer, &query, self.shared.learn_timeouts(), &self.shared.tls);
+        let (status, _) = answer.map_err(|error| error.to_string())?;
+        let decree = status.log.checkpointed_decree;
+        let is_bootstrap = decree == Decree::ZERO && sources.at_least == Decree::ZERO;
+        if is_bootstrap && status.log.checkpoint_size == 0 && self.files.checkpoint_path(decree).exists() {
+            // Both have only the checkpoint of their bootstrap. Legacy keeps the file that exists, and reports success.
+            return Ok(CheckpointInfo { decree, size: 0 });
+        }
+        if decree < sources.at_least || decree == Decree::ZERO && status.log.checkpoint_size == 0 {
+            return Err(format!("its checkpoint is {decree}"));
+        }
+        let request = Message::FetchCheckpoint(header(decree));
+        let mut stream =
+            learn::open_with(peer, &request, self.shared.learn_timeouts(), canceller, &self.shared.tls)
+                .map_err(|error| error.to_string())?;
+        self.files
+            .copy(decree, status.log.checkpoint_size, sources.promised, &mut stream)
+            .map_err(|error| error.to_string())
+    }
+}

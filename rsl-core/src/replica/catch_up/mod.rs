@@ -1,0 +1,9 @@
+//! Transfers of votes and checkpoints between replicas, in both directions.
+
+mod copier;
+mod serving;
+mod transfers;
+
+pub(crate) use copier::{Copier, Sources, StateCopy};
+pub(crate) use serving::LearnFiles;
+pub(crate) use transfers::Transfers;

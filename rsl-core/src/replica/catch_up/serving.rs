@@ -1,0 +1,100 @@
+//! Serves the status, the log and the checkpoint to replicas that catch up.
+
+use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::engine::{ConnectionId, Direction, Origin, StopReason};
+use crate::limits;
+use crate::net::lane::Lanes;
+use crate::net::learn::{LearnSource, Segment};
+use crate::net::tls::Tls;
+use crate::replica::files::Files;
+use crate::replica::shared::{LoopMessage, Shared};
+use crate::types::{Decree, Instant, MemberId};
+use crate::wire::{Header, Message};
+
+/// The maximum time that a status query on the learn port waits for the loop.
+const STATUS_WAIT: Duration = Duration::from_secs(5);
+/// Connections of the learn port have numbers that no packet connection has.
+const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
+
+/// The files that the learn server sends.
+#[derive(Debug)]
+pub(crate) struct LearnFiles {
+    files: Arc<Files>,
+    shared: Arc<Shared>,
+    lanes: Option<Arc<dyn Lanes>>,
+    next_connection: AtomicU64,
+}
+
+impl LearnFiles {
+    pub(crate) fn new(files: Arc<Files>, shared: Arc<Shared>, lanes: Option<Arc<dyn Lanes>>) -> LearnFiles {
+        LearnFiles { files, shared, lanes, next_connection: AtomicU64::new(FIRST_LEARN_CONNECTION) }
+    }
+
+    /// Counts a file that was sent. The network time is excluded [API-30].
+    fn served(&self, length: u64, started: Instant) {
+        self.shared.counters.log_read(length, self.shared.clock.now().since(started));
+    }
+}
+
+impl LearnSource for LearnFiles {
+    fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
+        let connection = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
+        let (answer, receiver) = mpsc::channel();
+        self.shared.mailbox.post(LoopMessage::LearnQuery {
+            from: Origin { connection, direction: Direction::Learn, address: from },
+            message: Message::StatusQuery(*query),
+            answer,
+        });
+        receiver.recv_timeout(STATUS_WAIT).ok()
+    }
+
+    fn tls(&self) -> Tls {
+        self.shared.tls.clone()
+    }
+
+    fn lanes(&self) -> Option<Arc<dyn Lanes>> {
+        self.lanes.clone()
+    }
+
+    fn votes(&self, decree: Decree) -> Vec<Segment> {
+        self.each_of_votes(decree).collect()
+    }
+
+    fn each_of_votes(&self, decree: Decree) -> Box<dyn Iterator<Item = Segment> + '_> {
+        let places = self.files.index().places(decree);
+        // If a file was deleted meanwhile, the stream ends, and the learner asks again [XFER-7].
+        Box::new(places.map_while(|place| {
+            let started = self.shared.clock.now();
+            let file = limits::open_reserved(|| File::open(&place.path)).ok()?;
+            self.served(place.length, started);
+            Some(Segment { file, offset: place.offset, length: place.length })
+        }))
+    }
+
+    fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
+        let configuration = self.shared.configuration.lock();
+        configuration.members.nodes.iter().map(|node| (node.id, node.ip)).collect()
+    }
+
+    fn panicked(&self, text: String) {
+        self.shared.stop(StopReason::Panicked(text));
+    }
+
+    fn checkpoint(&self, decree: Decree) -> Option<Segment> {
+        let started = self.shared.clock.now();
+        // The file is opened before the check, so that it cannot disappear in between [HARD-366].
+        let file = limits::open_reserved(|| File::open(self.files.checkpoint_path(decree))).ok()?;
+        let length = file.metadata().ok()?.len();
+        self.files.is_current(decree).then(|| {
+            self.served(length, started);
+            Segment { file, offset: 0, length }
+        })
+    }
+}

@@ -1,0 +1,243 @@
+//! Transfers from the learn ports of other replicas, each on a separate thread, and the deletion of old files.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::engine::{FetchId, FetchKind, FetchOutcome, Input, StopReason};
+use crate::format::RecordStream;
+use crate::limits;
+use crate::net::lane::Lanes;
+use crate::net::learn::{self, LearnCanceller, LearnError, LearnStream};
+use crate::replica::files::Files;
+use crate::replica::shared::Shared;
+use crate::runtime::{Priority, ThreadGroup, ThreadSpawner};
+use crate::types::{Instant, LogLimit, MemberId};
+use crate::wire::Message;
+
+/// The records are passed to the engine in portions of about this size.
+const PORTION: u64 = 1 << 20;
+/// If the disk is slower than the network, a transfer pauses when this many bytes of records are not written yet. It
+/// checks again after this interval.
+const MOST_UNWRITTEN: u64 = 32 << 20;
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The running transfers. The engine starts at most a few: one for votes and one for a checkpoint.
+#[derive(Debug)]
+pub(crate) struct Transfers {
+    shared: Arc<Shared>,
+    files: Arc<Files>,
+    spawner: Arc<dyn ThreadSpawner>,
+    group: ThreadGroup,
+    running: BTreeMap<FetchId, LearnCanceller>,
+    failures: Arc<Failures>,
+}
+
+/// Logs failed transfers, at most once a minute per source.
+#[derive(Debug, Default)]
+struct Failures(Mutex<LogLimit<(&'static str, SocketAddrV4)>>);
+
+impl Failures {
+    fn tell(&self, now: Instant, from: SocketAddrV4, what: &'static str, error: &dyn std::fmt::Display) {
+        if let Some(left_out) = self.0.lock().allows(now, (what, from)) {
+            tracing::warn!(%from, %error, left_out, "{what}");
+        }
+    }
+}
+
+impl Transfers {
+    /// Their threads come from `spawner`, and count in `group`.
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        files: &Arc<Files>,
+        spawner: &Arc<dyn ThreadSpawner>,
+        group: &ThreadGroup,
+    ) -> Transfers {
+        let (shared, files, spawner) = (Arc::clone(shared), Arc::clone(files), Arc::clone(spawner));
+        Transfers {
+            shared,
+            files,
+            spawner,
+            group: group.clone(),
+            running: BTreeMap::new(),
+            failures: Arc::default(),
+        }
+    }
+
+    /// Starts a transfer from a learn port: of a member, if it is one, and through a lane, if there are any. The engine gets its
+    /// result in any case.
+    pub(crate) fn start(
+        &mut self,
+        fetch: FetchId,
+        (from, member, lanes): (SocketAddrV4, Option<MemberId>, Option<Arc<dyn Lanes>>),
+        request: Message,
+        kind: FetchKind,
+    ) {
+        let canceller = LearnCanceller::default();
+        // This removes the transfers that have ended.
+        self.running.retain(|_, canceller| !canceller.is_cancelled());
+        self.running.insert(fetch, canceller.clone());
+        let (shared, files) = (Arc::clone(&self.shared), Arc::clone(&self.files));
+        let failures = Arc::clone(&self.failures);
+        let transfer = move || {
+            let transfer =
+                Transfer { shared: &shared, fetch, from, member, lanes, canceller, failures: &failures };
+            let outcome = match kind {
+                FetchKind::Votes => transfer.votes(&request),
+                FetchKind::Checkpoint { decree, size, promised } => {
+                    transfer.checkpoint(&request, |source| files.copy(decree, size, promised, source))
+                }
+            };
+            transfer.canceller.cancel();
+            shared.mailbox.input(Input::FetchEnded { fetch, outcome });
+        };
+        if let Err(error) = self.native("transfer", transfer) {
+            let error = limits::explain_thread(error);
+            self.failures.tell(
+                self.shared.clock.now(),
+                from,
+                "cannot create a thread for a transfer",
+                &error,
+            );
+            let outcome = match kind {
+                FetchKind::Votes => FetchOutcome::VotesEnded { empty: false },
+                FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
+            };
+            self.shared.mailbox.input(Input::FetchEnded { fetch, outcome });
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, fetch: FetchId) {
+        if let Some(canceller) = self.running.remove(&fetch) {
+            canceller.cancel();
+        }
+    }
+
+    pub(crate) fn cancel_all(&mut self) {
+        std::mem::take(&mut self.running).into_values().for_each(|canceller| canceller.cancel());
+    }
+
+    /// Deletes files outside the loop, because deleting large files takes long.
+    pub(crate) fn clean_up(&self) {
+        let files = Arc::clone(&self.files);
+        if let Err(error) = self.native("clean-up", move || files.clean_up()) {
+            let error = limits::explain_thread(error);
+            tracing::warn!(%error, "cannot create a thread to delete old files");
+        }
+    }
+
+    /// Reads all files of the replica on a thread of its own.
+    pub(crate) fn scrub(&self) {
+        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        if let Err(error) = self.native("scrub", move || files.scrub(&shared)) {
+            tracing::warn!(%error, "cannot create a thread to check the files");
+        }
+    }
+
+    pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        self.group.spawn(&*self.spawner, name, Priority::Normal, body, move |text| {
+            shared.stop(StopReason::Panicked(text));
+        })
+    }
+}
+
+/// A transfer on its thread.
+struct Transfer<'a> {
+    shared: &'a Shared,
+    fetch: FetchId,
+    from: SocketAddrV4,
+    /// The member with this address, if it is one.
+    member: Option<MemberId>,
+    lanes: Option<Arc<dyn Lanes>>,
+    canceller: LearnCanceller,
+    failures: &'a Failures,
+}
+
+impl Transfer<'_> {
+    /// Reports a failure to the operator, unless the transfer was cancelled.
+    fn failed(&self, what: &'static str, error: &dyn std::fmt::Display) {
+        if !self.canceller.is_cancelled() {
+            self.failures.tell(self.shared.clock.now(), self.from, what, error);
+        }
+    }
+
+    fn open(&self, request: &Message) -> Result<LearnStream, LearnError> {
+        let (tls, lanes) = (&self.shared.tls, self.lanes.as_deref());
+        let stream = learn::open_through(
+            self.from,
+            request,
+            self.shared.learn_timeouts(),
+            &self.canceller,
+            tls,
+            lanes,
+        )?;
+        match self.member {
+            Some(member) if tls.checks_members() => stream.of_member(self.from, member),
+            _ => Ok(stream),
+        }
+    }
+
+    /// Passes the records of a FetchVotes stream to the engine, up to the first error [XFER-22].
+    fn votes(&self, request: &Message) -> FetchOutcome {
+        let mut empty = true;
+        let stream = match self.open(request) {
+            Ok(stream) => stream,
+            Err(error) => {
+                self.failed("cannot learn votes", &error);
+                return FetchOutcome::VotesEnded { empty: false };
+            }
+        };
+        let mut stream = RecordStream::new(stream, self.shared.transfer_limit());
+        let mut records = Vec::new();
+        let mut delivered = 0;
+        loop {
+            match stream.next_record() {
+                Ok(Some(record)) => records.push(record),
+                Ok(None) => break,
+                Err(error) => {
+                    self.failed("the stream of votes ended early", &error);
+                    empty = false;
+                    break;
+                }
+            }
+            empty = false;
+            if stream.offset() - delivered >= PORTION {
+                delivered = stream.offset();
+                self.deliver(std::mem::take(&mut records));
+            }
+        }
+        if !records.is_empty() {
+            self.deliver(records);
+        }
+        FetchOutcome::VotesEnded { empty }
+    }
+
+    fn deliver(&self, records: Vec<crate::format::Record>) {
+        while self.shared.progress.unwritten() > MOST_UNWRITTEN && !self.canceller.is_cancelled() {
+            std::thread::sleep(PAUSE);
+        }
+        self.shared.mailbox.input(Input::Fetched { fetch: self.fetch, records });
+    }
+
+    fn checkpoint<E: std::fmt::Display>(
+        &self,
+        request: &Message,
+        copy: impl FnOnce(&mut dyn std::io::Read) -> Result<crate::engine::CheckpointInfo, E>,
+    ) -> FetchOutcome {
+        let failed = |error: &dyn std::fmt::Display| {
+            self.failed("cannot copy a checkpoint", error);
+            FetchOutcome::CheckpointFailed
+        };
+        match self.open(request) {
+            Ok(mut stream) => match copy(&mut stream) {
+                Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
+                Err(error) => failed(&error),
+            },
+            Err(error) => failed(&error),
+        }
+    }
+}

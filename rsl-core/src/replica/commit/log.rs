@@ -1,0 +1,358 @@
+//! The log of a running replica: takes batches, has its device make them durable, and tells the loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::batch::Batch;
+use super::device::Device;
+use crate::engine::StopReason;
+use crate::format::{Progress, Record};
+use crate::replica::files::Files;
+use crate::replica::shared::{LoopMessage, Shared, Written};
+use crate::storage::{LogWriteError, LogWriter};
+use crate::threads::Signal;
+use crate::types::Instant;
+
+/// If a write on the loop's thread takes longer than this, the other thread takes over the turns.
+const PATIENCE: Duration = Duration::from_millis(20);
+/// If two of the last eight writes took longer than this, the second thread does the next write, because its wake-up
+/// then costs little in comparison. A single slow write says nothing about the next one, because every disk has
+/// occasional stalls.
+const SLOW: Duration = Duration::from_millis(5);
+const SLOW_WRITES: u32 = 2;
+/// After this many checks without a write, the second thread sleeps until there is one.
+const IDLE_LOOKS: u32 = 50;
+/// A write that takes this long is reported, and reported again after each further interval.
+const HANGS: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time that the end of a replica waits for a disk that hangs.
+const LAST_WRITE: Duration = Duration::from_secs(2);
+
+/// Batches whose records are appended, but not durable yet.
+#[derive(Debug)]
+struct Appended {
+    written: Written,
+    /// The lengths of the votes.
+    votes: Vec<u64>,
+    defunct: Option<u32>,
+    progress: Option<Progress>,
+    len: u64,
+    started: Instant,
+}
+
+/// The next task of the second thread.
+#[derive(Debug)]
+pub(crate) enum Duty {
+    /// Run the turns, because the thread that ran them is blocked in a write.
+    RunTurns,
+    /// Call [`Log::write`].
+    Write,
+    /// Nothing now. Only a task of the workers gets this answer.
+    Nothing,
+    End,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The batches that no write has taken yet.
+    queue: Vec<Batch>,
+    /// The start of the current write, on either thread.
+    writing: Option<Instant>,
+    /// Whether the loop's thread does this write, so that the turns wait for it.
+    turns_wait: bool,
+    /// The result of such a write.
+    result: Option<Result<Written, LogWriteError>>,
+    /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
+    slow: u8,
+    /// Whether the second thread monitors the duration of the write.
+    watched: bool,
+    /// The number of writes started so far.
+    count: u64,
+    /// When the current or last write was reported as hanging.
+    reported: Option<Instant>,
+    ended: bool,
+}
+
+#[derive(Debug)]
+struct Writer {
+    files: LogWriter,
+    /// What the device is making durable.
+    appended: Option<Result<Appended, LogWriteError>>,
+    is_closed: bool,
+}
+
+/// The log. Its own writer is the thread that runs the turns while the disk is fast, and else the second thread.
+pub(crate) struct Log {
+    state: Mutex<State>,
+    /// Wakes the second thread.
+    pub(crate) duty: Signal,
+    /// Reports to the end of the replica that a write has finished.
+    written: Condvar,
+    writer: Mutex<Writer>,
+    device: Box<dyn Device>,
+    pub(crate) files: Arc<Files>,
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl Log {
+    pub(crate) fn new(
+        log: LogWriter,
+        device: Box<dyn Device>,
+        files: &Arc<Files>,
+        shared: &Arc<Shared>,
+    ) -> Arc<Log> {
+        let (state, duty, written) = (Mutex::default(), Signal::default(), Condvar::new());
+        let writer = Mutex::new(Writer { files: log, appended: None, is_closed: false });
+        let log = Arc::new(Log {
+            state,
+            duty,
+            written,
+            writer,
+            device,
+            files: Arc::clone(files),
+            shared: Arc::clone(shared),
+        });
+        log.device.attach(&log);
+        log
+    }
+
+    /// Whether the device writes the log, so that the replica needs no second thread.
+    pub(crate) fn has_other_writer(&self) -> bool {
+        self.device.has_writer()
+    }
+
+    /// Takes a batch from the loop, which is told with [`LoopMessage::Logged`] when it is durable. If the loop `may_wait` and the disk
+    /// is fast, this returns true, and the caller must call [`write_here`](Self::write_here) at once.
+    pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_wait: bool) -> bool {
+        self.shared.progress.add_unwritten(batch.len());
+        let mut state = self.state.lock();
+        let is_first = state.queue.is_empty();
+        state.queue.push(batch);
+        if self.device.has_writer() {
+            drop(state);
+            if is_first {
+                self.write();
+            }
+            return false;
+        }
+        let here = may_wait && state.slow.count_ones() < SLOW_WRITES && state.writing.is_none() && is_first;
+        if here {
+            self.begin(&mut state, self.shared.clock.now());
+            state.turns_wait = true;
+        }
+        if !here || !state.watched {
+            state.watched = true;
+            self.duty.notify_all();
+        }
+        here
+    }
+
+    /// Writes on the loop's thread, and returns the result. `None`: that took so long that the other thread runs the turns now.
+    pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
+        self.write();
+        self.state.lock().result.take()
+    }
+
+    /// Hands the waiting batches to the device.
+    pub(crate) fn write(self: &Arc<Self>) {
+        self.device.commit(self);
+    }
+
+    fn begin(&self, state: &mut State, now: Instant) {
+        state.begin(now);
+        self.shared.progress.set_writing(Some(now));
+    }
+
+    /// Waits until there is a task for the second thread, and returns it.
+    pub(crate) fn wait_for_duty(&self) -> Duty {
+        let mut state = self.state.lock();
+        let (mut idle, mut count) = (0, state.count);
+        loop {
+            let now = self.shared.clock.now();
+            if state.writing.is_none() && !state.queue.is_empty() {
+                self.begin(&mut state, now);
+                return Duty::Write;
+            }
+            if state.ended {
+                return Duty::End;
+            }
+            if state.turns_wait && state.writing.is_some_and(|since| now.since(since) >= PATIENCE) {
+                state.turns_wait = false;
+                return Duty::RunTurns;
+            }
+            if self.duty.has_tasks() {
+                return Duty::Nothing;
+            }
+            idle = if state.count == count && state.writing.is_none() { idle + 1 } else { 0 };
+            count = state.count;
+            if idle > IDLE_LOOKS {
+                (idle, state.watched) = (0, false);
+                self.duty.wait(&mut state);
+            } else {
+                state.watched = true;
+                self.duty.wait_until(&mut state, std::time::Instant::now() + PATIENCE);
+            }
+        }
+    }
+
+    /// For the device: appends the waiting batches, and lets `flush` write them. [`tell`](Self::tell) must follow.
+    pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
+        let mut state = self.state.lock();
+        if state.writing.is_none() {
+            self.begin(&mut state, self.shared.clock.now());
+        }
+        let batches = std::mem::take(&mut state.queue);
+        drop(state);
+        let writer = &mut *self.writer.lock();
+        writer.appended = Some(self.append(&mut writer.files, batches).and_then(|appended| {
+            appended.written.through.map_or(Ok(()), |_| flush(&mut writer.files)).map(|()| appended)
+        }));
+    }
+
+    /// For the device: what was appended is durable, or has failed. After a failure the replica must not promise anything [PROTO-30].
+    pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
+        let mut writer = self.writer.lock();
+        let appended = match (writer.appended.take(), durable) {
+            (Some(Err(error)), _) | (_, Err(error)) => Err(error),
+            (appended, Ok(())) => appended.expect("a device appends before it tells"),
+        };
+        if appended.is_ok() {
+            writer.files.journaled();
+        }
+        drop(writer);
+        let result = appended.map(|appended| self.finish(appended));
+        let mut state = self.state.lock();
+        state.end(self.shared.clock.now());
+        self.shared.progress.set_writing(None);
+        if std::mem::take(&mut state.turns_wait) {
+            state.result = Some(result);
+            return;
+        }
+        self.shared.mailbox.post(LoopMessage::Logged(result));
+        // The other thread may have more to write, or wait for the last write.
+        if !state.queue.is_empty() || state.ended {
+            self.duty.notify_all();
+        }
+        self.written.notify_all();
+    }
+
+    /// Appends the records of the batches, and writes a member set.
+    fn append(&self, writer: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
+        let len = batches.iter().map(Batch::len).sum();
+        let mut appended = Appended {
+            written: Written::default(),
+            votes: Vec::new(),
+            defunct: None,
+            progress: None,
+            len,
+            started: self.shared.clock.now(),
+        };
+        for batch in batches {
+            for (record, new_log) in batch.records {
+                writer.append(&record, new_log)?;
+                if let Record::Vote(_) = &record {
+                    appended.votes.push(record.padded_len());
+                }
+            }
+            appended.written.through = batch.through.or(appended.written.through);
+            appended.defunct = batch.defunct.or(appended.defunct);
+            appended.progress = batch.progress.or(appended.progress);
+            if let Some(request) = batch.members {
+                let persisted = self.files.persist_members(&request);
+                appended.written.members = Some((request, persisted));
+            }
+        }
+        Ok(appended)
+    }
+
+    /// Does what follows when the records are durable.
+    fn finish(&self, mut appended: Appended) -> Written {
+        if appended.written.through.is_some() {
+            let took = self.shared.clock.now().since(appended.started);
+            self.shared.counters.log_written(appended.votes.into_iter(), took);
+            appended.written.took = took;
+        }
+        self.shared.progress.remove_unwritten(appended.len);
+        if let Some(number) = appended.defunct {
+            self.files.write_defunct(number);
+        }
+        if let Some(Err(error)) =
+            appended.progress.map(|progress| self.files.directory().keep_progress(&progress))
+        {
+            // An older file is still true, and a disk that fails shows in the log writes.
+            tracing::debug!(%error, "cannot write the progress file");
+        }
+        appended.written
+    }
+
+    /// Reports a write that hangs: when it starts to hang, then once a minute, and when it has finished. Returns when
+    /// to call again. Ends the replica when the write takes longer than its limit.
+    pub(crate) fn report(&self) -> Option<Instant> {
+        let now = self.shared.clock.now();
+        let mut state = self.state.lock();
+        let since = state.writing?;
+        let limit = self.shared.config.disk_hang_limit.map(|limit| since + limit);
+        if limit.is_some_and(|limit| now >= limit) {
+            let seconds = now.since(since).as_secs();
+            let why = format!("the disk hangs: a write has been running for {seconds} s");
+            self.shared.stop(StopReason::LogFailed(why));
+            return None;
+        }
+        let due = match state.reported {
+            Some(at) => (at + REPORT_INTERVAL).max(since + HANGS),
+            None => since + HANGS,
+        };
+        if now < due {
+            return limit.into_iter().chain([due]).min();
+        }
+        state.reported = Some(now);
+        drop(state);
+        let seconds = now.since(since).as_secs();
+        tracing::error!(alert = true, seconds, "the disk hangs: a write to the log is not finished");
+        limit.into_iter().chain([now + REPORT_INTERVAL]).min()
+    }
+
+    /// Waits for the remaining batches; no further one may follow. Returns false if the disk hangs.
+    pub(crate) fn end(&self) -> bool {
+        let until = std::time::Instant::now() + LAST_WRITE;
+        let mut state = self.state.lock();
+        state.ended = true;
+        self.duty.notify_all();
+        while state.writing.is_some() || !state.queue.is_empty() {
+            if self.written.wait_until(&mut state, until).timed_out() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Releases the space that was preallocated after the records, and leaves the directory so that the next start needs nothing else.
+    pub(crate) fn close(&self) {
+        let mut writer = self.writer.lock();
+        if !std::mem::replace(&mut writer.is_closed, true)
+            && let Err(error) = writer.files.close().and_then(|()| self.device.detach(self))
+        {
+            // Every record is durable in the log or in the journal, and a restart truncates the rest as well.
+            tracing::warn!(%error, "cannot close the log in order: the next start completes it");
+        }
+    }
+}
+
+impl State {
+    fn begin(&mut self, now: Instant) {
+        self.writing = Some(now);
+        self.count += 1;
+    }
+
+    fn end(&mut self, now: Instant) {
+        let Some(since) = self.writing.take() else { return };
+        let took = now.since(since);
+        self.slow = self.slow << 1 | u8::from(took > SLOW);
+        if self.reported.is_some_and(|at| at >= since) {
+            let seconds = took.as_secs();
+            tracing::warn!(alert = true, seconds, "the disk works again: the write to the log is finished");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Decides when waiting requests go to the engine. Only one decree is voted on at a time, and requests that arrive
+//! meanwhile wait for the next one.
+//!
+//! A client with one request in flight sends the next request when it receives an answer. The next vote therefore
+//! waits briefly for these clients. Without that wait half of them would always miss the vote, and every request
+//! would wait for two votes. If the clients do not return within the time of a vote, the wait is soon skipped.
+//!
+//! Where several votes may be in flight, requests that arrive during a vote need not wait for its end. That helps if the vote
+//! mostly waits for the network. If it mostly waits for the disk, the next one would only wait there too, and more votes cost
+//! more writes, unless they are long.
+
+mod pace;
+
+use std::time::Duration;
+
+use self::pace::Pace;
+use crate::engine::Command;
+use crate::replica::shared::Admission;
+use crate::types::Instant;
+
+/// If the engine reports no result of a vote for four times the duration of the last one, within these limits, the
+/// engine gets the waiting requests anyway: it has its own queue.
+const PATIENCE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+
+/// The longest wait for returning clients, however slow the last vote was.
+const LONGEST_WAIT: Duration = Duration::from_millis(50);
+
+/// The maximum number of consecutive votes after which the wait is skipped.
+const LONGEST_REST: u32 = 1024;
+
+/// A vote of so many bytes takes most of its time for them. Waiting for more saves little, and leaves disk or processors idle.
+const FULL_VOTE: usize = 512 * 1024;
+
+/// The state for the loop of one replica.
+#[derive(Debug)]
+pub(super) struct BatchDelay {
+    phase: Phase,
+    /// The number of requests in the current or last vote.
+    sent: usize,
+    /// So many requests wait neither for the present vote nor for further clients.
+    full: usize,
+    /// The duration of the last vote.
+    vote: Duration,
+    /// The number of further votes after which the wait is skipped.
+    rest: u32,
+    /// The value of `rest` after the next wait that fails.
+    next_rest: u32,
+    /// Several votes may be in flight.
+    is_pipelining: bool,
+    pace: Pace,
+    /// When requests that wait may leave during the present vote.
+    leaves_at: Option<Instant>,
+    /// How many of the last votes began during another one, at most 8.
+    overlaps: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// No request waits. The first one is sent at once.
+    Idle,
+    /// Requests wait and are sent at once.
+    Due,
+    /// A vote with requests is in progress.
+    Voting { until: Instant },
+    /// The vote was chosen, and its clients are receiving their answers.
+    Returning { wanted: usize, until: Instant },
+}
+
+impl Default for BatchDelay {
+    fn default() -> BatchDelay {
+        BatchDelay {
+            phase: Phase::Idle,
+            sent: 0,
+            full: usize::MAX,
+            vote: Duration::ZERO,
+            rest: 0,
+            next_rest: 1,
+            is_pipelining: false,
+            pace: Pace::default(),
+            leaves_at: None,
+            overlaps: 0,
+        }
+    }
+}
+
+impl BatchDelay {
+    /// Returns the commands for the engine, and the waiting time of the first request.
+    pub(super) fn take(
+        &mut self,
+        now: Instant,
+        is_leading: bool,
+        admission: &Admission,
+    ) -> (Vec<Command>, Option<Duration>) {
+        match self.phase {
+            Phase::Voting { until } if is_leading && now < until => {
+                if !self.begins_early(now, admission) {
+                    return (Vec::new(), None);
+                }
+                self.overlaps = (self.overlaps + 2).min(8);
+            }
+            Phase::Returning { wanted, until } if is_leading => {
+                // The last of these requests wakes the loop.
+                let came = admission.want(wanted) >= wanted;
+                if !came && now < until {
+                    return (Vec::new(), None);
+                }
+                self.learn(came && now < until);
+            }
+            _ => {}
+        }
+        self.phase = Phase::Idle;
+        // A request that arrives after the check below wakes the loop.
+        admission.want(1);
+        let (commands, since) = admission.take();
+        let count = |command: &Command| match command {
+            Command::Replicate(requests) => requests.len(),
+            _ => 1,
+        };
+        self.sent = commands.iter().map(count).sum();
+        if !is_leading {
+            self.pace.forget_votes();
+        } else if self.sent > 0 {
+            self.pace.sent(now);
+            self.phase = Phase::Voting { until: now + (4 * self.vote).clamp(PATIENCE.0, PATIENCE.1) };
+            self.full = self.full_after(&commands);
+            if self.begins_early(now, admission) {
+                self.phase = Phase::Due;
+            }
+        }
+        (commands, since)
+    }
+
+    /// Whether the waiting requests leave during the present vote. If not, the one that can change that wakes the loop.
+    fn begins_early(&mut self, now: Instant, admission: &Admission) -> bool {
+        self.leaves_at = None;
+        let Some(next_at) = self.pace.next_at(now).filter(|_| self.may_overlap()) else {
+            return admission.want(self.full) >= self.full && self.is_pipelining;
+        };
+        let waiting = admission.want(1);
+        if waiting > 0 && now >= next_at {
+            return true;
+        }
+        // Timers count whole milliseconds. Requests wake the loop more exactly, but not each one has to.
+        if admission.want(waiting.saturating_add(1 + waiting / 2)) > 0 {
+            self.leaves_at = Some(next_at);
+        }
+        false
+    }
+
+    /// How many requests like these are worth a vote that does not wait.
+    fn full_after(&self, commands: &[Command]) -> usize {
+        match commands {
+            [.., Command::Replicate(requests)] if self.is_pipelining => {
+                let bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
+                FULL_VOTE.div_ceil((bytes / requests.len().max(1)).max(1))
+            }
+            _ => usize::MAX,
+        }
+    }
+
+    /// Whether several votes may be in flight.
+    pub(super) const fn set_pipelining(&mut self, yes: bool) {
+        self.is_pipelining = yes;
+    }
+
+    /// Whether the next requests are likely to arrive during the present vote.
+    pub(super) const fn overlaps(&self) -> bool {
+        self.overlaps > 0
+    }
+
+    /// The log has written a batch in this time.
+    pub(super) fn written(&mut self, took: Duration) {
+        self.pace.written(took);
+    }
+
+    /// Whether a vote may begin during the present one.
+    fn may_overlap(&self) -> bool {
+        self.is_pipelining && self.pace.is_network_bound()
+    }
+
+    /// Records whether the clients returned in time. A failed wait costs more than a successful one gains, so it must
+    /// be rare.
+    fn learn(&mut self, came: bool) {
+        if came {
+            self.next_rest = (self.next_rest / 2).max(1);
+        } else {
+            self.rest = self.next_rest;
+            self.next_rest = (self.next_rest * 4).min(LONGEST_REST);
+        }
+    }
+
+    /// Reports that the engine's vote was chosen after the duration `vote`.
+    pub(super) fn voted(&mut self, now: Instant, vote: Duration, admission: &Admission) {
+        self.pace.voted(now, vote);
+        if !matches!(self.phase, Phase::Voting { .. }) {
+            return;
+        }
+        self.vote = vote;
+        self.overlaps = self.overlaps.saturating_sub(1);
+        if self.may_overlap() && self.pace.is_busy() {
+            // The pace decides about the next vote, whenever earlier ones end.
+            if self.begins_early(now, admission) {
+                self.leaves_at = Some(now);
+            }
+            return;
+        }
+        let waiting = admission.want(1);
+        let all = self.sent.saturating_add(waiting);
+        // Some clients may be slow or may send nothing more.
+        let wanted = (all - all / 8).min(self.full);
+        // If requests arrive independently of the answers, enough of them arrive within three quarters of the last
+        // vote's duration. If nearly all waiting requests were in the last vote, their clients wait for answers and
+        // get more time.
+        let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
+        let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
+        let waits = self.rest == 0 && waiting < wanted && all > 1;
+        self.phase = if waits && admission.want(wanted) < wanted {
+            Phase::Returning { wanted, until: now + patience }
+        } else if waits || waiting > 0 {
+            Phase::Due
+        } else {
+            Phase::Idle
+        };
+        self.rest = self.rest.saturating_sub(1);
+    }
+
+    /// When the waiting requests must be checked again without any other event.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        match self.phase {
+            Phase::Idle => None,
+            Phase::Due => Some(Instant(0)),
+            Phase::Voting { until } => Some(self.leaves_at.map_or(until, |at| at.min(until))),
+            Phase::Returning { until, .. } => Some(until),
+        }
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

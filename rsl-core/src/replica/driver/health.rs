@@ -1,0 +1,66 @@
+//! Collects what a primary knows about the members.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use super::Driver;
+use crate::engine::{Consensus, Role};
+use crate::replica::shared::PeerHealth;
+use crate::types::{Decree, Instant};
+
+impl<C: Consensus> Driver<C> {
+    /// The health of the peers and of this replica, in this order. Empty unless the replica is primary [PROTO-185]
+    /// [PROTO-186].
+    pub(super) fn health(&self) -> Vec<PeerHealth> {
+        let status = self.engine.status();
+        if !status.is_primary && status.role != Role::Primary {
+            return Vec::new();
+        }
+        let times = Times { clock: self.shared.clock.now(), system: SystemTime::now() };
+        let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
+        let peer = |link: crate::net::PeerHealth| {
+            let vote = votes.get(&link.member);
+            PeerHealth {
+                member: link.member,
+                is_primary: false,
+                connected: link.connected,
+                outstanding: link.outstanding,
+                failed_at: link.failed_at.map(|at| times.system(at)),
+                last_request_sent_at: link.last_send.map(|at| times.system(at)),
+                last_request_voted_at: vote.map(|vote| times.system(vote.at)),
+                last_request_voted_decree: vote.map_or(Decree::ZERO, |vote| vote.decree),
+                consecutive_failures: link.consecutive_failures,
+                needs_resolve: link.needs_resolve,
+                last_vote_payload: vote.map_or(0, |vote| vote.payload),
+            }
+        };
+        let proposed_at = status.received_at.map(|at| times.system(at));
+        let own = PeerHealth {
+            member: self.shared.node.id,
+            is_primary: true,
+            connected: true,
+            outstanding: 0,
+            failed_at: None,
+            last_request_sent_at: proposed_at,
+            last_request_voted_at: proposed_at,
+            last_request_voted_decree: status.accepted.decree,
+            consecutive_failures: 0,
+            needs_resolve: false,
+            last_vote_payload: self.shared.vote_payload.load(Ordering::Relaxed),
+        };
+        self.net.health().into_iter().map(peer).chain([own]).collect()
+    }
+}
+
+/// The values of two clocks at the same moment.
+struct Times {
+    clock: Instant,
+    system: SystemTime,
+}
+
+impl Times {
+    fn system(&self, at: Instant) -> SystemTime {
+        self.system.checked_sub(self.clock.since(at)).unwrap_or(self.system)
+    }
+}

@@ -1,0 +1,88 @@
+//! The loop of a replica on an event loop that it shares with other replicas. The log and the callbacks use shared threads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::Token;
+use mio::event::Event;
+
+use super::Turned;
+use super::loop_threads::LoopThreads;
+use crate::engine::{Consensus, Role, StopReason};
+use crate::runtime::Membership;
+use crate::threads::event_loop::{Client, Turn};
+
+/// A turn that leaves work is followed by another at once, while the replica's state is in the processor's cache.
+const TURNS_IN_A_ROW: u32 = 2;
+
+/// A replica's loop.
+pub(super) struct HostedLoop<C> {
+    /// `None` after the end: this keeps the directory locked, and the replica may start again at once.
+    threads: Option<Arc<LoopThreads<C>>>,
+    /// Counts as the thread that the replica has otherwise.
+    membership: Option<Membership>,
+}
+
+impl<C: Consensus + 'static> HostedLoop<C> {
+    pub(super) const fn new(threads: Arc<LoopThreads<C>>, membership: Membership) -> HostedLoop<C> {
+        HostedLoop { threads: Some(threads), membership: Some(membership) }
+    }
+
+    /// Ends the replica on another thread, because that waits for the disk.
+    fn end_by(&mut self, end: impl FnOnce(&LoopThreads<C>) + Send + 'static) {
+        let Some(threads) = self.threads.take() else { return };
+        let (membership, endings) =
+            (self.membership.take(), Arc::clone(&threads.log.shared.runtime.0.endings));
+        let ends = move || {
+            end(&threads);
+            drop(threads);
+            drop(membership);
+        };
+        if let Err(error) = endings.run(Box::new(ends)) {
+            tracing::error!(%error, "cannot create a thread to end a replica");
+        }
+    }
+}
+
+impl<C: Consensus + 'static> Client for HostedLoop<C> {
+    fn ready(&mut self, event: &Event) {
+        if let Some(threads) = &self.threads {
+            threads.driver.lock().net.ready(event);
+        }
+    }
+
+    fn notified(&mut self, token: Token) {
+        if let Some(threads) = &self.threads {
+            threads.driver.lock().net.lane_ready(token);
+        }
+    }
+
+    fn turn(&mut self) -> Turn {
+        let Some(threads) = &self.threads else { return Turn::End };
+        let mut driver = threads.driver.lock();
+        let mut turns = 0;
+        let timeout = loop {
+            let wake_at = if driver.appends.are_pending() { threads.log.report() } else { None };
+            let Turned { batch, is_urgent: _, stop } = driver.turn();
+            if let Some(batch) = batch {
+                assert!(!threads.log.submit(batch, false), "the event loop never writes");
+            }
+            if let Some(reason) = stop {
+                drop(driver);
+                self.end_by(move |threads| threads.end(&reason));
+                return Turn::End;
+            }
+            turns += 1;
+            let timeout = driver.timeout(wake_at);
+            if timeout != Some(Duration::ZERO) || turns == TURNS_IN_A_ROW {
+                break timeout;
+            }
+        };
+        // Heartbeats may come together. Elections must not: their times are random, so that one candidate is first.
+        if driver.engine.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
+    }
+
+    fn panicked(&mut self, text: String) {
+        self.end_by(|threads| threads.end_after_panic(StopReason::Panicked(text)));
+    }
+}

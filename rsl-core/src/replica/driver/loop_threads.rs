@@ -1,0 +1,190 @@
+//! The two threads of a replica's loop. One runs the turns and usually writes the log itself. The other one helps
+//! when the disk is slow or hangs.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, ThreadId};
+
+use parking_lot::Mutex;
+
+use super::hosted_loop::HostedLoop;
+use super::{Driver, Turned};
+use crate::engine::{Consensus, StopReason};
+use crate::net::learn::LearnServer;
+use crate::replica::commit::{Duty, Log};
+use crate::replica::shared::Shared;
+use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
+use crate::threads::event_loop::Place;
+
+/// The thread that holds the driver's lock runs the turns. It releases the lock while it writes the log. If the write
+/// takes too long, the other thread takes the lock, and the two exchange their roles.
+pub(crate) struct LoopThreads<C> {
+    shared: Arc<Shared>,
+    pub(crate) driver: Mutex<Driver<C>>,
+    pub(crate) log: Arc<Log>,
+    learn_server: Mutex<Option<LearnServer>>,
+    /// The thread that runs the turns.
+    turning: Mutex<Option<ThreadId>>,
+    /// `None` if the replica runs on threads that others use as well.
+    _own_threads: Option<Counted>,
+}
+
+impl<C: Consensus + 'static> LoopThreads<C> {
+    pub(crate) fn new(
+        driver: Driver<C>,
+        log: Arc<Log>,
+        learn_server: LearnServer,
+        own: Option<Counted>,
+    ) -> Arc<Self> {
+        let (shared, learn_server) = (Arc::clone(&driver.shared), Mutex::new(Some(learn_server)));
+        Arc::new(LoopThreads {
+            shared,
+            driver: Mutex::new(driver),
+            log,
+            learn_server,
+            turning: Mutex::default(),
+            _own_threads: own,
+        })
+    }
+
+    /// Starts the loop: on the event loop of `place`, or on two threads of its own.
+    pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
+        let runtime = &self.shared.runtime.0;
+        // A panic handler must not keep the threads' state alive after they have ended, because it holds the directory.
+        let panicked = |runs_turns| {
+            let threads = Arc::downgrade(self);
+            move |text| {
+                if let Some(threads) = threads.upgrade() {
+                    threads.panicked(runs_turns, text);
+                }
+            }
+        };
+        if let Some(place) = place {
+            if !self.log.has_other_writer() {
+                let threads = Arc::clone(self);
+                self.log.duty.attach(vec![group.task(
+                    &runtime.logs,
+                    "rsl log",
+                    move || threads.write_log(),
+                    panicked(false),
+                )]);
+            }
+            self.shared.running();
+            place.start(Box::new(HostedLoop::new(Arc::clone(self), group.join_in())));
+            return Ok(());
+        }
+        let start = |name, runs_turns| {
+            let threads = Arc::clone(self);
+            group.spawn(
+                &*runtime.threads,
+                name,
+                Priority::Highest,
+                move || threads.run(runs_turns),
+                panicked(runs_turns),
+            )
+        };
+        start("rsl log", false)?;
+        self.shared.running();
+        start("rsl loop", true)
+    }
+
+    /// Ends the second thread after a start that has failed.
+    pub(crate) fn give_up(self: Arc<Self>) {
+        self.log.end();
+    }
+
+    /// The body of both threads. One of them starts by running the turns.
+    fn run(&self, runs_turns: bool) {
+        self.shared
+            .config
+            .polling
+            .iter()
+            .filter(|_| runs_turns)
+            .for_each(|processors| pin(processors, Poller::Loop));
+        crate::threads::become_loop_thread();
+        if !runs_turns && self.write_log() {
+            return;
+        }
+        loop {
+            if let Some(reason) = self.run_turns() {
+                return self.end(&reason);
+            }
+            if self.write_log() {
+                return;
+            }
+        }
+    }
+
+    /// Writes the log until the replica ends, which returns true, or until the thread has something else to do: to run the
+    /// turns, or, as a task, to wait.
+    fn write_log(&self) -> bool {
+        loop {
+            match self.log.wait_for_duty() {
+                Duty::RunTurns | Duty::Nothing => return false,
+                Duty::Write => self.log.write(),
+                Duty::End => {
+                    self.log.close();
+                    return true;
+                }
+            }
+        }
+    }
+
+    /// Runs turns until the replica ends. Returns `None` if the other thread has taken over.
+    fn run_turns(&self) -> Option<StopReason> {
+        *self.turning.lock() = Some(thread::current().id());
+        let mut driver = self.driver.lock();
+        loop {
+            if let Some(reason) = driver.ending.take() {
+                return Some(reason);
+            }
+            let wake_at = if driver.appends.are_pending() { self.log.report() } else { None };
+            let Turned { batch, is_urgent, stop } = driver.step(wake_at);
+            driver.ending = stop;
+            if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
+                continue;
+            }
+            drop(driver);
+            let result = self.log.write_here()?;
+            driver = self.driver.lock();
+            if let Err(reason) = driver.logged(result) {
+                driver.ending = Some(reason);
+            }
+        }
+    }
+
+    /// Ends the replica. Waits for the disk first, unless it hangs: then the application is notified before the last
+    /// write has finished.
+    pub(crate) fn end(&self, reason: &StopReason) {
+        let (last, callback_tasks, unloader) = {
+            let mut driver = self.driver.lock();
+            (driver.end(reason), driver.callback_tasks.clone(), driver.callers.unloader.take())
+        };
+        if self.log.end() {
+            self.log.close();
+        } else {
+            tracing::warn!("the disk hangs: the replica stops before its last log write is finished");
+        }
+        callback_tasks.finish(&self.shared, reason.clone(), Some(last), unloader);
+        // The ports close before the replica counts as ended.
+        drop(self.learn_server.lock().take());
+    }
+
+    /// Handles a panic of this thread. `began` tells whether it was the one that started with the turns.
+    fn panicked(&self, began: bool, text: String) {
+        let reason = StopReason::Panicked(text);
+        let runs_turns = self.turning.lock().map_or(began, |turning| turning == thread::current().id());
+        if !runs_turns {
+            return self.shared.stop(reason);
+        }
+        self.end_after_panic(reason);
+    }
+
+    /// Ends the replica without asking its engine.
+    pub(crate) fn end_after_panic(&self, reason: StopReason) {
+        self.log.end();
+        let callback_tasks = self.driver.lock().callback_tasks.clone();
+        callback_tasks.finish(&self.shared, reason, None, None);
+        drop(self.learn_server.lock().take());
+    }
+}

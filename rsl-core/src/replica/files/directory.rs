@@ -1,0 +1,288 @@
+//! The replica's directory for threads other than the loop: saves and copies checkpoints, and deletes old files.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::rate_limit::RateLimited;
+use crate::engine::{CheckpointInfo, SaveRequest};
+use crate::format::{FileName, Identity};
+use crate::replica::shared::Checkpoints;
+use crate::settings::ByteSize;
+use crate::storage::{
+    CheckpointWriter, CopyRequest, Directory, LogIndex, NewCheckpoint, PublishError, Retention, SaveAnswer,
+    copy_checkpoint,
+};
+use crate::types::{Decree, MemberId, Position};
+use crate::wire::Vote;
+
+/// There is no current checkpoint.
+const NONE: u64 = u64::MAX;
+/// The files of a replica. Any thread may use them.
+#[derive(Debug)]
+pub(crate) struct Files {
+    directory: Directory,
+    index: Arc<LogIndex>,
+    settings: FileSettings,
+    /// The current checkpoint [XFER-5].
+    checkpoint: AtomicU64,
+    /// For the metrics.
+    checkpoints: Mutex<Checkpoints>,
+    /// Held while the files are checked for damage.
+    pub(crate) scrubbing: Mutex<()>,
+}
+
+/// The settings for checkpoint files.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileSettings {
+    pub(crate) retention: Retention,
+    pub(crate) member: MemberId,
+    /// The longest checkpoint header that is copied [HARD-38].
+    pub(crate) max_header: u64,
+    /// A larger checkpoint raises an alert; 0 disables it [PROTO-188].
+    pub(crate) alert_size: u64,
+    /// An alert is raised when the free space is less than this many checkpoints; 0 disables it [PROTO-188].
+    pub(crate) alert_space: u32,
+    /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
+    pub(crate) checkpoint_rate: ByteSize,
+}
+
+impl FileSettings {
+    /// Whether a checkpoint of `size` bytes is too large, and whether the remaining `free` bytes are too few.
+    fn alerts(&self, size: u64, free: u64) -> (bool, bool) {
+        let wanted = u64::from(self.alert_space).saturating_mul(size);
+        (self.alert_size > 0 && size > self.alert_size, free < wanted)
+    }
+}
+
+/// The result of saving a checkpoint.
+#[derive(Debug)]
+pub(crate) enum Saved {
+    /// The checkpoint is saved.
+    Done {
+        /// Its size in bytes.
+        size: u64,
+    },
+    /// The application declined.
+    Refused,
+    /// The state could not be written or verified. The implementation has reported the error [HARD-361] [HARD-362].
+    Failed,
+}
+
+impl Files {
+    pub(crate) fn new(
+        directory: Directory,
+        index: Arc<LogIndex>,
+        settings: FileSettings,
+        checkpoint: Option<Decree>,
+    ) -> Files {
+        let newest = checkpoint.and_then(|decree| {
+            let file = std::fs::metadata(directory.file(FileName::Checkpoint(decree))).ok()?;
+            Some((decree, file.len(), file.modified().ok()?))
+        });
+        let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
+        let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
+        Files { directory, index, settings, checkpoint, checkpoints, scrubbing: Mutex::default() }
+    }
+
+    /// Records a published checkpoint. It becomes the current one if it is newer.
+    pub(crate) fn set_checkpoint(&self, decree: Decree) {
+        let newer = |known: u64| (known == NONE || decree.0 > known).then_some(decree.0);
+        let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
+    }
+
+    /// Whether other replicas may copy the checkpoint of this decree.
+    pub(crate) fn is_current(&self, decree: Decree) -> bool {
+        self.checkpoint.load(Ordering::SeqCst) == decree.0
+    }
+
+    /// The newest checkpoint, and what was done with checkpoints since the start.
+    pub(crate) fn checkpoints(&self) -> Checkpoints {
+        *self.checkpoints.lock()
+    }
+
+    /// Notes how many damaged files the last reading of all files has found.
+    pub(crate) fn note_damaged(&self, count: u64) {
+        self.checkpoints.lock().damaged_files = count;
+    }
+
+    pub(crate) fn index(&self) -> &LogIndex {
+        &self.index
+    }
+
+    pub(crate) const fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    pub(crate) fn checkpoint_path(&self, decree: Decree) -> PathBuf {
+        self.directory.file(FileName::Checkpoint(decree))
+    }
+
+    /// Writes the highest defunct configuration number. The number is only a hint, so a failure is only reported.
+    pub(crate) fn write_defunct(&self, number: u32) {
+        if let Err(error) = self.directory.write_defunct(number) {
+            tracing::error!(number, %error, "cannot write the defunct configuration number");
+        }
+    }
+
+    /// Stores or removes the mark that this replica returns without its history.
+    pub(crate) fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
+        self.directory.keep_return_mark(mark)
+    }
+
+    /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
+    /// logs in it are still needed.
+    pub(crate) fn clean_up(&self) {
+        for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
+            tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
+        }
+    }
+
+    /// Copies a checkpoint from a learn stream.
+    pub(crate) fn copy(
+        &self,
+        decree: Decree,
+        size: u64,
+        promised: crate::types::Ballot,
+        source: &mut dyn io::Read,
+    ) -> Result<CheckpointInfo, PublishError> {
+        let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
+        let mut source = RateLimited::new(source, self.settings.checkpoint_rate);
+        let started = std::time::Instant::now();
+        copy_checkpoint(&self.directory, request, &mut source).inspect(|info| {
+            let mut checkpoints = self.checkpoints.lock();
+            checkpoints.copied += 1;
+            checkpoints.made(info, started.elapsed());
+            drop(checkpoints);
+            self.alert(info);
+        })
+    }
+
+    fn alert(&self, info: &CheckpointInfo) {
+        // If the file system does not report its free space, no alert is raised.
+        let free = self.directory.free_space().unwrap_or(u64::MAX);
+        let (too_large, too_little_space) = self.settings.alerts(info.size, free);
+        let decree = info.decree.0;
+        if too_large {
+            tracing::warn!(
+                alert = true,
+                decree,
+                size = info.size,
+                "the checkpoint is larger than the alert size"
+            );
+        }
+        if too_little_space {
+            tracing::warn!(alert = true, decree, size = info.size, free, "little disk space is left");
+        }
+    }
+
+    /// Writes the checkpoint of a bootstrap, which has no application state. Returns false if that fails.
+    pub(crate) fn persist_members(&self, request: &SaveRequest) -> bool {
+        let written = match &request.next_vote {
+            Some(next_vote) => self.writer(request, next_vote, false).and_then(CheckpointWriter::finish),
+            None => return false,
+        };
+        written.inspect_err(|error| tracing::error!(%error, "the member set cannot be persisted")).is_ok()
+    }
+
+    fn writer(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        state_saved: bool,
+    ) -> Result<CheckpointWriter<'_>, PublishError> {
+        let new = NewCheckpoint {
+            member: self.settings.member,
+            version: request.version,
+            executed: request.at,
+            next_vote: next_vote.clone(),
+            promised: request.promised,
+            configuration: request.configuration.clone(),
+            state_saved,
+        };
+        CheckpointWriter::new(&self.directory, new)
+    }
+
+    /// Saves a checkpoint with `next_vote` in its header. After a failure the previous one stays [HARD-575] [HARD-362].
+    pub(crate) fn save(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+    ) -> Saved {
+        self.try_save(request, next_vote, write).unwrap_or_else(|error| {
+            self.checkpoints.lock().failed += 1;
+            tracing::error!(alert = true, decree = request.at.0, %error, "the checkpoint could not be saved");
+            Saved::Failed
+        })
+    }
+
+    fn try_save(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+    ) -> Result<Saved, PublishError> {
+        let started = std::time::Instant::now();
+        let mut writer = self.writer(request, next_vote, true)?;
+        match write(&mut RateLimited::new(&mut writer, self.settings.checkpoint_rate)) {
+            SaveAnswer::Saved => {}
+            SaveAnswer::Refused => {
+                self.checkpoints.lock().refused += 1;
+                return Ok(Saved::Refused);
+            }
+            SaveAnswer::Failed => {
+                return Err(io::Error::other("the application failed to save its state").into());
+            }
+        }
+        let info = writer.finish()?;
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints.saved += 1;
+        checkpoints.made(&info, started.elapsed());
+        drop(checkpoints);
+        self.alert(&info);
+        Ok(Saved::Done { size: info.size })
+    }
+}
+
+/// Writes the identity file. The replica continues if that fails, because it has announced nothing yet that depends
+/// on the file.
+pub(crate) fn write_identity(directory: &Directory, file: &Identity) -> bool {
+    let written = directory.write_identity(file);
+    if let Err(error) = &written {
+        tracing::error!(%error, "the identity file cannot be written");
+    }
+    written.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A checkpoint above its size limit raises an alert, as does free space for fewer checkpoints than configured. 0
+    /// disables each alert. (`net/tests/bounds.rs` covers large packets.) [PROTO-188].
+    #[test]
+    fn checkpoints_raise_alerts() {
+        let settings = FileSettings {
+            retention: Retention::default(),
+            member: MemberId::from_number(1),
+            max_header: 0,
+            alert_size: 1000,
+            alert_space: 3,
+            checkpoint_rate: ByteSize::default(),
+        };
+        assert_eq!(settings.alerts(1000, 3000), (false, false));
+        assert_eq!(settings.alerts(1001, 3003), (true, false));
+        assert_eq!(settings.alerts(1000, 2999), (false, true));
+        assert_eq!(
+            FileSettings { alert_size: 0, alert_space: 0, ..settings }.alerts(5000, 0),
+            (false, false)
+        );
+        assert_eq!(settings.alerts(u64::MAX, u64::MAX), (true, false));
+        let free = crate::storage::Disk::free_space(&crate::storage::OsDisk, &std::env::temp_dir()).unwrap();
+        assert!(free > 0 && free < u64::MAX);
+    }
+}

@@ -1,0 +1,126 @@
+//! Reads all files of a running replica again from time to time, so that damage is found while others can still repair it.
+
+use std::io::{self, Read as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::directory::Files;
+use super::rate_limit::RateLimited;
+use crate::format::{FileName, LogScanner, ReadAt, Step};
+use crate::replica::shared::{LoopMessage, Shared};
+use crate::settings::ByteSize;
+use crate::storage::{CheckpointReader, DiskFile, Listing, OpenMode};
+use crate::types::{Decree, Instant};
+
+/// How fast the files are read, in bytes per second.
+const RATE: u64 = 8 << 20;
+
+/// When the files are read next.
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    interval: Duration,
+    next: Instant,
+}
+
+impl Schedule {
+    pub(crate) fn new(interval: Duration, now: Instant) -> Schedule {
+        Schedule { interval, next: now + interval }
+    }
+
+    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
+        let is_due = self.next <= now;
+        if is_due {
+            self.next = now + self.interval;
+        }
+        is_due
+    }
+}
+
+/// A log file that is read slowly, until the replica ends.
+struct Slow<'a>(Arc<dyn DiskFile>, &'a Shared);
+
+impl ReadAt for Slow<'_> {
+    fn size(&self) -> io::Result<u64> {
+        self.0.size()
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read_at(offset, into)?;
+        let mut left = Duration::from_secs(1).mul_f64(count as f64 / RATE as f64);
+        while !left.is_zero() && self.1.is_running() {
+            // A record can be long, and an end does not wait for it.
+            let pause = left.min(Duration::from_millis(100));
+            std::thread::sleep(pause);
+            left -= pause;
+        }
+        Ok(count)
+    }
+}
+
+impl Files {
+    /// Looks for damage in the checkpoints, and in the durable part of the logs. Ends early when the replica ends.
+    fn find_damage(&self, shared: &Shared) -> Vec<(PathBuf, String)> {
+        let mut damaged = Vec::new();
+        let mut note =
+            |path: PathBuf, found: Result<(), String>| damaged.extend(found.err().map(|text| (path, text)));
+        for log in self.index().files() {
+            let path = self.directory().file(FileName::Log(log.name));
+            let found = self.check_log(shared, log.name, log.len);
+            note(path, found);
+        }
+        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
+        for decree in listing.checkpoints {
+            let path = self.checkpoint_path(decree);
+            let found = self.check_checkpoint(shared, decree);
+            note(path, found);
+        }
+        damaged
+    }
+
+    fn check_log(&self, shared: &Shared, name: Decree, length: u64) -> Result<(), String> {
+        // A file that is gone was deleted meanwhile.
+        let Ok(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
+        let slow = Slow(file, shared);
+        let mut scanner = LogScanner::within(&slow, 0, length);
+        while shared.is_running() {
+            match scanner.step() {
+                Ok(Step::Record { .. }) => {}
+                Ok(Step::End(end)) if end.offset == length => break,
+                Ok(Step::End(end)) => return Err(format!("offset {}: a damaged record", end.offset)),
+                Err(fault) => return Err(fault.to_string()),
+            }
+        }
+        Ok(())
+    }
+
+    fn check_checkpoint(&self, shared: &Shared, decree: Decree) -> Result<(), String> {
+        let Ok(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
+        let reader = CheckpointReader::new(file).map_err(|error| error.to_string())?;
+        let mut slow = RateLimited::new(reader, ByteSize::bytes(RATE));
+        let mut piece = vec![0; 64 << 10];
+        while shared.is_running() && slow.read(&mut piece).map_err(|error| error.to_string())? > 0 {}
+        Ok(())
+    }
+
+    fn open_from_device(&self, name: FileName) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.directory().disk().open(&self.directory().file(name), OpenMode::Read)?;
+        file.leave_cache();
+        Ok(file)
+    }
+
+    /// Reads all files. If one is damaged, the replica starts another log and takes a checkpoint, so that a restart needs none
+    /// of them.
+    pub(crate) fn scrub(&self, shared: &Shared) {
+        // Reading very large files takes longer than a day.
+        let Some(_reading) = self.scrubbing.try_lock() else { return };
+        let damaged = self.find_damage(shared);
+        self.note_damaged(damaged.len() as u64);
+        for (path, reason) in &damaged {
+            tracing::error!(alert = true, path = %path.display(), reason, "a file is damaged; check the disk");
+        }
+        if !damaged.is_empty() {
+            shared.mailbox.post(LoopMessage::FilesDamaged);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Detects members that run at another address than their peers have configured, and reports them to the operator on
+//! both sides [HARD-104].
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use super::resolver::Resolver;
+use crate::types::{Configuration, Instant, LogLimit, MemberId, Node};
+
+/// The advice to the operator.
+const ADVICE: &str = "let the host name in its entry resolve to the new address, or put that into the entry with a configuration \
+                      change (ChangeConfiguration; `changeconfig` of `rsl replica`)";
+
+/// The time for resolving a name and for peers to connect, before anything is reported.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Compares the actual addresses of members with the addresses that their peers use.
+#[derive(Debug, Default)]
+pub(crate) struct AddressCheck {
+    /// For each peer that was heard from another address than its own: the first and the last time.
+    elsewhere: BTreeMap<MemberId, (Instant, Instant)>,
+    peers: LogLimit<MemberId>,
+    own: LogLimit,
+    /// When peers began to answer this replica while none connects to it.
+    since: Option<Instant>,
+}
+
+impl AddressCheck {
+    /// Handles messages that came under these ids from other addresses than those of the peers. Has the names of
+    /// these peers resolved, and reports the peers whose address stays different.
+    pub(crate) fn heard(
+        &mut self,
+        now: Instant,
+        members: &Configuration,
+        elsewhere: BTreeMap<MemberId, Ipv4Addr>,
+        resolver: &Resolver,
+    ) {
+        for (member, from) in elsewhere {
+            let Some(node) = members.members.get(member) else { continue };
+            resolver.heard_from(node.clone(), from);
+            self.elsewhere.retain(|_, (_, last)| now.since(*last) < 6 * PATIENCE);
+            let (since, last) = self.elsewhere.entry(member).or_insert((now, now));
+            *last = now;
+            if now.since(*since) >= PATIENCE
+                && let Some(left_out) = self.peers.allows(now, member)
+            {
+                tracing::warn!(
+                    left_out,
+                    "member {member} connects from {from}, but the configuration has it at {}: its answers are \
+                     dropped, and it does not count for a majority; {ADVICE}",
+                    place(node)
+                );
+            }
+        }
+    }
+
+    /// Reports this replica if its peers seem to look for it at another address. `lacks_inbound_peers` means that peers answer
+    /// it but none connects to it.
+    pub(crate) fn check_self(
+        &mut self,
+        now: Instant,
+        members: &Configuration,
+        own: &Node,
+        lacks_inbound_peers: bool,
+    ) {
+        if !lacks_inbound_peers {
+            self.since = None;
+            return;
+        }
+        let since = *self.since.get_or_insert(now);
+        if now.since(since) < PATIENCE {
+            return;
+        }
+        let Some(left_out) = self.own.allows(now, ()) else { return };
+        let known = members.members.get(own.id).filter(|known| differs(known, own));
+        let known = known.map_or_else(|| "another address".to_owned(), place);
+        tracing::warn!(
+            left_out,
+            "this replica runs at {}; its peers answer it, but none connects to it: their configuration seems to have \
+             member {} at {known}. Its own answers are dropped, and it does not count for a majority; {ADVICE}",
+            place(own),
+            own.id
+        );
+    }
+}
+
+/// Whether a peer that has the entry `known` looks for this replica at a wrong address.
+fn differs(known: &Node, own: &Node) -> bool {
+    let other_ip = !known.ip.is_unspecified() && !own.ip.is_unspecified() && known.ip != own.ip;
+    other_ip || known.rsl_port != own.rsl_port
+}
+
+/// The address, port and host name in the form of a member list.
+fn place(node: &Node) -> String {
+    let address = format!("{}:{}", node.ip, node.rsl_port);
+    if node.host_name.is_empty() {
+        return address;
+    }
+    format!("{address} ({})", String::from_utf8_lossy(&node.host_name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::MemberSet;
+    use std::sync::Arc;
+
+    fn node(id: &str, last: u8) -> Node {
+        Node {
+            id: id.parse().unwrap(),
+            ip: Ipv4Addr::new(10, 0, 0, last),
+            rsl_port: 5,
+            learn_port: 0,
+            app_port: 0,
+            host_name: bytes::Bytes::new(),
+        }
+    }
+
+    /// A peer whose name is resolved in time is not reported; one whose address stays different is. The same holds
+    /// for this replica's own address [HARD-104].
+    #[test]
+    fn only_what_lasts_is_told() {
+        let nodes = vec![node("1", 1), node("2", 2)];
+        let members = Configuration {
+            members: Arc::new(MemberSet { nodes, ..MemberSet::default() }),
+            ..Configuration::empty(1)
+        };
+        let at = |seconds| Instant(0) + Duration::from_secs(seconds);
+        let (mut moved, resolver) = (AddressCheck::default(), Resolver::default());
+        let (peer, address) = (node("2", 2).id, Ipv4Addr::new(10, 0, 0, 9));
+        let mut hear = |seconds| {
+            moved.heard(at(seconds), &members, BTreeMap::from([(peer, address)]), &resolver);
+            // The log limit allowed one line, so the next one is suppressed.
+            moved.peers.clone().allows(at(seconds), peer).is_none()
+        };
+        assert!(!hear(100) && !hear(105) && hear(110) && hear(120));
+        assert!(!hear(300), "that was long ago");
+        let own = node("1", 7);
+        let mut lonely = |seconds, lacks_inbound_peers| {
+            moved.check_self(at(seconds), &members, &own, lacks_inbound_peers);
+            moved.own.clone().allows(at(seconds), ()).is_none()
+        };
+        assert!(!lonely(100, true) && !lonely(105, false) && !lonely(110, true) && lonely(120, true));
+        assert!(differs(&node("1", 1), &own) && !differs(&own, &own));
+        assert_eq!(place(&Node { host_name: "a".into(), ..own }), "10.0.0.7:5 (a)");
+    }
+}

@@ -1,0 +1,419 @@
+//! Admission of requests: a short lock between the application's threads and the loop.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+#[cfg(not(all(test, rsl_loom)))]
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+#[cfg(all(test, rsl_loom))]
+use loom::sync::atomic::{AtomicBool, AtomicU64};
+#[cfg(not(all(test, rsl_loom)))]
+use parking_lot::Mutex;
+
+#[cfg(all(test, rsl_loom))]
+use self::explored::Mutex;
+
+use super::result::{Cookie, Refused};
+use crate::engine::{ChangeToken, Command, Request, RequestToken};
+use crate::types::{MemberSet, ProtocolVersion};
+use crate::wire::member_set_size;
+
+/// The assumed overhead of a queued request. It makes the limit also hold for very many tiny requests.
+const OVERHEAD: u64 = 64;
+/// The size of a vote without cookie and request: header, cookie length, two flags, request length. This is the size
+/// in version 6, the largest.
+const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 4 + 2 + 4;
+
+/// How a request is grouped into decrees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Grouping {
+    /// Shares a decree with other requests [API-68].
+    #[default]
+    Batched,
+    /// Has a decree of its own.
+    Exclusive,
+    /// Has a decree of its own, and is the last request that this primary accepts: the primary then drains [API-74].
+    LastDecree,
+}
+
+/// Accepts requests while the replica is primary [PROTO-97].
+///
+/// Invariant: `waiting` contains only accepted requests, and whoever removes one passes it to the engine or to the
+/// execution thread. Therefore each accepted request ends in one execution or one abort [PROTO-100].
+#[derive(Debug)]
+pub(crate) struct Admission {
+    state: Mutex<State>,
+    /// A copy of `State::open` for getters without the lock.
+    is_open: AtomicBool,
+    /// Whether the loop wants to be woken for the waiting requests.
+    is_due: AtomicBool,
+    /// The bytes of requests that are accepted, but neither executed nor aborted.
+    queued: AtomicU64,
+    queue_limit: u64,
+    max_vote_len: u64,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    open: bool,
+    draining: bool,
+    stopped: bool,
+    cookie_len: u64,
+    /// Commands in order of submission. The requests after the last other command are in `requests`.
+    waiting: Vec<Command>,
+    requests: Vec<Request>,
+    /// When the first of `requests` was submitted.
+    since: Option<Instant>,
+    /// A submitter wakes the loop when `requests` reaches this number.
+    wanted: usize,
+}
+
+impl State {
+    /// Removes all waiting commands and returns them in order.
+    fn take(&mut self) -> Vec<Command> {
+        self.since = None;
+        let mut commands = std::mem::take(&mut self.waiting);
+        if !self.requests.is_empty() {
+            commands.push(Command::Replicate(std::mem::take(&mut self.requests)));
+        }
+        commands
+    }
+
+    /// Adds a command after the requests so far.
+    fn add(&mut self, command: Command) {
+        self.waiting = self.take();
+        self.waiting.push(command);
+    }
+
+    /// Whether a request is accepted. "Not primary" has priority over "shutting down".
+    fn check(&self) -> Result<(), Refused> {
+        if !self.open {
+            return Err(Refused::NotPrimary);
+        }
+        if self.draining || self.stopped {
+            return Err(Refused::ShuttingDown);
+        }
+        Ok(())
+    }
+}
+
+impl Admission {
+    pub(crate) fn new(queue_limit: u64, max_vote_len: u64) -> Admission {
+        Admission {
+            state: Mutex::default(),
+            is_open: AtomicBool::new(false),
+            is_due: AtomicBool::new(false),
+            queued: AtomicU64::new(0),
+            queue_limit,
+            max_vote_len,
+        }
+    }
+
+    /// Whether a request of `len` bytes would be accepted now.
+    pub(crate) fn admits(&self, len: u64) -> Result<(), Refused> {
+        self.check(&self.state.lock(), len)
+    }
+
+    fn check(&self, state: &State, len: u64) -> Result<(), Refused> {
+        if len == 0 || !self.fits(state, len) {
+            return Err(Refused::InvalidParameter);
+        }
+        state.check()?;
+        let queued = self.queued.load(Ordering::Relaxed);
+        if queued > 0 && queued + len + OVERHEAD > self.queue_limit {
+            return Err(Refused::QueueFull);
+        }
+        Ok(())
+    }
+
+    /// Whether a vote with `len` bytes of content fits in a message [HARD-558].
+    const fn fits(&self, state: &State, len: u64) -> bool {
+        len + ENVELOPE + state.cookie_len <= self.max_vote_len
+    }
+
+    /// Accepts a request, or returns the reason for refusing it [API-108].
+    pub(crate) fn submit(&self, payload: Bytes, cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
+        let len = payload.len() as u64;
+        let mut state = self.state.lock();
+        self.check(&state, len)?;
+        state.requests.try_reserve(1).map_err(|_| Refused::QueueFull)?;
+        self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
+        state.draining = grouping == Grouping::LastDecree;
+        if state.requests.is_empty() {
+            state.since = Some(Instant::now());
+        }
+        state.requests.push(Request {
+            payload,
+            token: RequestToken(cookie.0),
+            exclusive: grouping != Grouping::Batched,
+            last_decree: grouping == Grouping::LastDecree,
+        });
+        if state.requests.len() >= state.wanted {
+            self.is_due.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Accepts a valid configuration change [PROTO-101] [API-90].
+    pub(crate) fn change(
+        &self,
+        members: Arc<MemberSet>,
+        version: ProtocolVersion,
+        cookie: Cookie,
+    ) -> Result<(), Refused> {
+        let mut state = self.state.lock();
+        if !self.fits(&state, member_set_size(&members, version)) {
+            return Err(Refused::InvalidParameter);
+        }
+        state.check()?;
+        state.add(Command::ChangeConfiguration { members, token: ChangeToken(cookie.0) });
+        Ok(())
+    }
+
+    /// Accepts a request to relinquish leadership. It keeps its place after earlier requests. Returns false if the
+    /// replica is not primary.
+    pub(crate) fn relinquish(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.open {
+            state.add(Command::RelinquishPrimary);
+        }
+        state.open
+    }
+
+    /// Returns everything accepted since the last call, in order, and the waiting time of the first request.
+    pub(crate) fn take(&self) -> (Vec<Command>, Option<Duration>) {
+        let mut state = self.state.lock();
+        let waited = state.since.map(|since| since.elapsed());
+        (state.take(), waited)
+    }
+
+    /// Sets the number of waiting requests at which submitters wake the loop. Returns how many requests wait; if
+    /// there are already `wanted`, the loop must process them at once. The returned number is also large enough if
+    /// the requests must not be delayed, because another command follows them or no request can follow.
+    pub(crate) fn want(&self, wanted: usize) -> usize {
+        let mut state = self.state.lock();
+        state.wanted = wanted;
+        self.is_due.store(false, Ordering::Release);
+        if state.draining || !state.waiting.is_empty() { usize::MAX } else { state.requests.len() }
+    }
+
+    /// Whether a submitter must wake the loop.
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_due.load(Ordering::Acquire)
+    }
+
+    /// Accepts requests from this point on. The loop calls this when the replica is promoted [PROTO-128].
+    pub(crate) fn open(&self) {
+        let mut state = self.state.lock();
+        if !state.stopped {
+            state.open = true;
+            self.is_open.store(true, Ordering::Release);
+        }
+    }
+
+    /// Refuses requests from this point on. The loop calls this before it aborts the requests of a demoted primary.
+    /// Returns the commands that did not reach the engine [API-80].
+    pub(crate) fn close(&self) -> Vec<Command> {
+        let mut state = self.state.lock();
+        state.open = false;
+        self.is_open.store(false, Ordering::Release);
+        self.queued.store(0, Ordering::Relaxed);
+        state.take()
+    }
+
+    /// Refuses requests from this point on, because the replica shuts down. Returns the commands that did not reach
+    /// the engine.
+    pub(crate) fn shut_down(&self) -> Vec<Command> {
+        let mut state = self.state.lock();
+        state.stopped = true;
+        state.take()
+    }
+
+    /// Marks the replica as ended: it never becomes primary again.
+    pub(crate) fn ended(&self) {
+        self.state.lock().open = false;
+        self.is_open.store(false, Ordering::Release);
+    }
+
+    /// Whether the application has been notified that it is primary (NotifyStatus).
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    /// Whether a last decree was accepted or the replica is shutting down.
+    pub(crate) fn is_draining(&self) -> bool {
+        let state = self.state.lock();
+        state.draining || state.stopped
+    }
+
+    /// Sets the length of the primary cookie in all further votes. It reduces the space for requests.
+    pub(crate) fn set_cookie_len(&self, len: u64) {
+        self.state.lock().cookie_len = len;
+    }
+
+    /// The longest primary cookie that leaves space for a request in a vote [HARD-522].
+    pub(crate) const fn max_cookie_len(&self) -> u64 {
+        self.max_vote_len - ENVELOPE - 1
+    }
+
+    /// The number of requests that the loop has not taken yet.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.state.lock().requests.len() as u64
+    }
+
+    /// The bytes of requests that are accepted, but neither executed nor aborted.
+    pub(crate) fn queued(&self) -> u64 {
+        self.queued.load(Ordering::Relaxed)
+    }
+
+    /// Counts the execution of a request with a payload of `len` bytes. The sum does not include requests of an
+    /// earlier term, so it may briefly be too low.
+    pub(crate) fn executed(&self, len: u64) {
+        let less = |queued: u64| Some(queued.saturating_sub(len + OVERHEAD));
+        let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+    }
+}
+
+#[cfg(all(test, rsl_loom))]
+mod explored;
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    const LIMIT: u64 = 10_000;
+
+    fn admission() -> Admission {
+        Admission::new(LIMIT, 4096)
+    }
+
+    /// The waiting commands: requests with their grouping, and configuration changes.
+    fn waiting(commands: Vec<Command>) -> Vec<(u64, bool, bool)> {
+        let describe = |command| match command {
+            Command::Replicate(requests) => {
+                requests.into_iter().map(|r| (r.token.0, r.exclusive, r.last_decree)).collect()
+            }
+            Command::ChangeConfiguration { token, .. } => vec![(token.0, true, false)],
+            Command::RelinquishPrimary => vec![(0, false, false)],
+            other => panic!("unexpected {other:?}"),
+        };
+        commands.into_iter().flat_map(describe).collect()
+    }
+
+    fn submit(admission: &Admission, payload: &'static [u8], grouping: Grouping) -> Result<(), Refused> {
+        admission.submit(Bytes::from_static(payload), Cookie(7), grouping)
+    }
+
+    /// The results while not primary, primary, draining, demoted, and shut down [API-108] [API-80] [PROTO-97].
+    #[test]
+    fn each_state_has_its_answer() {
+        let admission = admission();
+        let batched = || submit(&admission, b"x", Grouping::Batched);
+        assert_eq!(batched(), Err(Refused::NotPrimary));
+        admission.open();
+        assert_eq!(batched(), Ok(()));
+        // The last decree closes the admission [API-74] [PROTO-99].
+        assert_eq!(submit(&admission, b"last", Grouping::LastDecree), Ok(()));
+        assert_eq!(batched(), Err(Refused::ShuttingDown));
+        assert!(admission.is_draining());
+        assert_eq!(waiting(admission.take().0), [(7, false, false), (7, true, true)]);
+        admission.close();
+        assert_eq!(batched(), Err(Refused::NotPrimary));
+
+        let other = Admission::new(LIMIT, 4096);
+        other.open();
+        other.shut_down();
+        assert_eq!(submit(&other, b"x", Grouping::Batched), Err(Refused::ShuttingDown));
+        other.ended();
+        assert_eq!(submit(&other, b"x", Grouping::Batched), Err(Refused::NotPrimary));
+    }
+
+    /// Closing returns what was accepted but not taken. After the end, nothing can be opened again [API-105].
+    #[test]
+    fn closing_returns_what_nobody_took() {
+        let admission = admission();
+        admission.open();
+        assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
+        assert_eq!(admission.close().len(), 1);
+        assert!(!admission.is_open() && admission.take().0.is_empty());
+        admission.shut_down();
+        admission.open();
+        assert!(!admission.is_open());
+    }
+
+    /// A configuration change keeps its place among the requests [PROTO-101] [API-90] [API-67].
+    #[test]
+    fn a_change_keeps_its_place() {
+        let admission = admission();
+        let change = |cookie| admission.change(Arc::default(), ProtocolVersion::V6, Cookie(cookie));
+        assert_eq!(change(1), Err(Refused::NotPrimary));
+        admission.open();
+        assert_eq!(submit(&admission, b"x", Grouping::Batched), Ok(()));
+        assert_eq!(change(1), Ok(()));
+        assert_eq!(submit(&admission, b"y", Grouping::Batched), Ok(()));
+        assert!(admission.relinquish());
+        assert_eq!(submit(&admission, b"z", Grouping::LastDecree), Ok(()));
+        assert_eq!(change(2), Err(Refused::ShuttingDown));
+        let order =
+            [(7, false, false), (1, true, false), (7, false, false), (0, false, false), (7, true, true)];
+        assert_eq!(waiting(admission.take().0), order);
+        assert!(admission.take().0.is_empty());
+        admission.close();
+        assert!(!admission.relinquish());
+    }
+
+    /// Empty requests, and requests whose vote would not fit a promise [HARD-3] [HARD-555] [HARD-558] [HARD-560].
+    #[test]
+    fn unusable_requests_are_refused() {
+        let admission = admission();
+        let of = |len: usize| admission.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
+        // The parameter is checked first in every state.
+        assert_eq!(of(0), Err(Refused::InvalidParameter));
+        admission.open();
+        let room = usize::try_from(4096 - ENVELOPE).unwrap();
+        assert_eq!(of(0), Err(Refused::InvalidParameter));
+        assert_eq!(of(room + 1), Err(Refused::InvalidParameter));
+        assert_eq!(of(room), Ok(()));
+        admission.set_cookie_len(1);
+        assert_eq!(of(room), Err(Refused::InvalidParameter));
+        assert_eq!(admission.admits(room as u64), Err(Refused::InvalidParameter));
+        assert_eq!(admission.admits(room as u64 - 1), Ok(()));
+        assert_eq!(admission.max_cookie_len(), room as u64 - 1);
+    }
+
+    /// A member set travels in a vote, so it has the limit of a request [HARD-558].
+    #[test]
+    fn a_change_above_the_message_limit_is_refused() {
+        let admission = admission();
+        admission.open();
+        let change = |len| {
+            let members = MemberSet { cookie: vec![0; len].into(), ..MemberSet::default() };
+            admission.change(Arc::new(members), ProtocolVersion::V6, Cookie(1))
+        };
+        assert_eq!(change(3000), Ok(()));
+        assert_eq!(change(4096), Err(Refused::InvalidParameter));
+    }
+
+    /// The queued bytes are limited, with a separate result code [DEC-16]. Executed requests free space
+    /// [HARD-315].
+    #[test]
+    fn a_full_queue_pushes_back() {
+        let admission = admission();
+        admission.open();
+        let of = |len: usize| admission.submit(Bytes::from(vec![1; len]), Cookie::NONE, Grouping::Batched);
+        let mut accepted = 0;
+        while of(900) == Ok(()) {
+            accepted += 1;
+        }
+        assert_eq!(of(900), Err(Refused::QueueFull));
+        assert_eq!(accepted, LIMIT / (900 + OVERHEAD));
+        admission.executed(900);
+        assert_eq!(of(900), Ok(()));
+        assert_eq!(of(900), Err(Refused::QueueFull));
+        admission.close();
+        admission.open();
+        assert_eq!(of(900), Ok(()));
+    }
+}

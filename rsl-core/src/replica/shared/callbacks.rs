@@ -1,0 +1,83 @@
+//! The callback lock, and a mark for threads that are inside a callback of a replica.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// Callbacks nest when one starts, replays or unloads another replica. Beyond this depth a thread counts as inside all.
+const MOST_NESTED: usize = 16;
+
+// These have no destructor, so they can still be read while the process exits.
+thread_local! {
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+    static REPLICAS: [Cell<usize>; MOST_NESTED] = const { [const { Cell::new(0) }; MOST_NESTED] };
+}
+
+/// Orders callbacks as section 18 of the protocol specification requires: an exclusive callback overlaps no other
+/// callback that takes the lock, and shared ones overlap each other [PROTO-172]. The API methods of the replica never
+/// take this lock [PROTO-174].
+#[derive(Debug, Default)]
+pub(crate) struct CallbackLock {
+    lock: RwLock<()>,
+    /// Its address tells the replica from the others of the process.
+    replica: Arc<u8>,
+}
+
+/// Marks the thread as inside a callback until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Inside(());
+
+impl Drop for Inside {
+    fn drop(&mut self) {
+        DEPTH.set(DEPTH.get() - 1);
+    }
+}
+
+impl CallbackLock {
+    /// The lock for the next run of the same replica.
+    pub(crate) fn for_next_run(&self) -> CallbackLock {
+        CallbackLock { lock: RwLock::default(), replica: Arc::clone(&self.replica) }
+    }
+
+    pub(crate) fn exclusive(&self) -> (RwLockWriteGuard<'_, ()>, Inside) {
+        (self.lock.write(), self.unlocked())
+    }
+
+    pub(crate) fn shared(&self) -> (RwLockReadGuard<'_, ()>, Inside) {
+        (self.lock.read(), self.unlocked())
+    }
+
+    /// For a callback that may overlap all others.
+    pub(crate) fn unlocked(&self) -> Inside {
+        let depth = DEPTH.replace(DEPTH.get() + 1);
+        REPLICAS
+            .with(|replicas| replicas.get(depth).map(|place| place.set(Arc::as_ptr(&self.replica).addr())));
+        Inside(())
+    }
+
+    /// Whether the calling thread is inside a callback of this replica, and so cannot wait for its end [API-107].
+    pub(crate) fn is_inside(&self) -> bool {
+        let is_own = |replica: &Cell<usize>| replica.get() == Arc::as_ptr(&self.replica).addr();
+        REPLICAS.with(|replicas| replicas.get(..DEPTH.get()).is_none_or(|entered| entered.iter().any(is_own)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_is_inside_the_replicas_whose_callbacks_it_runs() {
+        let locks: [CallbackLock; 3] = Default::default();
+        let inside = || locks.each_ref().map(CallbackLock::is_inside);
+        let outer = locks[0].exclusive();
+        let inner = locks[1].unlocked();
+        assert_eq!(inside(), [true, true, false]);
+        assert!(locks[0].for_next_run().is_inside());
+        drop(inner);
+        assert_eq!(inside(), [true, false, false]);
+        drop(outer);
+        assert_eq!(inside(), [false; 3]);
+    }
+}

@@ -1,0 +1,32 @@
+//! Health of the members as a primary sees it.
+
+use std::time::SystemTime;
+
+use crate::types::{Decree, MemberId};
+
+/// What a primary knows about a member [PROTO-185] [PROTO-186]. A time is `None` if the event never happened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerHealth {
+    /// The member.
+    pub member: MemberId,
+    /// True for this replica itself, which is listed last.
+    pub is_primary: bool,
+    /// The last known state of the outgoing connection to the member.
+    pub connected: bool,
+    /// Packets submitted and not finished.
+    pub outstanding: u32,
+    /// When the third consecutive failure marked the member failed. The value stays after recovery.
+    pub failed_at: Option<SystemTime>,
+    /// When the last send completed or failed.
+    pub last_request_sent_at: Option<SystemTime>,
+    /// When its last vote answer arrived.
+    pub last_request_voted_at: Option<SystemTime>,
+    /// The highest decree it accepted.
+    pub last_request_voted_decree: Decree,
+    /// Failed sends since the last one that worked.
+    pub consecutive_failures: u32,
+    /// Whether the address is unknown.
+    pub needs_resolve: bool,
+    /// Payload of its last vote answer.
+    pub last_vote_payload: u64,
+}

@@ -1,0 +1,262 @@
+//! The messages of other threads to the loop, and the way they wake it.
+
+use std::fmt;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::health::PeerHealth;
+use super::reading::LoopReading;
+use super::result::{Cookie, Refused};
+use crate::engine::{AppendSeq, Input, Origin, ReadToken, SaveRequest, Status, StopReason};
+use crate::format::Identity;
+use crate::runtime::ThreadGroup;
+use crate::storage::LogWriteError;
+use crate::types::{Decree, MemberSet, Node};
+use crate::wire::{Message, StatusResponse};
+
+/// A message to the loop.
+#[derive(Debug)]
+pub(crate) enum LoopMessage {
+    /// An input for the engine.
+    Input(Input),
+    /// A request for the engine's state.
+    Status(Sender<Status>),
+    /// A request for the health of the peers [API-28].
+    Health(Sender<Vec<PeerHealth>>),
+    /// A request for the loop's part of the metrics.
+    Metrics(Sender<Box<LoopReading>>),
+    /// A StatusQuery on the learn port [XFER-6].
+    LearnQuery {
+        /// A connection number that no packet connection has.
+        from: Origin,
+        /// The query.
+        message: Message,
+        /// The channel for the encoded answer. If it is dropped, there is none.
+        answer: Sender<Bytes>,
+    },
+    /// The resolver has found an address.
+    Resolved(Node),
+    /// The identity file was written. `None` means that writing failed.
+    Identity(Option<Box<Identity>>),
+    /// Adopt a first member set [PROTO-159].
+    Bootstrap {
+        /// The members.
+        members: Arc<MemberSet>,
+        /// The timeout for the first primary.
+        timeout: Duration,
+        /// The channel for the result. If it is dropped, the replica has ended.
+        done: Sender<Result<(), Refused>>,
+    },
+    /// The other members save a checkpoint after this decree; copy it.
+    CopyCheckpoint(Decree),
+    /// Replace the log files and checkpoints so far.
+    FilesDamaged,
+    /// The answers of the members that a change adds, and the channel for whether the change may follow.
+    Introduce(Vec<Newcomer>, Sender<Result<(), Refused>>),
+    /// Find the decree that a consistent read needs.
+    Read(ReadToken),
+    /// Copy a checkpoint for the application [XFER-26].
+    CopyState {
+        /// StateCopied returns this cookie.
+        cookie: Cookie,
+        /// Gets the copy, and starts its thread. If it is dropped, the replica has ended. `None`: the callback thread starts it.
+        caller: Option<Sender<StartCopy>>,
+    },
+    /// Pause or resume the handling of messages and timers [PROTO-171].
+    Pause(bool, Sender<()>),
+    /// Batches have become durable, or failed to.
+    Logged(Result<Written, LogWriteError>),
+    /// End the replica.
+    Stop(StopReason),
+    /// End the replica for a caller that waits, and makes the last callbacks itself.
+    Unload(Sender<Ending>),
+}
+
+/// Batches that have become durable.
+#[derive(Debug, Default)]
+pub(crate) struct Written {
+    pub(crate) through: Option<AppendSeq>,
+    /// The time from the first append to the end of the sync.
+    pub(crate) took: Duration,
+    /// The first member set, and whether it was written.
+    pub(crate) members: Option<(SaveRequest, bool)>,
+}
+
+/// The answer of an added member.
+#[derive(Debug)]
+pub(crate) struct Newcomer {
+    pub(crate) answer: StatusResponse,
+    /// Whether it can read the votes of a set that has several in flight.
+    pub(crate) knows_links: bool,
+}
+
+/// Starts the thread of a copy.
+pub(crate) type StartCopy = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
+/// What is left to do when the loop has ended.
+pub(crate) struct Ending {
+    /// The callback thread, which has to end first if another thread finishes.
+    pub(crate) callbacks: ThreadGroup,
+    /// Makes the last callbacks.
+    pub(crate) finish: Box<dyn FnOnce() + Send>,
+}
+
+/// The inbox of the loop. Any thread may post; the loop takes all messages at the start of a turn.
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    notes: Mutex<Notes>,
+    /// Whether a thread has woken the loop and the loop has not run since. Other threads then save the system call.
+    signalled: AtomicBool,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+#[derive(Debug, Default)]
+struct Notes {
+    list: Vec<LoopMessage>,
+    /// Whether the loop has ended. Later messages are dropped, so that callers do not wait for an answer forever.
+    closed: bool,
+}
+
+impl fmt::Debug for Mailbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mailbox").field("notes", &self.notes).finish_non_exhaustive()
+    }
+}
+
+impl Mailbox {
+    /// Sets the function that wakes the loop.
+    pub(crate) fn connect(&self, wake: impl Fn() + Send + Sync + 'static) {
+        assert!(self.wake.set(Box::new(wake)).is_ok(), "a mailbox has one loop");
+        // Messages that were posted earlier could not wake the loop.
+        if self.signalled.load(Ordering::Acquire)
+            && let Some(wake) = self.wake.get()
+        {
+            wake();
+        }
+    }
+
+    /// Posts a message. It is dropped if the loop has ended.
+    pub(crate) fn post(&self, note: LoopMessage) {
+        let mut notes = self.notes.lock();
+        if !notes.closed {
+            notes.list.push(note);
+        }
+        drop(notes);
+        self.wake();
+    }
+
+    /// Marks the loop as ended. Drops all present and later messages.
+    pub(crate) fn close(&self) {
+        let mut notes = self.notes.lock();
+        notes.closed = true;
+        let dropped = std::mem::take(&mut notes.list);
+        drop(notes);
+        drop(dropped);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.notes.lock().closed
+    }
+
+    pub(crate) fn input(&self, input: Input) {
+        self.post(LoopMessage::Input(input));
+    }
+
+    /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet. The loop
+    /// reads it in its next turn, and is woken only if the report is `urgent`.
+    pub(crate) fn executed(&self, decree: Decree, save_state: bool, urgent: bool) {
+        let report = Input::Executed { decree, save_state };
+        let mut notes = self.notes.lock();
+        if notes.closed {
+            return;
+        }
+        match notes.list.last_mut() {
+            Some(LoopMessage::Input(last @ Input::Executed { save_state: false, .. })) if !save_state => {
+                *last = report
+            }
+            _ => notes.list.push(LoopMessage::Input(report)),
+        }
+        drop(notes);
+        if urgent {
+            self.wake();
+        }
+    }
+
+    /// Wakes the loop, unless another thread has already done so.
+    pub(crate) fn wake(&self) {
+        if !self.signalled.swap(true, Ordering::AcqRel)
+            && let Some(wake) = self.wake.get()
+        {
+            wake();
+        }
+    }
+
+    /// Returns all messages since the last call. A message that is posted during the call wakes the loop again.
+    pub(crate) fn take(&self) -> Vec<LoopMessage> {
+        self.signalled.store(false, Ordering::Release);
+        std::mem::take(&mut self.notes.lock().list)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicU32;
+
+    /// Progress reports are merged, but a decree that asks for a checkpoint is reported separately (see
+    /// `Input::Executed`). One wake-up serves many messages [HARD-358].
+    #[test]
+    fn progress_is_coalesced_and_wake_ups_are_shared() {
+        let wakes = Arc::new(AtomicU32::new(0));
+        let mailbox = Mailbox::default();
+        let counter = Arc::clone(&wakes);
+        mailbox.connect(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        for decree in 1..=5 {
+            mailbox.executed(Decree(decree), decree == 3, true);
+        }
+        let seen: Vec<_> = mailbox
+            .take()
+            .into_iter()
+            .map(|note| match note {
+                LoopMessage::Input(Input::Executed { decree, save_state }) => (decree.0, save_state),
+                other => panic!("unexpected {other:?}"),
+            })
+            .collect();
+        assert_eq!(seen, [(2, false), (3, true), (5, false)]);
+        assert_eq!(wakes.load(Ordering::Relaxed), 1);
+        mailbox.executed(Decree(6), false, false);
+        assert_eq!(wakes.load(Ordering::Relaxed), 1);
+        mailbox.executed(Decree(7), false, true);
+        assert_eq!(wakes.load(Ordering::Relaxed), 2);
+    }
+    /// A message posted before the loop starts wakes it. After the end of the loop, a caller gets no answer instead
+    /// of waiting forever.
+    #[test]
+    fn nobody_waits_for_a_loop_that_is_not_there() {
+        let mailbox = Mailbox::default();
+        mailbox.executed(Decree(1), false, true);
+        let wakes = Arc::new(AtomicU32::new(0));
+        let counter = Arc::clone(&wakes);
+        mailbox.connect(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        assert_eq!(wakes.load(Ordering::Relaxed), 1);
+        let (early, early_answer) = std::sync::mpsc::channel();
+        mailbox.post(LoopMessage::Status(early));
+        mailbox.close();
+        let (late, late_answer) = std::sync::mpsc::channel();
+        mailbox.post(LoopMessage::Status(late));
+        assert!(early_answer.recv().is_err() && late_answer.recv().is_err());
+        mailbox.executed(Decree(2), false, true);
+        assert!(mailbox.take().is_empty());
+    }
+}

@@ -1,0 +1,170 @@
+//! What the metrics show: the state of every replica of a runtime at one moment, read without stopping anything.
+
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::health::PeerHealth;
+use super::mailbox::LoopMessage;
+use super::run::{Life, Shared};
+use super::stats::Totals;
+use crate::engine::{CheckpointInfo, Role, Status, StopReason, Wait};
+use crate::net::NetStats;
+use crate::net::tls::Tls;
+use crate::storage::{Disk as _, OsDisk};
+use crate::types::{Decree, Node, SetId};
+
+/// The longest time that a reading waits for the loops of all replicas.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// While a write to the log takes longer than this, nothing else asks the disk.
+pub(crate) const HANGS: Duration = Duration::from_secs(1);
+
+/// The replicas that were started on a runtime and still have a handle.
+#[derive(Default)]
+pub(crate) struct Replicas(Mutex<Vec<Registered>>);
+
+struct Registered {
+    node: Arc<Node>,
+    current: Weak<ArcSwap<Shared>>,
+}
+
+/// The state of a replica.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) node: Arc<Node>,
+    pub(crate) life: Life,
+    pub(crate) role: Role,
+    /// The last decrees known to be chosen, and executed.
+    pub(crate) passed: Decree,
+    pub(crate) executed: Decree,
+    pub(crate) set_identity: Option<SetId>,
+    pub(crate) totals: Totals,
+    /// Requests that no vote contains yet.
+    pub(crate) waiting_requests: u64,
+    /// The size of the requests that are accepted but not executed.
+    pub(crate) unexecuted_bytes: u64,
+    /// Chosen decrees that are not executed.
+    pub(crate) pending_decrees: u64,
+    pub(crate) unwritten_bytes: u64,
+    /// For how long the current write to the log has been under way.
+    pub(crate) writing_for: Duration,
+    pub(crate) free_space: Option<u64>,
+    /// `None` if the loop has ended or did not answer in time.
+    pub(crate) of_loop: Option<Box<LoopReading>>,
+}
+
+/// The part that only the loop knows.
+#[derive(Debug)]
+pub(crate) struct LoopReading {
+    pub(crate) status: Status,
+    pub(crate) is_pipelining: bool,
+    /// Why the replica does not vote.
+    pub(crate) wait: Option<Wait>,
+    pub(crate) health: Vec<PeerHealth>,
+    pub(crate) net: NetStats,
+    /// The connections whose packets take a lane.
+    pub(crate) lanes: u64,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) tls: Tls,
+    pub(crate) directory: std::path::PathBuf,
+}
+
+/// The checkpoints of a replica: the newest one, and what was done since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Checkpoints {
+    /// Decree, size in bytes, and time of the newest.
+    pub(crate) newest: Option<(Decree, u64, SystemTime)>,
+    pub(crate) saved: u64,
+    pub(crate) refused: u64,
+    pub(crate) failed: u64,
+    pub(crate) copied: u64,
+    /// Damaged logs and checkpoints.
+    pub(crate) damaged_files: u64,
+    /// The time for saving and copying them.
+    pub(crate) time: Duration,
+}
+
+impl Checkpoints {
+    /// Adds a checkpoint that was saved or copied.
+    pub(crate) fn made(&mut self, info: &CheckpointInfo, took: Duration) {
+        self.time += took;
+        self.newest = Some((info.decree, info.size, SystemTime::now()));
+    }
+}
+
+impl Replicas {
+    pub(crate) fn add(&self, node: &Arc<Node>, current: &Arc<ArcSwap<Shared>>) {
+        let mut replicas = self.0.lock();
+        replicas.retain(|other| other.current.strong_count() > 0);
+        replicas.push(Registered { node: Arc::clone(node), current: Arc::downgrade(current) });
+    }
+
+    /// Their current runs, in the order of their addresses.
+    fn runs(&self) -> Vec<(Arc<Node>, Arc<Shared>)> {
+        let run =
+            |replica: &Registered| Some((Arc::clone(&replica.node), replica.current.upgrade()?.load_full()));
+        let mut runs: Vec<_> = self.0.lock().iter().filter_map(run).collect();
+        runs.sort_by_key(|(node, _)| (node.rsl_port, node.ip, node.id));
+        runs
+    }
+
+    /// Asks those to end that have not. Returns their names.
+    pub(crate) fn unload_all(&self) -> Vec<String> {
+        let mut runs = self.runs();
+        runs.retain(|(_, shared)| shared.can_stop() && !matches!(shared.life(), Life::Ended { .. }));
+        for (_, shared) in runs.iter().filter(|(_, shared)| !shared.is_unload_wanted()) {
+            shared.stop(StopReason::Unloaded);
+        }
+        runs.iter().map(|(node, _)| format!("replica {} at {}:{}", node.id, node.ip, node.rsl_port)).collect()
+    }
+
+    /// Reads them all.
+    pub(crate) fn read(&self) -> Vec<Reading> {
+        let ask = |(node, shared): (_, Arc<Shared>)| {
+            let (sender, receiver) = channel();
+            if shared.is_running() {
+                shared.mailbox.post(LoopMessage::Metrics(sender));
+            }
+            (node, shared, receiver)
+        };
+        let asked: Vec<_> = self.runs().into_iter().map(ask).collect();
+        let until = std::time::Instant::now() + PATIENCE;
+        let left = || until.saturating_duration_since(std::time::Instant::now());
+        asked
+            .into_iter()
+            .map(|(node, shared, receiver)| Reading::new(node, &shared, &receiver, left()))
+            .collect()
+    }
+}
+
+impl Reading {
+    fn new(
+        node: Arc<Node>,
+        shared: &Shared,
+        receiver: &Receiver<Box<LoopReading>>,
+        patience: Duration,
+    ) -> Reading {
+        let of_loop = receiver.recv_timeout(patience).ok();
+        let writing_for = shared.progress.writing_for(shared.clock.now());
+        let directory = of_loop.as_ref().filter(|_| writing_for < HANGS).map(|part| &part.directory);
+        Reading {
+            node,
+            life: shared.life(),
+            role: if shared.is_running() { shared.progress.role() } else { Role::Inactive },
+            passed: shared.progress.passed(),
+            executed: shared.progress.executed(),
+            set_identity: *shared.set_identity.lock(),
+            totals: shared.counters.totals(),
+            waiting_requests: shared.admission.waiting(),
+            unexecuted_bytes: shared.admission.queued(),
+            pending_decrees: shared.progress.pending(),
+            unwritten_bytes: shared.progress.unwritten(),
+            writing_for,
+            free_space: directory.and_then(|directory| OsDisk.free_space(directory).ok()),
+            of_loop,
+        }
+    }
+}

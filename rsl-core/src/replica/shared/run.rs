@@ -1,0 +1,279 @@
+//! The state that the threads of a replica share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::admission::Admission;
+use super::callbacks::CallbackLock;
+use super::execution_queue::ExecutionQueue;
+use super::mailbox::{Ending, LoopMessage, Mailbox};
+use super::progress::Progress;
+use super::reads::FastReads;
+use super::result::Refused;
+use super::stats::Counters;
+use crate::engine::{Status, StopReason};
+use crate::net::learn::LearnTimeouts;
+use crate::net::tls::Tls;
+use crate::runtime::Runtime;
+use crate::settings::{Config, Setup};
+use crate::types::{Configuration, Decree, Instant, Node, SetId};
+
+/// The replica's monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock(std::time::Instant);
+
+impl Clock {
+    /// The clock starts with this value, so that earlier times are representable.
+    const BEFORE: Duration = Duration::from_secs(24 * 3600);
+
+    pub(crate) fn start() -> Clock {
+        Clock(std::time::Instant::now())
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        Instant(0) + (Self::BEFORE + self.0.elapsed())
+    }
+
+    /// The time until `at`.
+    pub(crate) fn until(&self, at: Instant) -> Duration {
+        at.since(self.now())
+    }
+}
+
+/// The state of a replica that any thread may read. It contains neither the state machine nor a thread, so that a
+/// state machine can own its [`Replica`](crate::replica::Replica).
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) node: Node,
+    pub(crate) config: Config,
+    pub(crate) runtime: Runtime,
+    pub(crate) clock: Clock,
+    pub(crate) tls: Tls,
+    pub(crate) progress: Arc<Progress>,
+    pub(crate) admission: Admission,
+    pub(crate) execution: ExecutionQueue,
+    pub(crate) reads: FastReads,
+    pub(crate) mailbox: Mailbox,
+    pub(crate) callbacks: CallbackLock,
+    pub(crate) counters: Counters,
+    /// The payload of this replica's answers to votes [API-84].
+    pub(crate) vote_payload: AtomicU64,
+    /// Whether the application allows checkpoints. It counts at once, also for a save that the engine has ordered [API-99].
+    pub(crate) allows_saving: AtomicBool,
+    /// Whether the application is being told that it is primary.
+    pub(crate) is_promoting: AtomicBool,
+    /// The configuration in the executed state [API-93].
+    pub(crate) configuration: Mutex<Configuration>,
+    /// The identity of the set, after the members have agreed on it.
+    pub(crate) set_identity: Mutex<Option<SetId>>,
+    /// The node named in the newest accepted ballot [PROTO-126].
+    pub(crate) current_primary: Mutex<Option<Node>>,
+    /// Whether this run follows an earlier one with the same handle.
+    pub(crate) is_reload: bool,
+    /// Whether a caller has asked the replica to end. This also applies while it restarts in place.
+    unload_wanted: AtomicBool,
+    /// Until this time the replica leaves elections to the other members [HARD-321].
+    pub(crate) no_candidate_until: Option<Instant>,
+    life: Mutex<Life>,
+    ended: Condvar,
+    /// They are called when the run has ended.
+    watchers: Watchers,
+}
+
+/// Is called with the reason for which a replica has ended.
+pub(crate) type Watcher = Box<dyn FnOnce(StopReason) + Send>;
+
+#[derive(Default)]
+struct Watchers(Mutex<Vec<Watcher>>);
+
+impl std::fmt::Debug for Watchers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Watchers")
+    }
+}
+
+impl Watchers {
+    fn take(&self) -> Vec<Watcher> {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
+
+/// The phase of a replica's run.
+#[derive(Clone, Debug)]
+pub(crate) enum Life {
+    /// The replica is not started, or is starting.
+    Starting,
+    /// The loop runs.
+    Running,
+    /// The replica continues in a new run [PROTO-169].
+    Reloaded,
+    /// All threads have ended.
+    Ended {
+        /// The reason.
+        reason: StopReason,
+        /// The engine's last state.
+        last: Option<Box<Status>>,
+    },
+}
+
+impl Shared {
+    pub(crate) fn new(setup: &Setup) -> Shared {
+        let config: &Config = &setup.config;
+        let progress = Arc::new(Progress::default());
+        Shared {
+            node: setup.node.clone(),
+            config: config.clone(),
+            runtime: setup.runtime.clone(),
+            clock: Clock::start(),
+            tls: setup.tls.clone(),
+            admission: Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()),
+            execution: ExecutionQueue::new(config.execution_queue_limit().as_bytes()),
+            reads: FastReads::new(config, config.queue_limit, Arc::clone(&progress)),
+            progress,
+            mailbox: Mailbox::default(),
+            callbacks: CallbackLock::default(),
+            counters: Counters::default(),
+            vote_payload: AtomicU64::new(0),
+            allows_saving: AtomicBool::new(true),
+            is_promoting: AtomicBool::new(false),
+            configuration: Mutex::new(Configuration::empty(0)),
+            set_identity: Mutex::new(None),
+            current_primary: Mutex::new(None),
+            is_reload: false,
+            unload_wanted: AtomicBool::new(false),
+            no_candidate_until: None,
+            life: Mutex::new(Life::Starting),
+            ended: Condvar::new(),
+            watchers: Watchers::default(),
+        }
+    }
+
+    /// The timeouts for the learn ports of other replicas.
+    pub(crate) const fn learn_timeouts(&self) -> LearnTimeouts {
+        let send = self.config.send_timeout;
+        LearnTimeouts { connect: send, send, receive: self.config.receive_timeout }
+    }
+
+    /// The largest record or checkpoint header that is taken from a peer. Old logs can contain votes above this replica's message
+    /// limit [HARD-360] [HARD-38].
+    pub(crate) const fn transfer_limit(&self) -> u64 {
+        4 * self.config.packet_limit()
+    }
+
+    pub(crate) fn life(&self) -> Life {
+        self.life.lock().clone()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(*self.life.lock(), Life::Running)
+    }
+
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(*self.life.lock(), Life::Starting)
+    }
+
+    pub(crate) fn running(&self) {
+        *self.life.lock() = Life::Running;
+    }
+
+    /// Marks the run as ended. All its threads have finished.
+    pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
+        self.mailbox.close();
+        *self.life.lock() = Life::Ended { reason: reason.clone(), last };
+        self.ended.notify_all();
+        self.watchers.take().into_iter().for_each(|watcher| watcher(reason.clone()));
+    }
+
+    /// Marks this run as replaced by the next one, which gets the returned watchers.
+    pub(crate) fn reloaded(&self) -> Vec<Watcher> {
+        *self.life.lock() = Life::Reloaded;
+        self.ended.notify_all();
+        self.watchers.take()
+    }
+
+    /// Calls `watcher` when this run has ended. Returns it if the replica continues in a new run.
+    pub(crate) fn watch(&self, watcher: Watcher) -> Option<Watcher> {
+        let life = self.life.lock();
+        match &*life {
+            Life::Reloaded => return Some(watcher),
+            Life::Ended { reason, .. } => {
+                let reason = reason.clone();
+                drop(life);
+                watcher(reason);
+            }
+            Life::Starting | Life::Running => self.watchers.0.lock().push(watcher),
+        }
+        None
+    }
+
+    /// Whether the replica can be ended. A first start in progress cannot.
+    pub(crate) fn can_stop(&self) -> bool {
+        self.is_reload || !matches!(*self.life.lock(), Life::Starting)
+    }
+
+    /// Whether consistent reads are accepted. A replica that restarts in place answers them after the restart.
+    pub(crate) fn takes_reads(&self) -> bool {
+        match *self.life.lock() {
+            Life::Starting => self.is_reload,
+            Life::Running => true,
+            Life::Reloaded | Life::Ended { .. } => false,
+        }
+    }
+
+    /// Whether a fast read has to wait for the restore before it is judged. In legacy its caller waits [API-75].
+    ///
+    /// # Errors
+    /// When the replica takes no reads any more.
+    pub(crate) fn is_early_read(&self) -> Result<bool, Refused> {
+        match *self.life.lock() {
+            Life::Starting => return Ok(!self.callbacks.is_inside()),
+            Life::Running => {}
+            Life::Reloaded | Life::Ended { .. } => return Err(Refused::ShuttingDown),
+        }
+        if self.admission.is_draining() { Err(Refused::ShuttingDown) } else { Ok(false) }
+    }
+
+    /// Whether a caller has asked the replica to end.
+    pub(crate) fn is_unload_wanted(&self) -> bool {
+        self.unload_wanted.load(Ordering::Acquire)
+    }
+
+    /// Waits for the end of this run. `None` means that the replica continues in a new run.
+    pub(crate) fn wait_for_end(&self) -> Option<StopReason> {
+        let mut life = self.life.lock();
+        loop {
+            match &*life {
+                Life::Ended { reason, .. } => return Some(reason.clone()),
+                Life::Reloaded => return None,
+                Life::Starting | Life::Running => self.ended.wait(&mut life),
+            }
+        }
+    }
+
+    /// Asks the loop to end the replica, and to leave the last callbacks to the caller. They do not arrive if the replica ends in
+    /// another way first.
+    pub(crate) fn unload(&self) -> Receiver<Ending> {
+        let (unloader, ending) = mpsc::channel();
+        self.unload_wanted.store(true, Ordering::Release);
+        self.mailbox.post(LoopMessage::Unload(unloader));
+        ending
+    }
+
+    /// Asks the loop to end the replica for this reason.
+    pub(crate) fn stop(&self, reason: StopReason) {
+        if reason == StopReason::Unloaded {
+            self.unload_wanted.store(true, Ordering::Release);
+        }
+        self.mailbox.post(LoopMessage::Stop(reason));
+    }
+
+    /// Ends the replica, because a chosen vote cannot be read from the log [HARD-376].
+    pub(crate) fn log_unreadable(&self, decree: Decree, why: &str) {
+        tracing::error!(decree = decree.0, why, "a chosen vote cannot be read from the log");
+        self.stop(StopReason::LogFailed(format!("the vote of decree {decree} cannot be read: {why}")));
+    }
+}

@@ -1,0 +1,194 @@
+//! The reasons why a start fails, and those that show without the disk.
+
+use std::io;
+
+use crate::settings::{ConfigError, Setup};
+use crate::storage::{DirectoryError, RestoreError, SaveReplayError};
+use crate::types::{MemberId, MemberSetError, ProtocolVersion};
+
+impl Setup {
+    /// Checks the arguments, as far as that is possible without the disk [API-23] [API-46].
+    pub(crate) fn check(&self) -> Result<(), StartError> {
+        if self.config.rdma.is_some() && self.lanes.is_none() {
+            return Err(ConfigError::NotApplied { setting: "rdma", function: "rsl_rdma::apply" }.into());
+        }
+        if self.config.memory_journal.is_some() && self.own_journal.is_none() {
+            let function = "rsl_persistent_memory::apply";
+            return Err(ConfigError::NotApplied { setting: "memory_journal", function }.into());
+        }
+        if self.node.id.is_empty() {
+            return Err(StartError::Members(MemberSetError::EmptyId));
+        }
+        if self.node.rsl_port == 0 {
+            return Err(StartError::Members(MemberSetError::ZeroPort(self.node.id)));
+        }
+        // The replica then listens on a port that the system chooses, as legacy does [HARD-507].
+        if self.node.effective_learn_port() == 0 {
+            tracing::warn!(
+                "RSL port 65535 has no default learn port: other members cannot learn from this one"
+            );
+        }
+        match &self.members {
+            Some(members) => {
+                members.verify(self.version)?;
+                if !members.contains(self.node.id) {
+                    tracing::warn!(member = %self.node.id, "not in the member list: the replica stays inactive");
+                }
+            }
+            None if !self.version.has_string_ids() => return Err(StartError::NeedsMembers(self.version)),
+            None => {}
+        }
+        if !self.version.has_string_ids() && !self.node.id.is_canonical_number() {
+            let (id, version) = (self.node.id, self.version);
+            return Err(StartError::Members(MemberSetError::IdNotNumeric { id, version }));
+        }
+        Ok(())
+    }
+}
+
+/// Why a replica did not start. All its resources are released [HARD-542].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The member set or this node cannot be used in this version.
+    #[error(transparent)]
+    Members(#[from] MemberSetError),
+    /// RSL port 65535 has no default learn port after it. Not returned: such a replica starts with a warning.
+    #[error("the default learn port, RSL port + 1, is above 65535")]
+    NoLearnPort,
+    /// Up to version 3 the caller must give a member list [API-46].
+    #[error("protocol version {0} needs a member list")]
+    NeedsMembers(ProtocolVersion),
+    /// The directory has a history, but neither the directory nor the caller names the members [API-46].
+    #[error("the directory holds decrees but no member set")]
+    NoMemberSet,
+    /// The data directory cannot be used: another replica uses it [DEC-26], or the disk fails.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The directory belongs to another member [V7-25].
+    #[error(transparent)]
+    OtherMember(Box<OtherMember>),
+    /// The state cannot be restored from the directory.
+    #[error("cannot restore the state: {0}")]
+    Restore(String),
+    /// The replica cannot listen on the packet port.
+    #[error("cannot listen for packets: {0}")]
+    Listen(io::Error),
+    /// The replica cannot listen on the learn port.
+    #[error("cannot listen on the learn port: {0}")]
+    ListenLearn(io::Error),
+    /// A thread could not be created.
+    #[error("cannot create a thread: {0}")]
+    Thread(io::Error),
+    /// The runtime was closed.
+    #[error("the runtime is closed")]
+    Closed,
+}
+
+impl StartError {
+    /// The title of the legacy notification for this failure [API-46].
+    #[must_use]
+    pub const fn title(&self) -> &'static str {
+        match self {
+            StartError::Config(_) => "Could not load config",
+            StartError::Members(_) | StartError::NoLearnPort => "version is not compatible with this library",
+            StartError::NeedsMembers(_) => {
+                "This method is not supported for versions prior RSLProtocolVersion_3"
+            }
+            StartError::NoMemberSet => "Machine is already bootstrapped but has no replica set info",
+            StartError::Directory(_) | StartError::OtherMember(_) => "Failed to create data directory",
+            StartError::Restore(_) => "Failed to restore state",
+            StartError::Listen(_) => "Failed to start netlib Server",
+            StartError::ListenLearn(_) => "Failed to bind on learn port",
+            StartError::Thread(_) | StartError::Closed => "Could not initialize Netlib",
+        }
+    }
+}
+
+/// The data directory belongs to another member.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \
+     to be its directory from now on, remove that file first",
+    path.display()
+)]
+pub struct OtherMember {
+    /// The identity file.
+    pub path: std::path::PathBuf,
+    /// The member in the file.
+    pub found: MemberId,
+    /// The member to start.
+    pub own: MemberId,
+}
+
+/// Why a replay failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplayError {
+    /// The path of the directory cannot be used.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The history cannot be executed.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    /// The decree of the checkpoint is 0, or its directory is missing or is the replayed directory [STOR-69].
+    #[error("a checkpoint needs a decree other than 0 and a directory other than the replayed one")]
+    Output,
+    /// The checkpoint could not be written.
+    #[error(transparent)]
+    Save(#[from] SaveReplayError),
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::settings::Config;
+    use crate::types::{MemberSet, Node};
+
+    fn node(id: &str, rsl_port: u16) -> Node {
+        Node {
+            id: id.parse().unwrap(),
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port,
+            learn_port: 0,
+            app_port: 0,
+            host_name: bytes::Bytes::new(),
+        }
+    }
+
+    fn setup(version: ProtocolVersion, node: Node) -> Setup {
+        Setup::new(Config::builder("d").build().unwrap(), version, node)
+    }
+
+    /// Invalid arguments are refused before the disk is used [API-46] [API-48] [API-121] [PROTO-47] [HARD-507]
+    /// [HARD-512] [HARD-547].
+    #[test]
+    fn a_setup_is_checked_first() {
+        let (v3, v4) = (ProtocolVersion::V3, ProtocolVersion::V4);
+        let set = |nodes: Vec<Node>| MemberSet { nodes, ..MemberSet::default() };
+        assert!(setup(v4, node("a", 1)).check().is_ok());
+        assert!(matches!(setup(v3, node("1", 1)).check(), Err(StartError::NeedsMembers(_))));
+        assert!(setup(v3, node("1", 1)).members(set(vec![node("1", 1)])).check().is_ok());
+        assert!(matches!(
+            setup(v3, node("a", 1)).members(set(vec![node("1", 1)])).check(),
+            Err(StartError::Members(MemberSetError::IdNotNumeric { .. }))
+        ));
+        assert!(matches!(
+            setup(v4, node("a", 1)).members(set(vec![])).check(),
+            Err(StartError::Members(MemberSetError::Empty))
+        ));
+        assert!(matches!(
+            setup(v4, node("a", 1)).members(set(vec![node("a", 1), node("", 2)])).check(),
+            Err(StartError::Members(MemberSetError::EmptyId))
+        ));
+        assert!(setup(v4, node("a", 65535)).check().is_ok());
+        assert!(matches!(setup(v4, node("a", 0)).check(), Err(StartError::Members(_))));
+        // A replica that joins later is not in its own member list.
+        assert!(setup(v4, node("a", 1)).members(set(vec![node("b", 1)])).check().is_ok());
+    }
+}

@@ -1,0 +1,287 @@
+//! Starts a replica: restores the state on the caller's thread, then opens the ports and starts the threads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::directory::{choose_device, open_directory, open_identity, open_journal};
+use super::errors::StartError;
+use super::target::Target;
+use super::threads::{Home, spawn};
+use crate::engine::{Command, Consensus, Engine, Input, StopReason};
+use crate::limits;
+use crate::net::learn::{LearnServer, LearnSettings};
+use crate::net::{BindRetry, NetSettings, PacketService};
+use crate::replica::api::{Replica, StateMachine};
+use crate::replica::apply::Reload;
+use crate::replica::catch_up::LearnFiles;
+use crate::replica::commit::Log;
+use crate::replica::driver::{IdentityState, Parts};
+use crate::replica::files::{FileSettings, Files};
+use crate::replica::shared::{Refused, Shared};
+use crate::runtime::random;
+use crate::settings::Setup;
+use crate::storage::{
+    Directory, Preallocation, Restore, RestoreReason, RestoreSettings, Restored, Retention, restore_or_learn,
+    restore_or_repair,
+};
+use crate::threads::event_loop::Place;
+use crate::types::{Configuration, MemberSet};
+
+impl Replica {
+    /// Starts a replica from its directory. Blocks during the whole restore: `load_state` and the execution of the
+    /// logged requests run on this thread. Then blocks until the replica listens; if a port is in use, it retries for
+    /// minutes [API-47].
+    ///
+    /// # Errors
+    /// When the replica cannot run. All resources are then released, and the caller may try again [HARD-542].
+    pub fn start(setup: Setup, machine: Arc<dyn StateMachine>) -> Result<Replica, StartError> {
+        let restore = if setup.config.repair_damage { restore_or_repair } else { restore_or_learn };
+        Replica::start_core::<Engine>(setup, machine, restore)
+    }
+
+    /// Starts a replica with another consensus core and its restart function. This is for comparisons with the old
+    /// library; a service calls [`start`](Replica::start).
+    ///
+    /// # Errors
+    /// Like [`start`](Replica::start).
+    pub fn start_core<C: Consensus + 'static>(
+        setup: Setup,
+        machine: Arc<dyn StateMachine>,
+        restore: Restore,
+    ) -> Result<Replica, StartError> {
+        setup.check()?;
+        let _starting = setup.runtime.admit().ok_or(StartError::Closed)?;
+        let shared = Arc::new(Shared::new(&setup));
+        let replica = Replica::new(Arc::clone(&shared));
+        replica.register();
+        machine.attach(&replica);
+        let launcher = Launcher { setup, machine, replica: replica.clone(), restore, launch: launch::<C> };
+        (launcher.launch)(&launcher, &shared).inspect_err(|_| launcher.abort_reads(&shared))?;
+        Ok(replica)
+    }
+}
+
+/// Everything needed to start the replica, for the first time or in place [PROTO-169].
+#[derive(Clone)]
+pub(crate) struct Launcher {
+    pub(crate) setup: Setup,
+    pub(crate) machine: Arc<dyn StateMachine>,
+    replica: Replica,
+    restore: Restore,
+    /// [`launch`] for this consensus core.
+    launch: fn(&Launcher, &Arc<Shared>) -> Result<(), StartError>,
+}
+
+impl Launcher {
+    /// Aborts the reads that were accepted during a start that has failed.
+    fn abort_reads(&self, shared: &Shared) {
+        let _inside = shared.callbacks.unlocked();
+        shared.mailbox.close();
+        shared.reads.close();
+        for cookie in shared.reads.drain() {
+            self.machine.abort_request(Refused::ShuttingDown, cookie);
+        }
+    }
+}
+
+impl Reload for Launcher {
+    fn wants(&self, reason: &StopReason) -> bool {
+        let restart = matches!(reason, StopReason::CheckpointCopied | StopReason::Relinquished);
+        restart && (self.setup.config.reload_in_place || self.machine.reload_in_place())
+    }
+
+    fn run(&self, last: &Shared, reason: &StopReason) {
+        let mut next = Shared::new(&self.setup);
+        next.is_reload = true;
+        next.callbacks = last.callbacks.for_next_run();
+        let payload = last.vote_payload.load(Ordering::Relaxed);
+        next.vote_payload.store(payload, Ordering::Relaxed);
+        if *reason == StopReason::Relinquished {
+            next.no_candidate_until = Some(next.clock.now() + self.setup.config.election_delay());
+        }
+        let next = Arc::new(next);
+        next.mailbox.input(Input::Command(Command::SetVotePayload(payload)));
+        tracing::info!(?reason, "the replica restarts in place");
+        self.replica.continue_as(Arc::clone(&next));
+        if let Err(error) = (self.launch)(self, &next) {
+            tracing::error!(%error, "in-place restart failed");
+            self.abort_reads(&next);
+            let _inside = next.callbacks.unlocked();
+            self.machine.shut_down(Refused::ShuttingDown);
+            next.end(StopReason::ReloadFailed(error.to_string()), None);
+        } else if last.is_unload_wanted() {
+            next.stop(StopReason::Unloaded);
+        }
+    }
+}
+
+/// Restores, listens, and starts all threads.
+fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
+    let Launcher { setup, machine, restore, .. } = launcher;
+    let config = &setup.config;
+    let journal = open_journal(setup)?;
+    let directory = match &journal {
+        Some(journal) => journal.recover(|earlier| open_directory(setup, Some(earlier)))?,
+        None => open_directory(setup, None)?,
+    };
+    let identity =
+        C::HAS_IDENTITY.then(|| open_identity(setup, &directory)).transpose()?.map(IdentityState::new);
+    let mut restored = restore_state(setup, shared, &**machine, &directory, *restore)?;
+    let device = choose_device(journal, &directory, &mut restored.log)?;
+    let shares_threads = if device.has_writer() {
+        Some(true)
+    } else if config.polling.is_some() {
+        Some(false)
+    } else {
+        config.shared_callbacks.then_some(true).or(config.shared_threads)
+    };
+    let place = || setup.runtime.0.event_loops.place().map_err(StartError::Thread);
+    let (home, loop_place, learn_place) = match setup.runtime.own_threads(shares_threads) {
+        Some(own) => (Home::Own(own), None, None),
+        None => {
+            let loop_place = place()?;
+            (Home::Shared(loop_place.clone()), Some(loop_place), Some(place()?))
+        }
+    };
+    let mut net = listen(setup, loop_place)?;
+    // The log may contain a vote above the message limit. Promises with this vote and its new proposal must still be
+    // delivered [DEC-19].
+    net.raise_limit(restored.recovered.accepted.encoded().len() as u64 + 1024);
+
+    let checkpoint = restored.recovered.checkpoint.map(|info| info.decree);
+    let settings = FileSettings {
+        retention: retention(setup),
+        member: setup.node.id,
+        max_header: shared.transfer_limit(),
+        alert_size: config.max_checkpoint_size().as_bytes(),
+        alert_space: config.min_checkpoint_space_file_count(),
+        checkpoint_rate: config.checkpoint_rate,
+    };
+    let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
+    let learn_server = serve_learners(setup, shared, &files, learn_place)?;
+
+    let failed = |error: &dyn std::fmt::Display| StartError::Restore(error.to_string());
+    let votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
+    let progress = files.directory().progress().map_err(|error| failed(&error))?;
+    let Restored { recovered, log, saving_refused, .. } = restored;
+    let configuration = recovered.voting_configuration.clone();
+    let mut engine =
+        C::recover(config.settings(&setup.node, setup.version), recovered, random(), shared.clock.now());
+    engine.restore_votes(votes);
+    engine.restore_progress(progress);
+    if let Some(limit) = config.majority_timeout {
+        engine.set_majority_timeout(limit);
+    }
+    engine.step_down_in_place(config.step_down_in_place);
+    // If the application declined to save during the replay, saving stays off until the application allows it again
+    // [XFER-46].
+    let inputs =
+        saving_refused.then_some(Input::Command(Command::AllowSaveState(false))).into_iter().collect();
+    let parts = Parts { engine, net, identity, configuration, inputs };
+    spawn(launcher, shared, parts, Log::new(log, device, &files, shared), learn_server, home)
+}
+
+fn retention(setup: &Setup) -> Retention {
+    let count = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
+    Retention {
+        max_checkpoints: count(setup.config.max_checkpoints()),
+        max_logs: count(setup.config.max_logs()),
+    }
+}
+
+/// Restores the state [XFER-44]. `shared` then contains the progress.
+fn restore_state(
+    setup: &Setup,
+    shared: &Shared,
+    machine: &dyn StateMachine,
+    directory: &Directory,
+    restore: Restore,
+) -> Result<Restored, StartError> {
+    let settings = RestoreSettings {
+        member: setup.node.id,
+        version: setup.version,
+        initial_members: setup.members.clone().map(Arc::new),
+        retention: retention(setup),
+        refuse_damaged_tail: false,
+        zeroes_ahead: if setup.config.zeroed_log { Preallocation::ZEROES } else { 0 },
+    };
+    let mut target = Target { shared, machine, directory: directory.path() };
+    let restored = restore(directory, &settings, &mut target).map_err(|error| match *error.reason {
+        RestoreReason::NoMembers => StartError::NoMemberSet,
+        _ => StartError::Restore(error.to_string()),
+    })?;
+    for note in &restored.notes {
+        tracing::warn!("while restoring: {note}");
+    }
+    let recovered = &restored.recovered;
+    if let Some(given) = &setup.members {
+        warn_about_other_members(given, &recovered.voting_configuration);
+    }
+    shared.progress.set_executed(recovered.executed);
+    shared.reads.executed(recovered.executed);
+    shared.progress.set_passed(recovered.executed);
+    shared.progress.set_version(setup.version);
+    *shared.configuration.lock() = recovered.state_configuration.clone();
+    shared.counters.start(shared.clock.now(), recovered.executed);
+    Ok(restored)
+}
+
+/// The members in the directory count. An operator who starts a replica with others may not expect that.
+fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
+    let ids =
+        |set: &MemberSet| -> BTreeSet<String> { set.nodes.iter().map(|node| node.id.to_string()).collect() };
+    let (given, members) = (ids(given), ids(&found.members));
+    if given != members {
+        tracing::warn!(
+            ?given,
+            ?members,
+            configuration = found.number,
+            "the given members are ignored: the directory holds another set"
+        );
+    }
+}
+
+fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartError> {
+    let config = &setup.config;
+    let alert = config.max_message_alert_size();
+    let settings = NetSettings {
+        packet_limit: config.packet_limit(),
+        // This adds a kilobyte, like the message limit.
+        alert_size: (alert.as_bytes() > 0).then(|| alert.as_bytes() + 1024),
+        send_timeout: config.send_timeout(),
+        max_outstanding: config.max_outstanding_per_replica(),
+        receive_memory: 8 * config.packet_limit(),
+        ..NetSettings::new(std::net::SocketAddrV4::new(setup.local_ip(), setup.node.rsl_port))
+    };
+    let mut net = PacketService::start_at(settings, place.clone(), &AtomicBool::new(false))
+        .map_err(|error| StartError::Listen(limits::explain(error)))?;
+    net.set_tls(setup.tls.clone());
+    let trunks = setup.trunks.as_ref().or(setup.runtime.0.trunks.as_ref());
+    if let Some(lanes) = &setup.lanes {
+        net.set_lanes(Arc::clone(lanes));
+    } else if let (Some(trunks), Some(place)) = (trunks.filter(|_| config.trunks), place) {
+        net.set_trunks(Arc::clone(trunks), place);
+    }
+    net.set_polling(config.polling.is_some());
+    Ok(net)
+}
+
+fn serve_learners(
+    setup: &Setup,
+    shared: &Arc<Shared>,
+    files: &Arc<Files>,
+    place: Option<Place>,
+) -> Result<LearnServer, StartError> {
+    let address = std::net::SocketAddrV4::new(setup.local_ip(), setup.node.effective_learn_port());
+    let settings = LearnSettings {
+        bind_retry: BindRetry::LEARN,
+        receive_timeout: setup.config.receive_timeout(),
+        send_timeout: setup.config.send_timeout(),
+        ..LearnSettings::new(address)
+    };
+    let source = LearnFiles::new(Arc::clone(files), Arc::clone(shared), setup.lanes.clone());
+    let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
+    LearnServer::start_at(settings, Arc::new(source), host, &AtomicBool::new(false))
+        .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))
+}

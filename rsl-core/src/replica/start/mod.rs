@@ -1,0 +1,10 @@
+//! Starts a replica, for the first time or in place, and replays a directory.
+
+mod directory;
+mod errors;
+mod launch;
+mod offline_replay;
+mod target;
+mod threads;
+
+pub use errors::{OtherMember, ReplayError, StartError};

@@ -1,0 +1,103 @@
+//! Replay mode: an application executes the history of a directory, without ports, threads or writes.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::errors::ReplayError;
+use super::target::Target;
+use crate::engine::StopReason;
+use crate::replica::api::{Replica, StateMachine};
+use crate::replica::shared::Shared;
+use crate::settings::{Config, Setup};
+use crate::storage::{Disk, OsDisk, Replayed, offline_replay, save_offline_replay};
+use crate::types::{Decree, MemberId, Node, ProtocolVersion};
+
+impl Replica {
+    /// Loads the newest usable checkpoint of `directory` at or below decree `max`, and executes the later decrees up
+    /// to `max` [API-57] [API-58]. It stops earlier if the logs do not prove more decrees to be chosen;
+    /// [`current_sequence_number`] returns the last executed one. All callbacks run on this thread: `load_state`,
+    /// execution without cookies, and `notify_configuration_changed`. The replay takes no lock and writes nothing, so
+    /// it also works on a read-only copy.
+    ///
+    /// The returned replica has already ended. Its `current_sequence_number` and `configuration` describe the final
+    /// state. If `max` is 0, nothing is executed [API-59].
+    ///
+    /// [`current_sequence_number`]: Replica::current_sequence_number
+    ///
+    /// # Errors
+    /// When the files are damaged or incomplete.
+    pub fn replay(
+        directory: &Path,
+        max: Decree,
+        machine: &Arc<dyn StateMachine>,
+    ) -> Result<Replica, ReplayError> {
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        run(&disk, directory, max, machine).map(|(replica, _)| replica)
+    }
+
+    /// Like [`replay`](Replica::replay), and then writes the state to the directory `into` as the checkpoint of
+    /// decree `named`, whatever its actual decree [API-60] [STOR-69]. If `max` is 0 there is no state to write.
+    ///
+    /// # Errors
+    /// Like [`replay`](Replica::replay), and when `named` is 0, `into` is empty or `directory` itself, or the
+    /// checkpoint cannot be written.
+    pub fn replay_to_checkpoint(
+        directory: &Path,
+        max: Decree,
+        named: Decree,
+        into: &Path,
+        machine: &Arc<dyn StateMachine>,
+    ) -> Result<Replica, ReplayError> {
+        // The paths are compared as text, as legacy does. Legacy adds a missing separator at the end.
+        let text = |path: &Path| path.to_string_lossy().trim_end_matches(std::path::is_separator).to_owned();
+        if named == Decree::ZERO || into.as_os_str().is_empty() || text(into) == text(directory) {
+            return Err(ReplayError::Output);
+        }
+        let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+        let (replica, replayed) = run(&disk, directory, max, machine)?;
+        if let Some(replayed) = replayed {
+            let shared = replica.shared();
+            let mut target = Target { shared: &shared, machine: &**machine, directory: into };
+            save_offline_replay(&disk, into, &replayed, named, &mut target)?;
+        }
+        Ok(replica)
+    }
+}
+
+fn run(
+    disk: &Arc<dyn Disk>,
+    directory: &Path,
+    max: Decree,
+    machine: &Arc<dyn StateMachine>,
+) -> Result<(Replica, Option<Replayed>), ReplayError> {
+    let nobody = Node {
+        id: MemberId::EMPTY,
+        ip: Ipv4Addr::UNSPECIFIED,
+        rsl_port: 0,
+        learn_port: 0,
+        app_port: 0,
+        host_name: Bytes::new(),
+    };
+    let config = Config::builder(directory).build()?;
+    let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, nobody)));
+    // No thread would answer.
+    shared.reads.close();
+    shared.mailbox.close();
+    let replica = Replica::new(Arc::clone(&shared));
+    if max == Decree::ZERO {
+        shared.end(StopReason::Unloaded, None);
+        return Ok((replica, None));
+    }
+    machine.attach(&replica);
+    let mut target = Target { shared: &shared, machine: &**machine, directory };
+    let replayed = offline_replay(disk, directory, max, &mut target)?;
+    for note in &replayed.notes {
+        tracing::warn!(?note, "while replaying");
+    }
+    *shared.configuration.lock() = replayed.configuration.clone();
+    shared.end(StopReason::Unloaded, None);
+    Ok((replica, Some(replayed)))
+}

@@ -1,0 +1,148 @@
+//! Creates the threads of a replica, or its tasks on the threads that replicas share.
+
+use std::io;
+use std::sync::{Arc, mpsc};
+
+use super::errors::StartError;
+use super::launch::Launcher;
+use crate::engine::{Consensus, StopReason};
+use crate::limits;
+use crate::net::learn::LearnServer;
+use crate::replica::apply::{CallbackTasks, CallbackThread, Executor, ThreadGroups, answer_read};
+use crate::replica::catch_up::{Copier, Transfers};
+use crate::replica::commit::Log;
+use crate::replica::driver::{Driver, LoopThreads, Parts};
+use crate::replica::shared::Shared;
+use crate::runtime::{Counted, Poller, Priority, ThreadGroup, ThreadSpawner, pin};
+use crate::threads::event_loop::Place;
+use crate::threads::{Signal, Task};
+
+/// Where the loop of a replica runs.
+pub(crate) enum Home {
+    /// On two threads of its own, which the runtime counts.
+    Own(Counted),
+    /// On an event loop.
+    Shared(Place),
+}
+
+/// Starts the threads or tasks that run callbacks.
+struct Callbacks<'a> {
+    shared: &'a Arc<Shared>,
+    /// `None`: they are tasks on the threads that replicas share.
+    spawner: Option<&'a dyn ThreadSpawner>,
+}
+
+impl Callbacks<'_> {
+    /// Runs `body`, which returns whether it has ended. A task has to be [attached](attach) to the signal that wakes it.
+    fn start(
+        &self,
+        group: &ThreadGroup,
+        name: &'static str,
+        priority: Priority,
+        mut body: impl FnMut() -> bool + Send + 'static,
+    ) -> io::Result<Vec<Arc<Task>>> {
+        let shared = Arc::clone(self.shared);
+        let panicked = move |text| shared.stop(StopReason::Panicked(text));
+        match self.spawner {
+            Some(spawner) => {
+                let body = move || assert!(body(), "a thread waits for its work");
+                group.spawn(spawner, name, priority, body, panicked).map(|()| Vec::new())
+            }
+            None => Ok(vec![group.task(&self.shared.runtime.0.callbacks, name, body, panicked)]),
+        }
+    }
+}
+
+fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
+    if !tasks.is_empty() {
+        signal.attach(tasks);
+    }
+}
+
+/// Starts all threads. The spawner creates those that run callbacks, in the legacy order [API-51].
+pub(crate) fn spawn<C: Consensus + 'static>(
+    launcher: &Launcher,
+    shared: &Arc<Shared>,
+    parts: Parts<C>,
+    log: Arc<Log>,
+    learn_server: LearnServer,
+    home: Home,
+) -> Result<(), StartError> {
+    let Launcher { setup, machine, .. } = launcher;
+    let (runtime, is_hosted) = (&shared.runtime.0, matches!(home, Home::Shared(_)));
+    let native: Arc<dyn ThreadSpawner> =
+        if is_hosted { Arc::new(Arc::clone(&runtime.transfers)) } else { Arc::clone(&runtime.threads) as _ };
+    let given = setup.spawner.as_ref().filter(|_| !setup.config.shared_callbacks);
+    let callbacks =
+        Callbacks { shared, spawner: given.or((!is_hosted).then_some(&native)).map(|spawner| &**spawner) };
+    let (groups, files) = (ThreadGroups::default(), Arc::clone(&log.files));
+    let (sender, receiver) = mpsc::channel();
+    let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
+    let signal = Arc::clone(&callback_tasks.signal);
+    let copier = Copier::new(shared, machine, &files, given.unwrap_or(&native));
+    let transfers = Transfers::new(shared, &files, &native, &groups.native);
+    let driver = Driver::new(shared, parts, &files, transfers, &copier, callback_tasks, &groups.resolving);
+    let (own, place) = match home {
+        Home::Own(own) => (Some(own), None),
+        Home::Shared(place) => (None, Some(place)),
+    };
+    let threads = LoopThreads::new(driver, log, learn_server, own);
+    let started = (|| {
+        let (for_machine, for_shared, resolver) =
+            (Arc::clone(machine), Arc::clone(shared), Arc::clone(&groups.resolving));
+        let resolve = move || {
+            let _inside = for_shared.callbacks.unlocked();
+            resolver.run(&*for_machine, &for_shared.mailbox)
+        };
+        attach(
+            &groups.resolving.changed,
+            callbacks.start(&groups.resolver, "rsl resolver", Priority::Normal, resolve)?,
+        );
+        let mut thread = Some(CallbackThread {
+            shared: Arc::clone(shared),
+            machine: Arc::clone(machine),
+            tasks: receiver,
+            groups: groups.clone(),
+            copier,
+            reload: Box::new(launcher.clone()),
+            announcing: 0,
+        });
+        let waits = callbacks.spawner.is_some();
+        let body = move || CallbackThread::run_in(&mut thread, waits);
+        let task = callbacks.start(&groups.callbacks, "rsl callbacks", Priority::Highest, body)?;
+        attach(&shared.execution.due, task.clone());
+        attach(&signal, task);
+        let mut executor = Executor::new(Arc::clone(shared), Arc::clone(machine), files);
+        let polling = setup.config.polling.clone().filter(|_| !is_hosted);
+        shared.execution.changed.set_polling(polling.is_some());
+        let execute = move || {
+            polling.iter().for_each(|processors| pin(processors, Poller::Execution));
+            executor.run()
+        };
+        attach(
+            &shared.execution.changed,
+            callbacks.start(&groups.execution, "rsl execute", Priority::Normal, execute)?,
+        );
+        let mut tasks = Vec::new();
+        for _ in 0..setup.config.reader_thread_count() {
+            let (machine, shared) = (Arc::clone(machine), Arc::clone(shared));
+            let answer = move |request: Option<&[u8]>, cookie| answer_read(&*machine, request, cookie);
+            let read =
+                move || shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, &answer);
+            tasks.extend(callbacks.start(&groups.readers, "rsl reader", Priority::Normal, read)?);
+        }
+        attach(&shared.reads.changed, tasks);
+        threads.start(&groups.native, place)
+    })();
+    started.map_err(|error| {
+        // The threads that were already started end, so that the caller can try again [HARD-542].
+        threads.give_up();
+        shared.execution.stop();
+        shared.reads.close();
+        groups.resolving.stop();
+        for group in [groups.resolver, groups.callbacks, groups.execution, groups.readers, groups.native] {
+            group.join();
+        }
+        StartError::Thread(limits::explain_thread(error))
+    })
+}

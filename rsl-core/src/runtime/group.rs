@@ -1,0 +1,143 @@
+//! Groups of threads and tasks whose end can be awaited.
+
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::{Priority, ThreadSpawner};
+use crate::threads::{Task, Workers, catch_panic};
+
+/// A group of threads that can be joined together.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ThreadGroup(Arc<Count>);
+
+#[derive(Debug, Default)]
+struct Count {
+    running: Mutex<usize>,
+    ended: Condvar,
+}
+
+/// Keeps one running thread counted in its group.
+#[derive(Debug)]
+pub(crate) struct Membership(Arc<Count>);
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        *self.0.running.lock() -= 1;
+        self.0.ended.notify_all();
+    }
+}
+
+/// The body of a task, and its place in a group.
+struct Counted<B, P> {
+    name: &'static str,
+    body: B,
+    panicked: Option<P>,
+    /// This is dropped last.
+    _membership: Membership,
+}
+
+impl<B: FnMut() -> bool, P: FnOnce(String)> Counted<B, P> {
+    fn run(&mut self) -> bool {
+        let mut has_ended = true;
+        if let Err(text) = catch_panic(self.name, || has_ended = (self.body)())
+            && let Some(panicked) = self.panicked.take()
+        {
+            panicked(text);
+        }
+        has_ended
+    }
+}
+
+impl ThreadGroup {
+    /// Starts a thread in the group. If `body` panics, the thread ends and `panicked` gets the message.
+    pub(crate) fn spawn(
+        &self,
+        spawner: &dyn ThreadSpawner,
+        name: &str,
+        priority: Priority,
+        body: impl FnOnce() + Send + 'static,
+        panicked: impl FnOnce(String) + Send + 'static,
+    ) -> io::Result<()> {
+        let membership = self.join_in();
+        let name_in_report = name.to_owned();
+        spawner.spawn(
+            name,
+            priority,
+            Box::new(move || {
+                // This is dropped last, even if the thread never runs.
+                let _membership = membership;
+                if let Err(text) = catch_panic(&name_in_report, body) {
+                    panicked(text);
+                }
+            }),
+        )
+    }
+
+    /// Creates a task that counts as a thread of the group until it has ended. `body` returns whether it has.
+    pub(crate) fn task(
+        &self,
+        workers: &Arc<Workers>,
+        name: &'static str,
+        body: impl FnMut() -> bool + Send + 'static,
+        panicked: impl FnOnce(String) + Send + 'static,
+    ) -> Arc<Task> {
+        let mut counted = Counted { name, body, panicked: Some(panicked), _membership: self.join_in() };
+        Task::new(workers, move || counted.run())
+    }
+
+    /// Counts something as a thread of the group until the result is dropped.
+    pub(crate) fn join_in(&self) -> Membership {
+        *self.0.running.lock() += 1;
+        Membership(Arc::clone(&self.0))
+    }
+
+    /// Waits until all threads of the group have ended.
+    pub(crate) fn join(&self) {
+        let mut running = self.0.running.lock();
+        while *running > 0 {
+            self.0.ended.wait(&mut running);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::NativeThreads;
+    use std::sync::mpsc;
+
+    /// A panic ends the thread and is reported.
+    #[test]
+    fn a_panic_ends_the_thread_and_is_reported() {
+        let group = ThreadGroup::default();
+        let (sender, receiver) = mpsc::channel();
+        group
+            .spawn(
+                &NativeThreads,
+                "test",
+                Priority::Normal,
+                || panic!("on purpose"),
+                move |text| sender.send(text).unwrap(),
+            )
+            .unwrap();
+        group.join();
+        assert_eq!(receiver.recv().unwrap(), "thread test panicked: on purpose");
+    }
+
+    /// If a spawner drops the body without running it, no caller waits forever.
+    #[test]
+    fn a_refused_thread_is_not_waited_for() {
+        #[derive(Debug)]
+        struct Refuses;
+        impl ThreadSpawner for Refuses {
+            fn spawn(&self, _: &str, _: Priority, _: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+                Err(io::ErrorKind::WouldBlock.into())
+            }
+        }
+        let group = ThreadGroup::default();
+        assert!(group.spawn(&Refuses, "x", Priority::Normal, || (), |_| ()).is_err());
+        group.join();
+    }
+}

@@ -1,0 +1,237 @@
+//! A journal in use: it makes the records of all its waiting logs durable with one write and one sync.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::random;
+use crate::format::{JournalKey, JournalMark};
+use crate::storage::{
+    Disk, EarlierRuns, JOURNAL_SIZE, Journal, LockError, SpareJournal, journal_path_from,
+    set_damaged_journal_aside,
+};
+use crate::threads::{Task, Workers, wake_together};
+
+/// A log whose records a journal makes durable.
+pub(crate) trait Journaled: Send + Sync {
+    /// Writes the waiting records to the log and adds them to the journal.
+    fn add_to(&self, journal: &mut Journal, key: JournalKey);
+
+    /// The journal has committed these records, or failed to.
+    fn committed(&self, result: Result<(), &io::Error>);
+
+    /// Its records can no longer be made durable.
+    fn failed(&self, error: &io::Error);
+}
+
+/// The journal of a runtime, or that of one replica.
+pub(crate) struct OpenJournal {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    /// The number of the current file, or an earlier one.
+    number: AtomicU64,
+    earlier: Mutex<EarlierRuns>,
+    queue: Mutex<Queue>,
+    /// Held during a commit. `None` after a failure.
+    files: Mutex<Option<JournalFiles>>,
+    has_failed: AtomicBool,
+    /// Commits for a shared journal. Without it, the writer of the only log does.
+    writer: Option<(Arc<Workers>, Arc<Task>)>,
+    /// Sync the logs of a full file.
+    releasers: Arc<Workers>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The logs with waiting records, each once.
+    waiting: Vec<(JournalKey, Arc<dyn Journaled>)>,
+    /// The runs that have ended in order.
+    left: Vec<JournalKey>,
+    members: BTreeMap<JournalKey, Weak<dyn Journaled>>,
+}
+
+struct JournalFiles {
+    journal: Journal,
+    /// Brings the file before the present one when its logs are synced.
+    releasing: Option<Receiver<SpareJournal>>,
+}
+
+impl OpenJournal {
+    /// Opens a journal. A new one gets a random id. With `repairs`, a new one takes the place of a damaged one.
+    ///
+    /// # Errors
+    /// When somebody else uses the directory, or the disk fails.
+    pub(crate) fn open(
+        disk: &Arc<dyn Disk>,
+        directory: &Path,
+        repairs: bool,
+        writer: Option<Arc<Workers>>,
+        releasers: &Arc<Workers>,
+    ) -> Result<Arc<OpenJournal>, LockError> {
+        let directory = std::path::absolute(directory)?;
+        if repairs && let Some(damage) = set_damaged_journal_aside(&**disk, &directory)? {
+            tracing::error!(alert = true, "the journal is set aside: {damage}");
+        }
+        let id = (random() >> 33) as u32;
+        let (journal, earlier) = Journal::open_with_id(Arc::clone(disk), &directory, JOURNAL_SIZE, id)?;
+        Ok(Arc::new_cyclic(|this: &Weak<OpenJournal>| {
+            let this = this.clone();
+            let commit = move || this.upgrade().inspect(|journal| while journal.commit_round() {}).is_none();
+            OpenJournal {
+                disk: Arc::clone(disk),
+                directory,
+                number: AtomicU64::new(journal.number()),
+                earlier: Mutex::new(earlier),
+                queue: Mutex::default(),
+                files: Mutex::new(Some(JournalFiles { journal, releasing: None })),
+                has_failed: AtomicBool::new(false),
+                writer: writer.map(|workers| (Arc::clone(&workers), Task::new(&workers, commit))),
+                releasers: Arc::clone(releasers),
+            }
+        }))
+    }
+
+    pub(super) fn is_at(&self, disk: &Arc<dyn Disk>, directory: &Path) -> bool {
+        self.directory == directory && Arc::ptr_eq(&self.disk, disk)
+    }
+
+    /// Whether it has given up its directory after an error.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn dismiss(&self) {
+        self.writer.iter().for_each(|(workers, _)| workers.dismiss());
+    }
+
+    /// Whether it commits on a thread of its own.
+    pub(crate) const fn is_shared(&self) -> bool {
+        self.writer.is_some()
+    }
+
+    /// Lets `open` complete a data directory from the runs of earlier processes. The journal then forgets these runs.
+    pub(crate) fn recover<T, E>(&self, open: impl FnOnce(&mut EarlierRuns) -> Result<T, E>) -> Result<T, E> {
+        let mut earlier = self.earlier.lock();
+        let opened = open(&mut earlier)?;
+        let recovered = earlier.take_recovered();
+        drop(earlier);
+        recovered.into_iter().for_each(|key| self.leave(key));
+        Ok(opened)
+    }
+
+    /// The mark for the data directory of a new run. It must be durable there before the first record is.
+    pub(crate) fn mark(&self, directory: &Path) -> io::Result<JournalMark> {
+        let key = JournalKey((u128::from(random()) << 64 | u128::from(random())).to_le_bytes());
+        let (since, directory) = (self.number.load(Ordering::Acquire), std::path::absolute(directory)?);
+        Ok(JournalMark { key, since, journal: journal_path_from(&directory, &self.directory) })
+    }
+
+    /// Adds the log of a run.
+    pub(crate) fn enter(&self, key: JournalKey, member: Weak<dyn Journaled>) {
+        self.queue.lock().members.insert(key, member);
+    }
+
+    /// Commits the waiting records of a log: soon if the journal is shared, else before this returns.
+    pub(crate) fn submit(&self, key: JournalKey, member: Arc<dyn Journaled>) {
+        self.queue.lock().waiting.push((key, member));
+        self.commit();
+    }
+
+    /// The run has ended, and its logs are synced.
+    pub(crate) fn leave(&self, key: JournalKey) {
+        let mut queue = self.queue.lock();
+        queue.members.remove(&key);
+        queue.left.push(key);
+        drop(queue);
+        self.commit();
+    }
+
+    fn commit(&self) {
+        match &self.writer {
+            Some((_, task)) => drop(task.wake()),
+            None => drop(self.commit_round()),
+        }
+    }
+
+    /// Notes the runs that have ended, so that the next process needs nothing from the journal. That happens on its own thread,
+    /// because the caller may be a commit.
+    pub(super) fn close(self: Arc<Self>) {
+        let Some((workers, _)) = self.writer.clone() else { return };
+        if let Err(error) = workers.run(Box::new(move || while self.commit_round() {})) {
+            tracing::warn!(%error, "cannot create a thread to close a journal");
+        }
+    }
+
+    /// Commits what waits, and tells the logs. Returns whether there was anything.
+    fn commit_round(&self) -> bool {
+        let mut files = self.files.lock();
+        let mut queue = self.queue.lock();
+        let (waiting, left) = (std::mem::take(&mut queue.waiting), std::mem::take(&mut queue.left));
+        drop(queue);
+        if waiting.is_empty() && left.is_empty() {
+            return false;
+        }
+        let committed = match &mut *files {
+            Some(files) => self.commit_once(files, &waiting, left),
+            None => Err(io::Error::other("an earlier write to the journal failed")),
+        };
+        if let Err(error) = &committed {
+            // Replicas that start again open it anew.
+            if files.take().is_some() {
+                tracing::error!(%error, journal = %self.directory.display(), "the journal cannot be written");
+            }
+            self.has_failed.store(true, Ordering::SeqCst);
+        }
+        // A replica that ends now may start again at once, so nothing here may keep its directory locked.
+        wake_together(|| {
+            waiting.into_iter().for_each(|(_, member)| member.committed(committed.as_ref().copied()))
+        });
+        if let Err(error) = &committed {
+            let members = std::mem::take(&mut self.queue.lock().members);
+            members.values().filter_map(Weak::upgrade).for_each(|member| member.failed(error));
+        }
+        true
+    }
+
+    fn commit_once(
+        &self,
+        files: &mut JournalFiles,
+        waiting: &[(JournalKey, Arc<dyn Journaled>)],
+        left: Vec<JournalKey>,
+    ) -> io::Result<()> {
+        waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
+        left.into_iter().for_each(|key| files.journal.leave(key));
+        files.journal.commit()?;
+        if files.journal.is_full() {
+            self.switch(files);
+        }
+        Ok(())
+    }
+
+    /// Continues with another file while the logs with records in the full one are synced. The file before that is used again. If a
+    /// log cannot be synced, the full file stays: the next start of that replica needs it.
+    fn switch(&self, files: &mut JournalFiles) {
+        let spare = files.releasing.take().and_then(|releasing| releasing.recv().ok());
+        let full = match files.journal.switch(spare) {
+            Ok(full) => full,
+            Err(error) => {
+                tracing::warn!(%error, journal = %self.directory.display(), "no other journal file: this one grows");
+                return files.journal.grow();
+            }
+        };
+        self.number.store(files.journal.number(), Ordering::Release);
+        let ((sender, receiver), members) = (mpsc::channel(), self.queue.lock().members.clone());
+        let release = move || match full.release() {
+            Ok(spare) => drop(sender.send(spare)),
+            Err((key, error)) => {
+                members.get(&key).and_then(Weak::upgrade).iter().for_each(|member| member.failed(&error))
+            }
+        };
+        files.releasing = self.releasers.run(Box::new(release)).is_ok().then_some(receiver);
+    }
+}

@@ -1,0 +1,33 @@
+//! Threads that look for work all the time, so that nothing waits until they wake up.
+
+/// The size of the system's affinity mask. `core_affinity` panics at higher numbers.
+const PROCESSORS: usize = if cfg!(windows) { usize::BITS as usize } else { 1024 };
+
+/// The threads that do not sleep.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Poller {
+    Loop,
+    Execution,
+}
+
+/// Keeps the calling thread on its one of these processors, if there are any.
+pub(crate) fn pin(processors: &[usize], thread: Poller) {
+    let Some(&id) = processors.iter().cycle().nth(thread as usize) else { return };
+    if id >= PROCESSORS || !core_affinity::set_for_current(core_affinity::CoreId { id }) {
+        tracing::warn!(processor = id, ?thread, "the thread cannot be kept on this processor");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_processor_that_does_not_exist_is_ignored() {
+        let before = core_affinity::get_core_ids();
+        for id in [PROCESSORS - 1, PROCESSORS, 1 << 20, usize::MAX] {
+            pin(&[id], Poller::Execution);
+            assert_eq!(core_affinity::get_core_ids(), before);
+        }
+    }
+}

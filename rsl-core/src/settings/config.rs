@@ -1,0 +1,264 @@
+//! Builds and checks the parameters of a replica, and derives values from them.
+
+use std::path::{Path, PathBuf};
+
+use super::{ByteSize, Config, Setting};
+use crate::engine::Settings;
+use crate::types::{Node, ProtocolVersion};
+use crate::wire::{PACKET_HEADER_SIZE, packet_limit};
+
+/// Why a configuration is invalid. The message names the setting as the caller has spelled it [API-24].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// The argument of a method is outside its range.
+    #[error("{} is {value}, allowed is {low} to {high}", Setting::find(field).map_or(*field, |setting| setting.name))]
+    OutOfRange {
+        /// The legacy name of the parameter.
+        field: &'static str,
+        /// The value.
+        value: String,
+        /// The smallest value allowed.
+        low: String,
+        /// The largest value allowed.
+        high: String,
+    },
+    /// No working directory was given.
+    #[error("m_workingDir is empty")]
+    NoWorkingDirectory,
+    /// No setting has this name.
+    #[error("there is no setting {0:?}; `rsl settings` lists them")]
+    Unknown(String),
+    /// A text is not a value of its setting.
+    #[error("{name} is {value:?}, expected is {expected}")]
+    Malformed {
+        /// The setting.
+        name: String,
+        /// The text.
+        value: String,
+        /// What a value looks like.
+        expected: &'static str,
+    },
+    /// A text is a value outside the range of its setting.
+    #[error("{name} is {value}, allowed is {allowed}")]
+    NotAllowed {
+        /// The setting.
+        name: String,
+        /// The text.
+        value: String,
+        /// The range.
+        allowed: String,
+    },
+    /// A setting needs special hardware, and nobody has passed the setup to the function that opens it.
+    #[error("{setting} is set: call {function} with the setup")]
+    NotApplied {
+        /// The setting.
+        setting: &'static str,
+        /// The function.
+        function: &'static str,
+    },
+}
+
+/// Builds a [`Config`]. It starts with the legacy defaults, and [`build`](Self::build) checks the ranges.
+#[derive(Clone, Debug)]
+pub struct ConfigBuilder(pub(super) Config);
+
+impl ConfigBuilder {
+    /// All defaults, with this working directory. Legacy: m_workingDir.
+    pub fn new(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
+        ConfigBuilder(Config::defaults(working_dir.into()))
+    }
+
+    /// The defaults for a new service: a failed primary is replaced within about four seconds, and the replica asks the
+    /// application about no message. All other parameters have their legacy defaults.
+    pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
+        let mut builder = ConfigBuilder::new(working_dir);
+        builder.0.for_new_service(true);
+        builder
+    }
+
+    /// Checks every range [API-23].
+    ///
+    /// # Errors
+    /// Names the first parameter that is out of range.
+    pub fn build(self) -> Result<Config, ConfigError> {
+        self.0.check_ranges()?;
+        if self.0.working_dir.as_os_str().is_empty() {
+            return Err(ConfigError::NoWorkingDirectory);
+        }
+        Ok(self.0)
+    }
+}
+
+impl Config {
+    /// A builder with all defaults.
+    pub fn builder(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
+        ConfigBuilder::new(working_dir)
+    }
+
+    /// The working directory.
+    #[must_use]
+    pub fn working_dir(&self) -> &Path {
+        &self.working_dir
+    }
+
+    /// The size of the chosen votes that stay in memory until their execution.
+    #[must_use]
+    pub const fn execution_queue_limit(&self) -> ByteSize {
+        if self.execution_queue_size.as_bytes() == 0 { self.max_cache_len } else { self.execution_queue_size }
+    }
+
+    /// The largest packet in bytes [WIRE-50].
+    #[must_use]
+    pub const fn packet_limit(&self) -> u64 {
+        packet_limit(self.max_message_size.as_bytes() / ByteSize::MIB)
+    }
+
+    /// The largest vote in bytes. A PrepareAccepted message that contains it fits in a packet in every version
+    /// [HARD-558].
+    #[must_use]
+    pub const fn max_vote_len(&self) -> u64 {
+        self.packet_limit() - (PACKET_HEADER_SIZE + ProtocolVersion::V6.base_size()) as u64
+    }
+
+    /// The actual number of reader threads.
+    #[must_use]
+    pub fn reader_thread_count(&self) -> u32 {
+        match self.reader_threads {
+            0 => u32::try_from(crate::threads::processors()).unwrap_or(100),
+            count => count,
+        }
+    }
+
+    /// The settings of the engine.
+    #[must_use]
+    pub const fn settings(&self, node: &Node, version: ProtocolVersion) -> Settings {
+        Settings {
+            member: node.id,
+            learn_port: node.effective_learn_port(),
+            version,
+            new_leader_grace_period: self.new_leader_grace_period,
+            heartbeat_interval: self.heartbeat_interval,
+            election_delay: self.election_delay,
+            election_randomize_percent: self.election_randomize_percent,
+            max_election_randomize: self.max_election_randomize,
+            initialize_retry_interval: self.initialize_retry_interval,
+            prepare_retry_interval: self.prepare_retry_interval,
+            vote_retry_interval: self.vote_retry_interval,
+            receive_timeout: self.receive_timeout,
+            vote_max_outstanding_interval: self.vote_max_outstanding_interval,
+            checkpoint_query_interval: self.checkpoint_query_interval,
+            join_messages_interval: self.join_messages_interval,
+            max_checkpoint_interval: self.max_checkpoint_interval,
+            max_log_len: self.max_log_len.as_bytes(),
+            log_len_randomize_percent: self.log_len_randomize_percent,
+            max_cache_len: self.max_cache_len.as_bytes(),
+            max_vote_len: self.max_vote_len(),
+            promote_while_catching_up: self.promote_while_catching_up,
+            remote_bootstrap: self.remote_bootstrap,
+            use_global_accept_flag: self.use_global_accept_flag,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    fn builder() -> ConfigBuilder {
+        Config::builder("data")
+    }
+
+    fn field(result: Result<Config, ConfigError>) -> &'static str {
+        match result {
+            Err(ConfigError::OutOfRange { field, .. }) => field,
+            other => panic!("expected a range error, got {other:?}"),
+        }
+    }
+
+    /// The defaults of the legacy table [API-23].
+    #[test]
+    fn defaults_are_those_of_legacy() {
+        let config = builder().build().unwrap();
+        let secs = |duration: Duration| duration.as_secs();
+        assert_eq!(secs(config.new_leader_grace_period()), 15);
+        assert_eq!(secs(config.heartbeat_interval()), 2);
+        assert_eq!(secs(config.election_delay()), 10);
+        assert_eq!(secs(config.max_election_randomize()), 1);
+        assert_eq!(secs(config.initialize_retry_interval()), 1);
+        assert_eq!(secs(config.prepare_retry_interval()), 1);
+        assert_eq!(secs(config.vote_retry_interval()), 3);
+        assert_eq!(secs(config.vote_max_outstanding_interval()), 480);
+        assert_eq!(secs(config.checkpoint_query_interval()), 5);
+        assert_eq!(secs(config.max_checkpoint_interval()), 0);
+        assert_eq!(secs(config.join_messages_interval()), 1);
+        assert_eq!(config.max_log_len(), ByteSize::mib(100));
+        assert_eq!((secs(config.send_timeout()), secs(config.receive_timeout())), (5, 5));
+        assert_eq!(config.max_cache_len(), ByteSize::mib(50));
+        assert_eq!(config.max_votes_in_log(), 10_000);
+        assert_eq!(config.max_outstanding_per_replica(), 10);
+        assert_eq!((config.max_checkpoints(), config.max_logs()), (4, 10));
+        assert_eq!(config.max_checkpoint_size(), ByteSize::bytes(0));
+        assert_eq!(config.min_checkpoint_space_file_count(), 0);
+        assert_eq!((config.log_len_randomize_percent(), config.election_randomize_percent()), (20, 10));
+        assert_eq!(config.fast_read_threshold(), 0);
+        assert_eq!(config.execution_queue_limit(), ByteSize::mib(50));
+        assert_eq!(config.reader_thread_count(), 1);
+        assert_eq!(config.max_message_size(), ByteSize::mib(100));
+        assert_eq!(config.max_message_alert_size(), ByteSize::bytes(0));
+        assert!(config.cancel_disk_io() && config.member_id_in_working_dir);
+        assert!(!config.promote_while_catching_up && !config.use_global_accept_flag);
+    }
+
+    /// Both ends of a range are allowed, and the values beyond them are not. The error names the field [API-23]
+    /// [API-24] [WIRE-113].
+    #[test]
+    fn ranges_are_checked() {
+        let ok = |builder: ConfigBuilder| builder.build().is_ok();
+        assert!(ok(builder().election_delay(seconds(1))) && ok(builder().election_delay(seconds(3600))));
+        assert_eq!(field(builder().election_delay(seconds(0)).build()), "m_electionDelaySec");
+        assert_eq!(field(builder().election_delay(seconds(3601)).build()), "m_electionDelaySec");
+        assert!(ok(builder().max_election_randomize(Duration::ZERO)));
+        assert_eq!(
+            field(builder().max_election_randomize(seconds(1 << 31)).build()),
+            "m_maxElectionRandomizeSec"
+        );
+        assert!(ok(builder().max_checkpoint_interval(seconds(i64::MAX as u64))));
+        assert_eq!(
+            field(builder().max_checkpoint_interval(seconds(1 << 63)).build()),
+            "m_maxCheckpointIntervalSec"
+        );
+        assert_eq!(field(builder().max_log_len(ByteSize::mib(102_401)).build()), "m_maxLogLenMB");
+        assert_eq!(field(builder().max_log_len(ByteSize::bytes(1)).build()), "m_maxLogLenMB");
+        assert_eq!(field(builder().max_cache_len(ByteSize::mib(1025)).build()), "m_maxCacheLengthMB");
+        assert_eq!(field(builder().max_checkpoints(0).build()), "m_maxCheckpoints");
+        assert_eq!(field(builder().max_logs(1 << 31).build()), "m_maxLogs");
+        assert_eq!(field(builder().election_randomize_percent(101).build()), "m_electionRandomize");
+        assert_eq!(field(builder().log_len_randomize_percent(101).build()), "m_logLenRandomize");
+        assert_eq!(field(builder().reader_threads(101).build()), "m_numReaderThreads");
+        assert_eq!(field(builder().max_message_size(ByteSize::bytes(0)).build()), "m_maxMessageSizeMB");
+        assert_eq!(Config::builder("").build(), Err(ConfigError::NoWorkingDirectory));
+        // The error names the first wrong field of the table.
+        let both = builder().max_logs(0).heartbeat_interval(Duration::ZERO).build();
+        assert_eq!(field(both), "m_heartBeatIntervalSec");
+        let text = builder().max_logs(0).build().unwrap_err().to_string();
+        assert_eq!(text, "max_logs is 0, allowed is 1 to 2147483647");
+    }
+
+    /// Sizes are computed in 64 bits; a promise with the largest vote fits a packet [HARD-518] [HARD-2] [HARD-558].
+    #[test]
+    fn size_limits_do_not_overflow() {
+        let limits = |mib| builder().max_message_size(ByteSize::mib(mib)).build().unwrap();
+        assert_eq!(limits(1).packet_limit(), (1 << 20) + 1024);
+        assert_eq!(limits(1).max_vote_len(), (1 << 20) + 1024 - 20 - 172);
+        assert_eq!(limits(4096).packet_limit(), 2047 * (1 << 20) + 1024);
+        let queue = builder().execution_queue_size(ByteSize::mib(4096)).build().unwrap();
+        assert_eq!(queue.execution_queue_limit().as_bytes(), 1 << 32);
+    }
+}

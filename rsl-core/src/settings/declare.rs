@@ -1,0 +1,115 @@
+//! The macro that turns the table of settings into fields, methods and a list.
+
+/// `Some` of the value, or `None` without one.
+macro_rules! optional {
+    () => {
+        None
+    };
+    ($value:expr) => {
+        Some($value)
+    };
+}
+
+/// The method of `Setup` for an option, if the table names its argument.
+macro_rules! setter {
+    ($(#[$doc:meta])* $name:ident) => {};
+    ($(#[$doc:meta])* $name:ident $argument:ty) => {
+        $(#[$doc])*
+        #[must_use]
+        pub fn $name(mut self, value: $argument) -> Self {
+            self.config.$name = value.into();
+            self
+        }
+    };
+}
+
+/// See the table for the form of a row.
+macro_rules! settings {
+    (
+        parameters { $(
+            $(#[doc = $about:literal])+ $name:ident: $type:ty = $default:literal
+            $(, new $new:literal)? $(, in $low:literal ..= $high:literal)? $(, legacy $legacy:literal)?;
+        )* }
+        options { $(
+            $(#[doc = $o_about:literal])+ $o_name:ident: $o_type:ty = $o_default:literal
+            $(, new $o_new:literal)? $(, also $also:literal)? $(, by $argument:ty)?;
+        )* }
+    ) => {
+        use super::declare::{optional, setter};
+        use super::value::{Value, declared, within};
+        use super::{ConfigBuilder, ConfigError, Setting, Setup};
+
+        /// Valid settings. Its parameters are those of the legacy `RSLConfigParam` [API-23]. [`ConfigBuilder`] creates it.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub struct Config {
+            $(pub(crate) $name: $type,)*
+            pub(super) working_dir: PathBuf,
+            $(pub(crate) $o_name: $o_type,)*
+        }
+
+        impl Config {
+            $($(#[doc = $about])+ #[must_use] pub const fn $name(&self) -> $type { self.$name })*
+
+            pub(super) fn defaults(working_dir: PathBuf) -> Config {
+                Config { $($name: declared($default),)* working_dir, $($o_name: declared($o_default),)* }
+            }
+
+            /// Names the first parameter that is out of range.
+            pub(super) fn check_ranges(&self) -> Result<(), ConfigError> {
+                $(within(&self.$name, optional!($(($low, $high))?)).map_err(|[value, low, high]| {
+                    let field = optional!($($legacy)?).unwrap_or(stringify!($name));
+                    ConfigError::OutOfRange { field, value, low, high }
+                })?;)*
+                Ok(())
+            }
+        }
+
+        impl ConfigBuilder {$(
+            $(#[doc = $about])+
+            #[doc = concat!("\nDefault ", $default, $("; for new services ", $new,)? $("; ", $low, " to ", $high,)? "." $(, " Legacy: `", $legacy, "`.")?)]
+            #[must_use]
+            pub const fn $name(mut self, value: $type) -> Self {
+                self.0.$name = value;
+                self
+            }
+        )*}
+
+        impl Setup {$(
+            setter! {
+                $(#[doc = $o_about])+
+                #[doc = concat!("\nDefault `\"", $o_default, "\"`" $(, "; for new services `\"", $o_new, "\"`")?, ".")]
+                $o_name $($argument)?
+            }
+        )*}
+
+        /// All settings.
+        pub const ALL: &[Setting] = &[
+            $(Setting {
+                name: stringify!($name),
+                about: concat!($($about),+),
+                default: $default,
+                for_new_services: optional!($($new)?),
+                range: optional!($(($low, $high))?),
+                other_name: optional!($($legacy)?),
+                form: <$type>::FORM,
+                alone: <$type>::ALONE,
+                is_parameter: true,
+                store: |config, text, range| Value::store(&mut config.$name, text, range),
+            },)*
+            $(Setting {
+                name: stringify!($o_name),
+                about: concat!($($o_about),+),
+                default: $o_default,
+                for_new_services: optional!($($o_new)?),
+                range: None,
+                other_name: optional!($($also)?),
+                form: <$o_type>::FORM,
+                alone: <$o_type>::ALONE,
+                is_parameter: false,
+                store: |config, text, range| Value::store(&mut config.$o_name, text, range),
+            },)*
+        ];
+    };
+}
+
+pub(super) use {optional, setter, settings};

@@ -1,0 +1,115 @@
+//! The settings of a replica. Each has a method of [`ConfigBuilder`] or [`Setup`], and a name for [`Setup::set`].
+//! `docs/SETTINGS.md` lists them, and so does [`ALL`].
+
+mod config;
+mod declare;
+mod setup;
+mod table;
+mod value;
+
+use std::ffi::OsStr;
+
+pub use config::{ConfigBuilder, ConfigError};
+#[cfg(test)]
+pub(crate) use setup::FileSystem;
+pub use setup::Setup;
+pub use table::{ALL, Config};
+pub use value::ByteSize;
+use value::{Bad, Range};
+
+/// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    /// Its name, which is also that of its method.
+    pub name: &'static str,
+    /// The default of ported services.
+    pub default: &'static str,
+    /// The default of new services, if it is another one.
+    pub for_new_services: Option<&'static str>,
+    /// The lowest and the highest value.
+    pub range: Option<(&'static str, &'static str)>,
+    /// The legacy name, or an earlier one. If it ends in `Sec`, `MB` or `GB`, it takes a number of that unit.
+    pub other_name: Option<&'static str>,
+    /// What a value looks like.
+    pub form: &'static str,
+    /// The value that a flag without one stands for.
+    pub alone: Option<&'static str>,
+    about: &'static str,
+    /// Whether its method belongs to [`ConfigBuilder`].
+    is_parameter: bool,
+    store: fn(&mut Config, &OsStr, Range) -> Result<(), Bad>,
+}
+
+/// A name without what differs between languages: letter case, `-`, `_` and the `m_` of C++.
+fn letters(name: &str) -> String {
+    let name = name.trim().to_lowercase();
+    name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")
+}
+
+impl Setting {
+    /// What it does, without the references to the specification.
+    #[must_use]
+    pub fn about(&self) -> String {
+        let mut parts = self.about.trim().split(" [");
+        let first = parts.next().unwrap_or_default().to_owned();
+        parts.fold(first, |text, part| text + part.split_once(']').map_or(part, |(_, rest)| rest))
+    }
+
+    /// The environment variable that [`Setup::environment`] reads for it.
+    #[must_use]
+    pub fn variable(&self) -> String {
+        format!("RSL_{}", self.name.to_uppercase())
+    }
+
+    fn find(name: &str) -> Option<&'static Setting> {
+        let wanted = letters(name);
+        ALL.iter().find(|setting| {
+            std::iter::once(setting.name).chain(setting.other_name).any(|name| letters(name) == wanted)
+        })
+    }
+}
+
+/// Whether [`Setup::set`] would take this name and value.
+///
+/// # Errors
+/// Like [`Setup::set`].
+pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
+    Config::defaults(Default::default()).set(name, name, value.as_ref())
+}
+
+impl Config {
+    /// Sets the setting `name`. Errors call it `spelled`.
+    fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
+        let setting = Setting::find(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
+        let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
+        let unit = units.into_iter().find(|(end, _)| letters(name).ends_with(end)).map(|(_, unit)| unit);
+        let mut text = value.to_owned();
+        text.push(unit.unwrap_or_default());
+        (setting.store)(self, &text, setting.range).map_err(|bad| {
+            let (name, value) = (spelled.to_owned(), text.to_string_lossy().trim().to_owned());
+            match bad {
+                Bad::Form => {
+                    let expected = if unit.is_some() { "a number" } else { setting.form };
+                    ConfigError::Malformed {
+                        name,
+                        value: value.trim_end_matches(unit.unwrap_or_default()).to_owned(),
+                        expected,
+                    }
+                }
+                Bad::Range(allowed) => ConfigError::NotAllowed { name, value, allowed },
+            }
+        })
+    }
+
+    /// Takes the defaults of new services for the parameters, or for the options.
+    fn for_new_service(&mut self, parameters: bool) {
+        for setting in ALL.iter().filter(|setting| setting.is_parameter == parameters) {
+            if let Some(value) = setting.for_new_services {
+                assert!((setting.store)(self, value.as_ref(), None).is_ok(), "the table has valid defaults");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

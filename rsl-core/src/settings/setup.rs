@@ -1,0 +1,221 @@
+//! The arguments for starting a replica.
+
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::value::is_blank;
+use super::{ALL, ByteSize, Config, ConfigError};
+use crate::net::lane::Lanes;
+use crate::net::tls::Tls;
+use crate::net::trunk::Trunks;
+use crate::runtime::{Runtime, ThreadSpawner};
+use crate::storage::Disk;
+use crate::types::{MemberSet, Node, ProtocolVersion};
+
+/// All arguments of a start except the state machine: the arguments of the legacy `Initialize`, and additional
+/// options with defaults.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    pub(crate) config: Config,
+    pub(crate) version: ProtocolVersion,
+    pub(crate) node: Node,
+    pub(crate) members: Option<MemberSet>,
+    pub(crate) runtime: Runtime,
+    pub(crate) tls: Tls,
+    /// `None`: the threads of the runtime.
+    pub(crate) spawner: Option<Arc<dyn ThreadSpawner>>,
+    /// A journal of this replica alone, and the disk that holds it.
+    pub(crate) own_journal: Option<(FileSystem, PathBuf)>,
+    pub(crate) lanes: Option<Arc<dyn Lanes>>,
+    /// For tests: other trunks and another disk than those of the runtime.
+    pub(crate) trunks: Option<Arc<Trunks>>,
+    pub(crate) disk: Option<FileSystem>,
+}
+
+/// A disk in a setup.
+#[derive(Clone)]
+pub(crate) struct FileSystem(pub(crate) Arc<dyn Disk>);
+
+impl fmt::Debug for FileSystem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FileSystem")
+    }
+}
+
+impl Setup {
+    /// Starts the member without a member set, for a later *bootstrap*. Available from version 4 on [API-121].
+    #[must_use]
+    pub fn new(config: Config, version: ProtocolVersion, node: Node) -> Setup {
+        let (runtime, tls) = (Runtime::process(), Tls::process());
+        Setup {
+            config,
+            version,
+            node,
+            members: None,
+            runtime,
+            tls,
+            spawner: None,
+            own_journal: None,
+            lanes: None,
+            trunks: None,
+            disk: None,
+        }
+        .within_memory()
+    }
+
+    /// The options for a new service, whose members all use this library: the replica restarts in place when it has copied a
+    /// checkpoint, asks the application about no message, writes its log over preallocated zeroes, and repairs it.
+    #[must_use]
+    pub fn for_new_service(mut config: Config, node: Node) -> Setup {
+        config.for_new_service(false);
+        Setup::new(config, ProtocolVersion::V6, node)
+    }
+
+    /// Full queues leave half of a limited address space free [DEC-16].
+    fn within_memory(mut self) -> Setup {
+        let most = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
+        self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(most));
+        self
+    }
+
+    /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the name do not count. A
+    /// legacy name takes a number in its unit: `set("electionDelaySec", "3")`.
+    ///
+    /// # Errors
+    /// When no setting has the name, or the value does not suit it.
+    pub fn set(mut self, name: &str, value: impl AsRef<OsStr>) -> Result<Setup, ConfigError> {
+        self.config.set(name, name, value.as_ref())?;
+        Ok(self)
+    }
+
+    /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
+    /// makes no sense is logged and ignored.
+    #[must_use]
+    pub fn environment(self) -> Setup {
+        self.variables(|name| std::env::var_os(name))
+    }
+
+    pub(super) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
+        for setting in ALL {
+            let variable = setting.variable();
+            if let Some(value) = read(&variable).filter(|value| !is_blank(value))
+                && let Err(error) = self.config.set(setting.name, &variable, &value)
+            {
+                tracing::error!(%error, "{variable} is ignored");
+            }
+        }
+        self
+    }
+
+    /// The settings so far.
+    #[must_use]
+    pub const fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Sets whose threads, journal, trunks and metrics the replica uses. Default: [`Runtime::process`].
+    #[must_use]
+    pub fn runtime(mut self, runtime: &Runtime) -> Setup {
+        self.runtime = runtime.clone();
+        self
+    }
+
+    /// Starts the member with a *member list*. These members form configuration 1 unless the directory contains a
+    /// configuration [API-48].
+    #[must_use]
+    pub fn members(mut self, members: MemberSet) -> Setup {
+        self.members = Some(members);
+        self
+    }
+
+    /// Sets the TLS settings of this replica. Default: those of the process, [`Tls::process`].
+    #[must_use]
+    pub fn tls(mut self, tls: Tls) -> Setup {
+        self.tls = tls;
+        self
+    }
+
+    /// Sets who creates the threads that run callbacks [API-51]. Default: native threads.
+    #[must_use]
+    pub fn spawner(mut self, spawner: Arc<dyn ThreadSpawner>) -> Setup {
+        self.spawner = Some(spawner);
+        self
+    }
+
+    /// Makes the log durable through a journal in this directory, which all replicas of the runtime should share: their records
+    /// then need one sync together, not one each. It should be on the same disk as the data, and only one process can use it.
+    /// The replica shares its threads with others, whatever [`shared_threads`](Self::shared_threads) says.
+    ///
+    /// Each replica has its usual log files. **After a power failure** they may lack records that only the journal contains.
+    /// The next start with this library adds them, with or without this setting, as long as the journal is there. A legacy
+    /// replica or an earlier release would not. Default: no journal.
+    #[must_use]
+    pub fn journal(mut self, directory: impl Into<PathBuf>) -> Setup {
+        self.config.journal = Some(directory.into());
+        self
+    }
+
+    /// Makes the log of this replica durable through a journal of its own in `directory` on `disk`, which is faster than the disk of
+    /// the data: persistent memory, with the crate `rsl-persistent-memory`. Only this replica can use the directory. All else is as
+    /// with a shared [`journal`](Self::journal), which this setting replaces. Default: none.
+    #[must_use]
+    pub fn journal_on(mut self, disk: Arc<dyn Disk>, directory: impl Into<PathBuf>) -> Setup {
+        self.own_journal = Some((FileSystem(disk), directory.into()));
+        self
+    }
+
+    /// Sends packets through lanes of this kind to the members that have them too: RDMA, with the crate `rsl-rdma`. Logs and
+    /// checkpoints are copied the same way. All else goes over TCP, and so does everything when a lane fails. Default: none.
+    #[must_use]
+    pub fn lanes(mut self, lanes: Arc<dyn Lanes>) -> Setup {
+        self.lanes = Some(lanes);
+        self
+    }
+
+    /// For tests in one process, whose replicas have no trunks between them: this one uses trunks as if it ran in another process,
+    /// among many.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn trunks_of_another_process(mut self) -> Setup {
+        self.trunks = Trunks::of_busy_process().ok();
+        self
+    }
+
+    /// Lets two threads of the replica look for work all the time, so that a request never waits until one wakes up. **Each takes a
+    /// whole processor**, also while nothing happens: name processors that nothing else uses, or none to leave the choice to the
+    /// system. It pays off when the log is in [fast memory](Self::journal_on) or the network is fast. A replica that shares its threads
+    /// with others ignores it. Default: the threads sleep.
+    #[must_use]
+    pub fn polling(mut self, processors: impl IntoIterator<Item = usize>) -> Setup {
+        self.config.polling = Some(processors.into_iter().collect());
+        self
+    }
+
+    /// For `rsl_rdma::apply`: the address of the member, the setting `rdma`, and `trust_rdma_network`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wanted_rdma(&self) -> Option<(Ipv4Addr, &str, bool)> {
+        Some((self.node.ip, self.config.rdma.as_deref()?, self.config.trust_rdma_network))
+    }
+
+    /// For `rsl_persistent_memory::apply`: the settings `memory_journal` and `simulated_memory`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wanted_memory_journal(&self) -> Option<(&Path, bool)> {
+        Some((self.config.memory_journal.as_deref()?, self.config.simulated_memory))
+    }
+
+    /// The disk with the replica's files.
+    pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
+        self.disk.as_ref().map_or(&self.runtime.0.disk, |disk| &disk.0)
+    }
+
+    /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2]
+    /// [WIRE-3].
+    pub(crate) const fn local_ip(&self) -> Ipv4Addr {
+        if self.config.listen_on_all { Ipv4Addr::UNSPECIFIED } else { self.node.ip }
+    }
+}

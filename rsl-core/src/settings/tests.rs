@@ -1,0 +1,95 @@
+//! Settings by name, and the table itself.
+
+use std::time::Duration;
+
+use super::*;
+use crate::types::{MemberId, Node, ProtocolVersion};
+
+fn setup() -> Setup {
+    let (id, ip) = (MemberId::from_number(1), std::net::Ipv4Addr::LOCALHOST);
+    let node = Node { id, ip, rsl_port: 1, learn_port: 0, app_port: 0, host_name: "".into() };
+    Setup::new(Config::builder("data").build().unwrap(), ProtocolVersion::V6, node)
+}
+
+#[test]
+fn every_value_of_the_table_is_valid_and_every_name_is_unique() {
+    for setting in ALL {
+        let (low, high) = setting.range.unzip();
+        for value in
+            [Some(setting.default), setting.for_new_services, low, high, setting.alone].into_iter().flatten()
+        {
+            assert_eq!(check(setting.name, value), Ok(()));
+        }
+        for name in std::iter::once(setting.name).chain(setting.other_name) {
+            assert_eq!(Setting::find(name).unwrap().name, setting.name);
+        }
+        assert!(
+            setting.about().ends_with('.') && !setting.about().contains(['[', '|']),
+            "{}",
+            setting.about()
+        );
+    }
+}
+
+#[test]
+fn names_and_values_may_be_spelled_in_any_usual_way() {
+    let spellings = [
+        ("election_delay", "90s"),
+        ("--election-delay", " 1 min 30 S\r"),
+        ("ElectionDelay", "90000ms"),
+        ("m_electionDelaySec", "90"),
+        (" election_delay_sec ", "90 "),
+    ];
+    for (name, value) in spellings {
+        assert_eq!(
+            setup().set(name, value).unwrap().config.election_delay,
+            Duration::from_secs(90),
+            "{name}"
+        );
+    }
+    for (name, value) in [("max_log_len", "2GiB"), ("max_log_len", "2048 mb"), ("maxLogLenMB", "2048")] {
+        assert_eq!(setup().set(name, value).unwrap().config.max_log_len, ByteSize::gib(2), "{value}");
+    }
+    for (value, yes) in
+        [("ON", true), ("true", true), ("1", true), (" off ", false), ("No", false), ("0", false)]
+    {
+        assert_eq!(setup().set("trunks", value).unwrap().config.trunks, yes, "{value}");
+    }
+}
+
+#[test]
+fn errors_name_a_setting_as_the_caller_spelled_it() {
+    let error = |name, value| check(name, value).unwrap_err().to_string();
+    assert_eq!(error("--maxLogs", "0"), "--maxLogs is 0, allowed is 1 to 2147483647");
+    assert_eq!(error("ElectionDelaySec", "-1"), "ElectionDelaySec is -1 s, allowed is 1 s to 3600 s");
+    assert_eq!(error("max_logs", "4294967296"), "max_logs is 4294967296, allowed is 1 to 2147483647");
+    assert_eq!(
+        error("election-delay", "3"),
+        "election-delay is \"3\", expected is a time, such as 3 s or 500 ms"
+    );
+    assert_eq!(error("maxLogLenMB", "x"), "maxLogLenMB is \"x\", expected is a number");
+    assert_eq!(error("queue_limit", "-1 MiB"), "queue_limit is -1 MiB, allowed is 0 to 2^64 - 1");
+    assert_eq!(error("elektion\n", "1"), "there is no setting \"elektion\\n\"; `rsl settings` lists them");
+}
+
+/// `set NAME=value ` in a Windows script keeps the space. Only a path may end with one.
+#[test]
+fn the_environment_sets_what_it_can() {
+    let variables = [
+        ("RSL_JOURNAL", "a b "),
+        ("RSL_TRUNKS", "Off "),
+        ("RSL_POLLING", "2, 3"),
+        ("RSL_RDMA", " mlx5_0 "),
+        ("RSL_HEARTBEAT_INTERVAL", "7 s"),
+        ("RSL_MAX_LOGS", "many"),
+        ("RSL_PIPELINING", " "),
+    ];
+    let read = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into());
+    let config = setup().pipelining(true).variables(read).config;
+    assert_eq!(
+        (config.journal, config.trunks, config.polling),
+        (Some("a b ".into()), false, Some(vec![2, 3]))
+    );
+    assert_eq!((config.rdma.as_deref(), config.heartbeat_interval), (Some("mlx5_0"), Duration::from_secs(7)));
+    assert_eq!((config.max_logs, config.pipelining), (10, true));
+}

@@ -1,0 +1,213 @@
+//! The types of settings, and how they are read from text.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// A number of bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ByteSize(u64);
+
+impl ByteSize {
+    pub(super) const MIB: u64 = 1 << 20;
+    const GIB: u64 = 1 << 30;
+
+    /// That many bytes.
+    #[must_use]
+    pub const fn bytes(bytes: u64) -> ByteSize {
+        ByteSize(bytes)
+    }
+
+    /// That many MiB, in 64 bits [HARD-518].
+    #[must_use]
+    pub const fn mib(count: u64) -> ByteSize {
+        ByteSize(count.saturating_mul(Self::MIB))
+    }
+
+    /// That many GiB.
+    #[must_use]
+    pub const fn gib(count: u64) -> ByteSize {
+        ByteSize(count.saturating_mul(Self::GIB))
+    }
+
+    /// The number of bytes.
+    #[must_use]
+    pub const fn as_bytes(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for ByteSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_multiple_of(Self::MIB) {
+            write!(f, "{} MiB", self.0 / Self::MIB)
+        } else {
+            write!(f, "{} bytes", self.0)
+        }
+    }
+}
+
+/// The lowest and the highest value, as the table spells them.
+pub(super) type Range = Option<(&'static str, &'static str)>;
+
+/// Why a text is not a value.
+#[derive(Debug)]
+pub(super) enum Bad {
+    Form,
+    /// It is a number outside of what this text allows.
+    Range(String),
+}
+
+/// The type of a setting.
+pub(super) trait Value: Sized + PartialOrd + fmt::Debug {
+    /// What a value looks like.
+    const FORM: &str;
+    /// The value that a flag without one stands for.
+    const ALONE: Option<&str> = None;
+
+    /// Reads text without space around it. `Ok(None)`: a number that the type cannot hold.
+    fn parse(text: &str) -> Result<Option<Self>, Bad>;
+
+    fn read(text: &OsStr) -> Result<Option<Self>, Bad> {
+        Self::parse(text.to_str().ok_or(Bad::Form)?.trim())
+    }
+
+    /// How it is printed in an error.
+    fn shown(&self) -> String {
+        format!("{self:?}")
+    }
+
+    fn store(&mut self, text: &OsStr, range: Range) -> Result<(), Bad> {
+        let value = Self::read(text)?.filter(|value| within(value, range).is_ok());
+        let allowed =
+            |(low, high)| format!("{} to {}", declared::<Self>(low).shown(), declared::<Self>(high).shown());
+        *self = value.ok_or_else(|| Bad::Range(range.map_or_else(|| "0 to 2^64 - 1".to_owned(), allowed)))?;
+        Ok(())
+    }
+}
+
+/// A value of the table.
+pub(super) fn declared<T: Value>(text: &str) -> T {
+    T::read(text.as_ref()).ok().flatten().expect("the table has valid values")
+}
+
+/// The error has the value and both limits.
+pub(super) fn within<T: Value>(value: &T, range: Range) -> Result<(), [String; 3]> {
+    let Some((low, high)) = range.map(|(low, high)| (declared::<T>(low), declared::<T>(high))) else {
+        return Ok(());
+    };
+    if (&low..=&high).contains(&value) { Ok(()) } else { Err([value.shown(), low.shown(), high.shown()]) }
+}
+
+/// Reads a number with a unit. A negative one is well-formed, but not allowed.
+fn unsigned<T>(text: &str, parse: impl Fn(&str) -> Result<Option<T>, Bad>) -> Result<Option<T>, Bad> {
+    match text.strip_prefix('-') {
+        Some(positive) => parse(positive).map(|_| None),
+        None => parse(text),
+    }
+}
+
+impl Value for Duration {
+    const FORM: &str = "a time, such as 3 s or 500 ms";
+
+    fn parse(text: &str) -> Result<Option<Duration>, Bad> {
+        unsigned(&text.to_lowercase(), |text| match humantime::parse_duration(text) {
+            Err(humantime::DurationError::NumberOverflow) => Ok(None),
+            parsed => parsed.map(Some).map_err(|_| Bad::Form),
+        })
+    }
+
+    fn shown(&self) -> String {
+        format!("{} s", self.as_secs_f64())
+    }
+}
+
+impl Value for ByteSize {
+    const FORM: &str = "a size, such as 100 MiB";
+
+    /// MB means MiB, as in the legacy names.
+    fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
+        unsigned(text, |text| match parse_size::Config::new().with_binary().parse_size(text) {
+            Err(parse_size::Error::PosOverflow) => Ok(None),
+            parsed => parsed.map(|bytes| Some(ByteSize(bytes))).map_err(|_| Bad::Form),
+        })
+    }
+
+    fn shown(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl Value for u32 {
+    const FORM: &str = "a number";
+
+    fn parse(text: &str) -> Result<Option<u32>, Bad> {
+        text.parse::<i128>().map(|number| number.try_into().ok()).map_err(|_| Bad::Form)
+    }
+}
+
+impl Value for bool {
+    const FORM: &str = "on or off";
+    const ALONE: Option<&str> = Some("on");
+
+    fn parse(text: &str) -> Result<Option<bool>, Bad> {
+        match text.to_lowercase().as_str() {
+            "on" | "true" | "yes" => Ok(Some(true)),
+            "off" | "false" | "no" => Ok(Some(false)),
+            number => number.parse::<i64>().map(|number| Some(number != 0)).map_err(|_| Bad::Form),
+        }
+    }
+}
+
+/// A device.
+impl Value for String {
+    const FORM: &str = "a name";
+    const ALONE: Option<&str> = Some("auto");
+
+    fn parse(text: &str) -> Result<Option<String>, Bad> {
+        Ok(Some(text.to_owned()))
+    }
+}
+
+impl Value for PathBuf {
+    const FORM: &str = "a path";
+
+    fn parse(text: &str) -> Result<Option<PathBuf>, Bad> {
+        Ok(Some(text.into()))
+    }
+
+    /// A path may have any encoding, and may end with a space.
+    fn read(text: &OsStr) -> Result<Option<PathBuf>, Bad> {
+        Ok(Some(text.into()))
+    }
+}
+
+/// Processors.
+impl Value for Vec<usize> {
+    const FORM: &str = "a list of processors, such as 2,3, or any";
+    const ALONE: Option<&str> = Some("any");
+
+    fn parse(text: &str) -> Result<Option<Vec<usize>>, Bad> {
+        let numbers = text.split(',').filter(|_| !text.eq_ignore_ascii_case("any"));
+        numbers.map(|number| number.trim().parse().map_err(|_| Bad::Form)).collect::<Result<_, _>>().map(Some)
+    }
+}
+
+/// Empty text means "not set".
+impl<T: Value> Value for Option<T> {
+    const FORM: &str = T::FORM;
+    const ALONE: Option<&str> = T::ALONE;
+
+    fn parse(text: &str) -> Result<Option<Option<T>>, Bad> {
+        Self::read(text.as_ref())
+    }
+
+    fn read(text: &OsStr) -> Result<Option<Option<T>>, Bad> {
+        if is_blank(text) { Ok(Some(None)) } else { Ok(T::read(text)?.map(Some)) }
+    }
+}
+
+pub(super) fn is_blank(text: &OsStr) -> bool {
+    text.to_str().is_some_and(|text| text.trim().is_empty())
+}

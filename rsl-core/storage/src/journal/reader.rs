@@ -1,0 +1,210 @@
+//! Reads the files of a journal. Only the last block of a process may be incomplete; anything else that is missing is damage.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::format::{
+    BLOCK_ALIGNMENT, FileNote, JournalBlock, JournalEntry, JournalKey, JournalMark, journal_id,
+    read_exact_at, round_to_page,
+};
+use crate::{Disk, DiskFile, OpenMode};
+
+/// The suffix of journal files. The number before it only makes the name unique.
+pub(super) const SUFFIX: &str = ".journal";
+/// Added to the name of a file that is set aside.
+pub(super) const SET_ASIDE: &str = ".unreachable";
+/// The empty file that exists while the files of a damaged journal are set aside.
+pub(super) const UNFINISHED: &str = "damaged";
+/// The beginning of a block: it says that there is one, and of which journal file.
+pub(super) const HEAD: usize = 16;
+/// Tools and restarting replicas read a journal in use. A change of files meanwhile looks like damage, but not every time.
+const ATTEMPTS: usize = 3;
+
+/// Everything in a journal.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    /// The unused files, then the others from the oldest on.
+    pub(super) files: Vec<PathBuf>,
+    /// The number of the newest file; 0 without one.
+    pub(super) newest: u64,
+    /// Whether damaged files were set aside at some time.
+    pub(super) was_damaged: bool,
+    /// The entries of the runs that have not ended in order, as they were written.
+    pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
+}
+
+impl Contents {
+    /// Reads the journal in `directory`.
+    ///
+    /// # Errors
+    /// When the disk fails, or (as `InvalidData`) when a file is damaged or missing.
+    pub(super) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
+        for _ in 1..ATTEMPTS {
+            match Contents::read_once(disk, directory) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+                result => return result,
+            }
+        }
+        Contents::read_once(disk, directory)
+    }
+
+    fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
+        let (mut used, mut unused) = (BTreeMap::new(), Vec::new());
+        let entries = disk.list(directory)?;
+        if entries.iter().any(|entry| entry.name == UNFINISHED) {
+            return Err(invalid(directory, "the journal is damaged, and its repair was interrupted"));
+        }
+        let was_damaged = entries.iter().any(|entry| entry.name.ends_with(SET_ASIDE));
+        let paths = entries.into_iter().map(|entry| directory.join(entry.name));
+        for path in paths.filter(|path| name_of(path).is_some()) {
+            let file = disk.open(&path, OpenMode::Read)?;
+            match block_at(&*file, 0, |_| true)? {
+                Some(first) => drop(used.insert(first.number, UsedFile::read(&*file, path, first.number)?)),
+                None => unused.push((path, file)),
+            }
+        }
+        let newest = used.last_key_value().map_or(0, |(number, _)| *number);
+        let mut contents = Contents { newest, was_damaged, ..Contents::default() };
+        let begins_a_process =
+            |file: &UsedFile| !file.notes.iter().any(|note| matches!(note, FileNote::Follows { .. }));
+        let ends_a_process = |number: u64| {
+            number > newest
+                || (!used.contains_key(&number) && used.get(&(number + 1)).is_some_and(begins_a_process))
+        };
+        for (path, file) in unused {
+            // A file that waits to be used again was never the last one of a process.
+            if has_block_after(&*file, 0, ends_a_process)? {
+                return Err(damaged(&path, 0));
+            }
+            contents.files.push(path);
+        }
+        check_chain(&used, newest)?;
+        for file in used.into_values() {
+            contents.files.push(file.path);
+            for entry in file.entries {
+                if entry.bytes.is_empty() {
+                    contents.runs.remove(&entry.key);
+                } else {
+                    contents.runs.entry(entry.key).or_default().push(entry);
+                }
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Whether the run of the mark began in this journal, and before it was read.
+    pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
+        let id = journal_id(mark.since);
+        // A journal without an id has no block before its first record, so nothing can be concluded from an empty one.
+        if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
+    }
+
+    /// The entries of a run.
+    pub(super) fn of(&self, key: JournalKey) -> Vec<JournalEntry> {
+        self.runs.get(&key).cloned().unwrap_or_default()
+    }
+}
+
+/// The number in the name of a journal file. `None` for other files.
+pub(super) fn name_of(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_suffix(SUFFIX)?.parse::<u32>().ok().map(u64::from)
+}
+
+/// A file that begins with a complete block.
+struct UsedFile {
+    path: PathBuf,
+    size: u64,
+    /// The end of the last complete block.
+    end: u64,
+    notes: Vec<FileNote>,
+    entries: Vec<JournalEntry>,
+}
+
+impl UsedFile {
+    /// Reads the journal file `number`. It may end in blocks of the file that it was before.
+    fn read(file: &dyn DiskFile, path: PathBuf, number: u64) -> io::Result<UsedFile> {
+        let mut read = UsedFile { path, size: file.size()?, end: 0, notes: Vec::new(), entries: Vec::new() };
+        let is_own = |of| of == number;
+        while let Some(block) = block_at(file, read.end, is_own)? {
+            read.end += round_to_page(block.length);
+            for entry in block.entries {
+                match FileNote::of(&entry) {
+                    Some(note) => read.notes.push(note),
+                    None => read.entries.push(entry),
+                }
+            }
+        }
+        // The last write may be incomplete. A block after it says that it was complete once, or is by now.
+        if has_block_after(file, read.end, is_own)? && block_at(file, read.end, is_own)?.is_none() {
+            return Err(damaged(&read.path, read.end));
+        }
+        Ok(read)
+    }
+}
+
+/// Compares the files with what their notes say about each other.
+fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
+    let notes: BTreeSet<&FileNote> = files.values().flat_map(|file| &file.notes).collect();
+    for (own, file) in files {
+        for note in &file.notes {
+            let fault = match *note {
+                FileNote::Size(size) if file.size < size => "the file is truncated",
+                FileNote::Continued if *own == newest => "the next file is missing or damaged",
+                FileNote::Follows { number, end } if !notes.contains(&FileNote::Released(number)) => {
+                    match files.get(&number) {
+                        None => "the file before it is missing or damaged",
+                        Some(before) if before.end < end => return Err(damaged(&before.path, before.end)),
+                        Some(_) => continue,
+                    }
+                }
+                FileNote::Size(_)
+                | FileNote::Continued
+                | FileNote::Follows { .. }
+                | FileNote::Released(_) => continue,
+            };
+            return Err(invalid(&file.path, fault));
+        }
+    }
+    Ok(())
+}
+
+/// A complete block.
+struct Block {
+    /// Of its file.
+    number: u64,
+    length: u64,
+    entries: Vec<JournalEntry>,
+}
+
+/// The block at `offset`, if there is a complete one with a wanted file number.
+fn block_at(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Block>> {
+    let mut head = [0; HEAD];
+    let count = file.read_at(offset, &mut head)?;
+    let Some((length, number)) = JournalBlock::read_head(&head[..count]) else { return Ok(None) };
+    if !wanted(number) || offset + length > file.size()? {
+        return Ok(None);
+    }
+    let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
+    read_exact_at(file, offset, &mut bytes)?;
+    Ok(JournalBlock::decode(&bytes.into()).ok().map(|entries| Block { number, length, entries }))
+}
+
+fn has_block_after(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<bool> {
+    for page in offset / BLOCK_ALIGNMENT + 1..file.size()?.div_ceil(BLOCK_ALIGNMENT) {
+        if block_at(file, page * BLOCK_ALIGNMENT, &wanted)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn damaged(path: &Path, offset: u64) -> io::Error {
+    invalid(path, &format!("the block at {offset} is damaged"))
+}
+
+/// The error for a journal that lacks records.
+pub(super) fn invalid(path: &Path, fault: &str) -> io::Error {
+    let text = format!("{}: {fault}; see \"A damaged journal\" in docs/RECOVERY.md", path.display());
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}

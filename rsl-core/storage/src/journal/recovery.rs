@@ -1,0 +1,273 @@
+//! Leads from a data directory to its journal, and repeats the writes that its logs lack.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use super::reader::{Contents, invalid};
+use crate::disk::{Disk, DiskFile, OpenMode, read_file};
+use crate::format::{
+    FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner, Record,
+    Step, journal_id,
+};
+use crate::guard;
+use crate::progress::{read_progress, write_progress};
+use crate::types::Decree;
+
+/// The maximum size of `journal.dat`.
+const MAX_MARK: usize = 64 * 1024;
+
+/// The files that earlier processes have left in a journal, and their records of runs that have not ended in order.
+#[derive(Debug)]
+pub struct EarlierRuns {
+    directory: PathBuf,
+    contents: Contents,
+    recovered: Vec<JournalKey>,
+}
+
+impl EarlierRuns {
+    /// Deletes the files at once if no run needs them.
+    pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
+        let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
+        earlier.delete_unneeded(disk)?;
+        Ok(earlier)
+    }
+
+    /// The directory of this run has all its records. Deletes the files when that is true for all.
+    fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
+        self.contents.runs.remove(&key);
+        self.recovered.push(key);
+        self.delete_unneeded(disk)
+    }
+
+    /// The runs whose directories have all their records, since the last call. [`leave`](super::Journal::leave) must follow for each: the
+    /// present files may contain records of them, too.
+    pub fn take_recovered(&mut self) -> Vec<JournalKey> {
+        std::mem::take(&mut self.recovered)
+    }
+
+    fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        // The newest first, and one at a time: a file without the one before it would look like damage.
+        while self.contents.runs.is_empty()
+            && let Some(path) = self.contents.files.last()
+        {
+            disk.remove(path)?;
+            self.contents.files.pop();
+            disk.sync_dir(&self.directory)?;
+        }
+        Ok(())
+    }
+}
+
+/// The path of `journal` as seen from `directory`, so that both can be moved together. Both paths are absolute, or both are
+/// relative to the same place.
+#[must_use]
+pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
+    let (from, to): (Vec<_>, Vec<_>) = (directory.components().collect(), journal.components().collect());
+    let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
+    let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
+    let path: PathBuf = if !journal.is_absolute() || from[..common].iter().any(is_name) {
+        from[common..].iter().map(|_| Component::ParentDir).chain(to[common..].iter().copied()).collect()
+    } else {
+        journal.to_owned()
+    };
+    path.to_string_lossy().into_owned()
+}
+
+/// The journal that a path from [`journal_path_from`] names.
+fn journal_at(directory: &Path, path: &str) -> PathBuf {
+    let mut journal = PathBuf::new();
+    for part in directory.join(path).components() {
+        match part {
+            Component::ParentDir if journal.file_name().is_some() => {
+                journal.pop();
+            }
+            part => journal.push(part),
+        }
+    }
+    journal
+}
+
+/// Reads `journal.dat`. `None` if the directory needs no journal.
+///
+/// # Errors
+/// When the disk fails, or (as `InvalidData`) when the file is damaged.
+pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option<JournalMark>> {
+    let path = directory.join(JOURNAL_FILE);
+    match read_file(disk, &path, MAX_MARK) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(invalid(&path, "the file is too long"))
+        }
+        Err(error) => Err(error),
+        Ok(bytes) => match JournalMark::decode(&bytes.into()) {
+            Ok(mark) => Ok(Some(mark)),
+            Err(error) => Err(invalid(&path, &format!("the file is damaged ({error})"))),
+        },
+    }
+}
+
+/// Whether the journal of a directory, or its `journal.dat`, is damaged. A journal that shows no trace of the one that the directory
+/// names is not: its disk may not be mounted.
+pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+    let lacks_files = || {
+        let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
+        let contents = Contents::read(disk, &journal_at(directory, &mark.journal))?;
+        let is_there = contents.was_damaged || journal_id(contents.newest) == journal_id(mark.since);
+        io::Result::Ok(is_there && !contents.knows(&mark))
+    };
+    match lacks_files() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        result => result,
+    }
+}
+
+/// The entries of the last run of a directory, by log.
+type Entries = BTreeMap<Decree, Vec<JournalEntry>>;
+
+/// Reads what the journal contains for `directory`. `None` if it needs no journal.
+fn entries_of(
+    disk: &dyn Disk,
+    directory: &Path,
+    earlier: Option<&EarlierRuns>,
+) -> io::Result<Option<(JournalKey, Entries)>> {
+    let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(None) };
+    let journal = journal_at(directory, &mark.journal);
+    let explain = |error: io::Error| {
+        let journal = journal.display();
+        let text =
+            format!("the newest records may be in the journal {journal}, which cannot be read: {error}");
+        io::Error::new(error.kind(), text)
+    };
+    let all = match earlier.filter(|earlier| earlier.directory == journal && earlier.contents.knows(&mark)) {
+        Some(earlier) => earlier.contents.of(mark.key),
+        None => {
+            let contents = Contents::read(disk, &journal).map_err(explain)?;
+            if !contents.knows(&mark) {
+                let fault = if contents.was_damaged { "were damaged and set aside" } else { "are missing" };
+                return Err(explain(invalid(&journal, &format!("the files of the last run {fault}"))));
+            }
+            contents.of(mark.key)
+        }
+    };
+    let mut logs = Entries::new();
+    for entry in all {
+        logs.entry(entry.log).or_default().push(entry);
+    }
+    Ok(Some((mark.key, logs)))
+}
+
+/// Opens a log. `None` if a checkpoint has replaced it.
+fn open_log(
+    disk: &dyn Disk,
+    directory: &Path,
+    log: Decree,
+    mode: OpenMode,
+) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    match disk.open(&directory.join(FileName::Log(log).to_string()), mode) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => file.map(Some),
+    }
+}
+
+/// The number of writes that the journal contains and the logs of `directory` do not. The next start of the replica repeats
+/// them.
+///
+/// # Errors
+/// When the journal cannot be read, or the disk fails.
+pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize> {
+    let mut missing = 0;
+    for (log, entries) in entries_of(disk, directory, None)?.into_iter().flat_map(|(_, logs)| logs) {
+        let Some(file) = open_log(disk, directory, log, OpenMode::Read)? else { continue };
+        for entry in entries {
+            missing += usize::from(!is_in_log(&*file, &entry)?);
+        }
+    }
+    Ok(missing)
+}
+
+/// Writes the records of the last run that only its journal contains to the logs of `directory`. Afterwards the directory
+/// needs no journal. Every start does this; a tool must hold the lock of the directory.
+///
+/// # Errors
+/// When the journal cannot be read, or the disk fails. The records stay in the journal.
+pub fn recover_from_journal(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    recover(disk, directory, None)
+}
+
+/// Like [`recover_from_journal`]. `earlier` saves reading the journal again.
+pub(crate) fn recover(
+    disk: &dyn Disk,
+    directory: &Path,
+    earlier: Option<&mut EarlierRuns>,
+) -> io::Result<()> {
+    let Some((key, logs)) = entries_of(disk, directory, earlier.as_deref())? else { return Ok(()) };
+    for (log, entries) in logs {
+        if let Some(file) = open_log(disk, directory, log, OpenMode::Write)? {
+            let skipped = write_again(&*file, &entries)?;
+            note_skipped(disk, directory, skipped)?;
+        }
+    }
+    disk.remove(&directory.join(JOURNAL_FILE))?;
+    disk.sync_dir(directory)?;
+    guard::update(disk, directory)?;
+    earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
+}
+
+/// Writes the entries to their log again. Whatever follows them stays: it is an interrupted write, which the restart handles as
+/// in any log, or another program has continued the log. Returns the entries that other records have displaced.
+fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
+    let Some(first) = entries.first() else { return Ok(&[]) };
+    let mut rest = entries;
+    while let [entry, later @ ..] = rest {
+        if !is_in_log(log, entry)? && has_other_record(log, entry)? {
+            // The directory was used without its journal, so its log has another continuation.
+            break;
+        }
+        log.write_at(entry.offset, &entry.bytes)?;
+        rest = later;
+    }
+    log.rewrite(first.offset).map(|()| rest)
+}
+
+/// The other record may also be a misplaced page. So a log that ends before the votes of these entries has to count as one that has
+/// lost something [HARD-398].
+fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
+    if skipped.is_empty() {
+        return Ok(());
+    }
+    let mut progress = read_progress(disk, directory)?.without_newest();
+    for entry in skipped {
+        LogScanner::new(&entry.bytes[..])?.records_from(0, |_, record| {
+            if let Record::Vote(vote) = record {
+                progress.chosen = progress.chosen.max(vote.decree());
+                progress.configuration = progress.configuration.max(vote.header().configuration);
+            }
+        })?;
+    }
+    write_progress(disk, directory, &progress)?.sync()?;
+    disk.sync_dir(directory)
+}
+
+fn is_in_log(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
+    let mut present = vec![0; entry.bytes.len()];
+    let count = log.read_at(entry.offset, &mut present)?;
+    Ok(entry.bytes == present[..count])
+}
+
+/// Whether the log contains a complete record in the place of one of the entry, but another one.
+fn has_other_record(log: &dyn DiskFile, entry: &JournalEntry) -> io::Result<bool> {
+    let mut expected = LogScanner::new(&entry.bytes[..])?;
+    let mut present = LogScanner::within(log, entry.offset, log.size()?);
+    while let Ok(Step::Record { record, .. }) = expected.step() {
+        match present.step() {
+            Ok(Step::Record { record: found, .. }) if found == record => {}
+            Ok(Step::Record { .. }) => return Ok(true),
+            Err(LogFault { reason: FaultReason::Io(error), .. }) => return Err(error),
+            Ok(Step::End(_)) | Err(_) => break,
+        }
+    }
+    Ok(false)
+}

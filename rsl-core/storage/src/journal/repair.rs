@@ -1,0 +1,87 @@
+//! Damage in a journal or in `journal.dat`. The journal's files are set aside, and each directory that needed them learns from the
+//! other members before it votes.
+//!
+//! The two steps are independent, because one journal serves many directories that start at different times. A directory cannot be
+//! opened until its own step is done. The files that were set aside tell it that the journal was damaged, and not merely absent.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::reader::{Contents, SET_ASIDE, UNFINISHED, name_of};
+use super::recovery::is_damaged;
+use crate::directory::{Directory, DirectoryError};
+use crate::disk::{Disk, LockError, OpenMode};
+use crate::format::{JOURNAL_FILE, PROGRESS_FILE, Promise};
+use crate::history::History;
+use crate::rewrite::with_suffix;
+use crate::types::MemberSet;
+
+/// Sets all files of a journal aside if one is damaged. Returns the damage. Then open the journal
+/// [with another id](super::Journal::open_with_id) than it had, by which its directories notice the loss.
+///
+/// # Errors
+/// When another process uses the journal, or the disk fails.
+pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Option<String>, LockError> {
+    disk.create_dir(journal)?;
+    let _lock = disk.lock(journal)?;
+    let damage = match Contents::read(disk, journal) {
+        Ok(contents) if contents.newest == 0 && !contents.files.is_empty() => {
+            format!("{}: the file has no block", contents.files[0].display())
+        }
+        Ok(_) => return Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
+        Err(error) => return Err(error.into()),
+    };
+    // Some of the files alone could pass for a sound journal.
+    match disk.open(&journal.join(UNFINISHED), OpenMode::Create) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
+        Ok(_) | Err(_) => disk.sync_dir(journal)?,
+    }
+    for entry in disk.list(journal)? {
+        let path = journal.join(entry.name);
+        if name_of(&path).is_some() {
+            disk.rename(&path, &with_suffix(&path, SET_ASIDE))?;
+        }
+    }
+    disk.sync_dir(journal)?;
+    disk.remove(&journal.join(UNFINISHED))?;
+    disk.sync_dir(journal)?;
+    Ok(Some(damage))
+}
+
+/// Lets a data directory start without its journal if that, or `journal.dat`, is damaged: marks the directory as one that may have
+/// lost anything, then sets `journal.dat` aside. Returns whether it did. It does not for a journal that is absent, or for a sole
+/// member, which has nobody to learn from. `given` are the members that the start names.
+///
+/// # Errors
+/// When another replica uses the directory, or the disk fails.
+pub fn give_up_damaged_journal(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    given: Option<&MemberSet>,
+) -> Result<bool, DirectoryError> {
+    let failed = |source| DirectoryError::Io { path: path.to_owned(), source };
+    let directory = Directory::lock(Arc::clone(disk), path)?;
+    if !is_damaged(&**disk, path).map_err(failed)? {
+        return Ok(false);
+    }
+    // Logs that lack writes may not be readable. The start repairs them, or refuses a sole member.
+    let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
+    let members =
+        found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
+    if members.is_some_and(|set| set.nodes.len() == 1) {
+        return Ok(false);
+    }
+    // An earlier repair may have noted which vote completes the log. That is no longer known.
+    let progress = directory.progress().map_err(failed)?.without_newest();
+    directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
+    match directory.keep_return_mark(Some(Promise::all_lost(found.map_or(0, |found| found.number)))) {
+        // The start takes a damaged promise file for this very mark.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+        marked => marked.map_err(failed)?,
+    }
+    let mark = path.join(JOURNAL_FILE);
+    disk.rename(&mark, &with_suffix(&mark, SET_ASIDE)).and_then(|()| disk.sync_dir(path)).map_err(failed)?;
+    Ok(true)
+}

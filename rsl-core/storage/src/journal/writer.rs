@@ -1,0 +1,264 @@
+//! Writes the journal: one block for each commit, and another file when one is full.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::reader::{Contents, HEAD, SUFFIX, name_of};
+use super::recovery::{EarlierRuns, journal_path_from};
+use crate::directory::sync_name;
+use crate::format::{FileNote, JournalBlock, JournalKey, JournalMark, journal_id};
+use crate::preallocation::write_zeroes;
+use crate::types::Decree;
+use crate::{DirLock, Disk, DiskFile, LockError, OpenMode};
+
+/// The usual size of a journal file.
+pub const JOURNAL_SIZE: u64 = 32 * 1024 * 1024;
+
+/// The logs that a journal file contains records of.
+pub type JournaledLogs = BTreeMap<(JournalKey, Decree), Arc<dyn DiskFile>>;
+
+/// Writes a journal. One thread owns it.
+pub struct Journal {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    size: u64,
+    file: Arc<dyn DiskFile>,
+    number: u64,
+    end: u64,
+    block: JournalBlock,
+    logs: JournaledLogs,
+    next_name: u64,
+    /// A failed switch may have left its number in a file, so no number is tried twice.
+    next_number: u64,
+    /// A commit has failed. Its block may be missing, so no other one may follow.
+    has_failed: bool,
+    _lock: Box<dyn DirLock>,
+}
+
+impl std::fmt::Debug for Journal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Journal { directory, number, end, .. } = self;
+        f.debug_struct("Journal")
+            .field("directory", directory)
+            .field("number", number)
+            .field("end", end)
+            .finish()
+    }
+}
+
+/// A journal file that is full. It can be used again when all its logs are synced.
+pub struct FullJournal {
+    number: u64,
+    file: Arc<dyn DiskFile>,
+    logs: JournaledLogs,
+}
+
+impl std::fmt::Debug for FullJournal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FullJournal").field("logs", &self.logs.len()).finish_non_exhaustive()
+    }
+}
+
+/// A journal file whose contents are no longer needed.
+pub struct SpareJournal {
+    number: u64,
+    file: Arc<dyn DiskFile>,
+}
+
+impl std::fmt::Debug for SpareJournal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SpareJournal")
+    }
+}
+
+impl FullJournal {
+    /// Syncs all logs that the file contains records of.
+    ///
+    /// # Errors
+    /// When the disk fails, with the run of the replica whose log it is. The file must then stay as it is.
+    pub fn release(self) -> Result<SpareJournal, (JournalKey, io::Error)> {
+        for ((key, _), log) in &self.logs {
+            log.sync().map_err(|error| (*key, error))?;
+        }
+        Ok(SpareJournal { number: self.number, file: self.file })
+    }
+}
+
+impl Journal {
+    /// Opens the journal in `directory`, which is created if its parent exists. Each new file has `size` bytes.
+    ///
+    /// # Errors
+    /// When another process uses the directory, the disk fails, or the journal is damaged or lacks a file.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        size: u64,
+    ) -> Result<(Journal, EarlierRuns), LockError> {
+        Journal::open_with_id(disk, directory, size, 1)
+    }
+
+    /// Like [`open`](Self::open). A new journal gets `id`. With a random one, a data directory notices that its journal was
+    /// deleted and created again.
+    ///
+    /// # Errors
+    /// Like [`open`](Self::open).
+    pub fn open_with_id(
+        disk: Arc<dyn Disk>,
+        directory: &Path,
+        size: u64,
+        id: u32,
+    ) -> Result<(Journal, EarlierRuns), LockError> {
+        disk.create_dir(directory)?;
+        let lock = disk.lock(directory)?;
+        let contents = Contents::read(&*disk, directory)?;
+        if contents.newest == 0 {
+            sync_name(&*disk, directory)?;
+        }
+        let name = contents.files.iter().filter_map(|path| name_of(path)).max().unwrap_or(0) + 1;
+        let has_id = journal_id(contents.newest) != 0;
+        let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
+        let file = create(&*disk, directory, name, size)?;
+        let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;
+        // Only now: some file must always tell the id and the newest number.
+        let earlier = EarlierRuns::new(&*disk, directory, contents)?;
+        let journal = Journal {
+            file,
+            disk,
+            directory: directory.to_owned(),
+            size,
+            number,
+            end,
+            block: JournalBlock::default(),
+            logs: JournaledLogs::new(),
+            next_name: name + 1,
+            next_number: number + 1,
+            has_failed: false,
+            _lock: lock,
+        };
+        Ok((journal, earlier))
+    }
+
+    /// The mark for the directory of a replica that begins to use this journal. It must be durable there before the first
+    /// record is.
+    #[must_use]
+    pub fn mark(&self, key: JournalKey, directory: &Path) -> JournalMark {
+        JournalMark { key, since: self.number, journal: journal_path_from(directory, &self.directory) }
+    }
+
+    /// Adds bytes that were written to `file`, a log, to the next block.
+    pub(crate) fn add(
+        &mut self,
+        key: JournalKey,
+        log: Decree,
+        file: &Arc<dyn DiskFile>,
+        offset: u64,
+        bytes: &[u8],
+    ) {
+        self.logs.entry((key, log)).or_insert_with(|| Arc::clone(file));
+        self.block.add(key, log, offset, bytes);
+    }
+
+    /// Notes that the run needs its records no more: its logs are synced.
+    pub fn leave(&mut self, key: JournalKey) {
+        self.logs.retain(|(of, _), _| *of != key);
+        self.block.add(key, Decree(u64::MAX), 0, &[]);
+    }
+
+    /// Makes everything that was added durable.
+    ///
+    /// # Errors
+    /// When the disk fails. Then nobody may rely on what was added, and all further commits fail.
+    pub fn commit(&mut self) -> io::Result<()> {
+        if self.has_failed {
+            return Err(io::Error::other("an earlier write to the journal failed"));
+        }
+        if self.block.is_empty() {
+            return Ok(());
+        }
+        let block = self.block.finish(self.number);
+        let written = self.file.write_at(self.end, block).and_then(|()| self.file.sync());
+        written.inspect_err(|_| self.has_failed = true)?;
+        self.end += block.len() as u64;
+        self.block.clear();
+        Ok(())
+    }
+
+    /// The number of the current file.
+    #[must_use]
+    pub const fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Lets the current file take as much again.
+    pub const fn grow(&mut self) {
+        self.size += self.size;
+    }
+
+    /// Whether the file is full. One that has reached its size can still take a block.
+    #[must_use]
+    pub const fn is_full(&self) -> bool {
+        self.end >= self.size
+    }
+
+    /// Continues with another file: a spare one, or a new one.
+    ///
+    /// # Errors
+    /// When the disk fails. Then the journal stays with its file.
+    pub fn switch(&mut self, spare: Option<SpareJournal>) -> io::Result<FullJournal> {
+        if let Some(spare) = &spare {
+            self.block.note(FileNote::Released(spare.number));
+        }
+        self.commit()?;
+        let next = match spare {
+            Some(SpareJournal { file, .. }) => {
+                // The first block may reach the disk without its beginning. What the file was before would then look damaged.
+                file.write_at(0, &[0; HEAD])?;
+                file.sync()?;
+                file
+            }
+            None => {
+                self.next_name += 1;
+                create(&*self.disk, &self.directory, self.next_name - 1, self.size)?
+            }
+        };
+        let number = self.next_number;
+        self.next_number += 1;
+        let follows = FileNote::Follows { number: self.number, end: self.end };
+        let end = write_notes(&*next, number, 0, &[FileNote::Size(next.size()?), follows])?;
+        if let Err(error) = write_notes(&*self.file, self.number, self.end, &[FileNote::Continued]) {
+            // The note holds no record. It only lets a start notice that somebody deleted the next file.
+            tracing::warn!(%error, "cannot mark a journal file as full");
+        }
+        self.end = end;
+        Ok(FullJournal {
+            number: std::mem::replace(&mut self.number, number),
+            file: std::mem::replace(&mut self.file, next),
+            logs: std::mem::take(&mut self.logs),
+        })
+    }
+}
+
+/// Makes a block of notes durable at `offset` of the file `number`. Returns the end of the block.
+fn write_notes(file: &dyn DiskFile, number: u64, offset: u64, notes: &[FileNote]) -> io::Result<u64> {
+    let mut block = JournalBlock::default();
+    notes.iter().for_each(|note| block.note(*note));
+    let bytes = block.finish(number);
+    file.write_at(offset, bytes)?;
+    file.sync()?;
+    Ok(offset + bytes.len() as u64)
+}
+
+/// Creates a journal file full of zeroes, so that a sync of a block needs no change of the file's size.
+fn create(disk: &dyn Disk, directory: &Path, name: u64, size: u64) -> io::Result<Arc<dyn DiskFile>> {
+    let path = directory.join(format!("{name}{SUFFIX}"));
+    let file = disk.open(&path, OpenMode::Create)?;
+    if let Err(error) = write_zeroes(&*file, 0, size).and_then(|()| file.sync()) {
+        // Repeated attempts must not fill the disk. A file that stays does no other harm.
+        let _ = disk.remove(&path);
+        return Err(error);
+    }
+    disk.sync_dir(directory)?;
+    Ok(file)
+}

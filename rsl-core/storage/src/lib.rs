@@ -1,0 +1,128 @@
+//! The files of a replica: the log and its index, checkpoints, restart and retention. Everything works on any [`Disk`].
+//!
+//! # Files
+//!
+//! | file | job |
+//! |---|---|
+//! | `disk.rs` | [`Disk`]: the file system operations, and what survives a power failure |
+//! | `os.rs` | [`OsDisk`]: the file system of the operating system |
+//! | `sys.rs` | the system calls that differ between operating systems |
+//! | `mem.rs` | an in-memory file system for tests and simulations |
+//! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
+//! | `identity.rs` | the identity file |
+//! | `progress.rs` | the progress file, and the file with which an operator vouches |
+//! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
+//! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
+//! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
+//! | `log_index.rs` | [`LogIndex`]: the position of each vote, for reading and serving the log |
+//! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |
+//! | `checkpoint_reader.rs` | [`CheckpointReader`]: reads and verifies a checkpoint |
+//! | `header_check.rs` | detects wrong fields in the header of a checkpoint |
+//! | `retention.rs` | deletes obsolete checkpoints and logs |
+//! | `restore.rs` | [`restore`]: a restart, up to the open log |
+//! | `replay.rs` | the part of a restart that reads: a checkpoint, then the logs |
+//! | `replay/choice.rs` | selects the checkpoint |
+//! | `replay/records.rs` | reads the logs record by record |
+//! | `replay/gap.rs` | handles missing votes that only a damaged checkpoint covers |
+//! | `replay/damage.rs` | ends the history before damage that other members can repair |
+//! | `replay/remains.rs` | reads what the records after that damage prove |
+//! | `replay/loss.rs` | notices missing, emptied and shortened logs |
+//! | `replay/tail.rs` | handles the end of a log, and logs that repeat others |
+//! | `outcome.rs` | the notes of a restart for the operator, and its errors |
+//! | `plan.rs` | [`plan()`]: predicts a restart without changing any file |
+//! | `offline_replay.rs` | [`offline_replay()`]: executes the history up to a decree without writing to it |
+//! | `rewrite.rs` | creates and changes checkpoint files while no replica uses them |
+//! | `log_update.rs` | truncates and changes log files while no replica uses them |
+//! | `guard.rs` | the file that keeps a legacy program from starting, and the reasons for it |
+//! | `history.rs` | what a start finds, for tools that check their result |
+//! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
+//! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
+//! | `tests/` | the tests |
+//!
+//! # Threads
+//!
+//! This module creates no threads. In a running replica these use it:
+//!
+//! | thread | uses |
+//! |---|---|
+//! | the caller of the start | [`restore`], before any other thread exists |
+//! | `rsl loop` or `rsl log`, one at a time | the [`LogWriter`], which belongs to them |
+//! | `rsl execute` | [`CheckpointWriter`]; the [`LogIndex`] for chosen votes that are only on disk |
+//! | threads of the learn port | the [`LogIndex`] and checkpoint files, only for reading |
+//! | `transfer` | [`copy_checkpoint`] |
+//! | `clean-up` | [`Directory::retain_from`] |
+
+#![forbid(unsafe_code)]
+#![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
+
+mod checkpoint_reader;
+mod checkpoint_writer;
+mod conversion;
+mod directory;
+mod disk;
+mod guard;
+mod header_check;
+mod history;
+mod identity;
+mod journal;
+mod log_index;
+mod log_update;
+mod log_writer;
+mod mem;
+mod new_set;
+mod offline_replay;
+#[cfg(feature = "os")]
+mod os;
+mod outcome;
+mod plan;
+mod preallocation;
+mod progress;
+mod replay;
+mod restore;
+mod retention;
+mod rewrite;
+#[cfg(feature = "os")]
+mod sys;
+
+use rsl_core_protocol::{engine, format, types, wire};
+#[cfg(feature = "os")]
+use rsl_core_system::limits;
+
+pub use checkpoint_reader::{CheckpointError, CheckpointReader};
+pub use checkpoint_writer::{CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, copy_checkpoint};
+pub use conversion::{Conversion, ConversionPlan};
+pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
+pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file, write_anew};
+pub use guard::LegacyBarrier;
+pub use identity::{IdentityAtStart, read_identity};
+pub use journal::{
+    EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
+    journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,
+};
+pub use log_index::{IndexedLog, LogIndex, Place, ReadBackError, Segment};
+pub use log_update::{LogUpdateError, cut_log, log_end, update_log};
+pub use log_writer::{AppendLog, LogWriteError, LogWriter};
+pub use mem::MemDisk;
+pub use new_set::{Survivor, give_members};
+pub use offline_replay::{Replayed, SaveReplayError, offline_replay, save_offline_replay};
+#[expect(deprecated, reason = "earlier names keep working")]
+pub use offline_replay::{RerunSaveError, rerun, save_rerun};
+#[cfg(feature = "os")]
+pub use os::OsDisk;
+pub use outcome::{Note, RestoreError, RestoreReason};
+pub use plan::{Plan, PlannedStart, plan};
+pub use preallocation::Preallocation;
+#[expect(deprecated, reason = "earlier names keep working")]
+pub use preallocation::Room;
+pub use progress::vouch;
+pub use restore::{
+    Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
+    restore_or_repair,
+};
+pub use retention::{DeleteError, Retention, superfluous};
+pub use rewrite::{
+    CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, make_checkpoint,
+};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,362 @@
+//! The position of each vote in the served log files. The log writer, the learn server and the read-back of chosen
+//! votes share this index [STOR-27] [STOR-28].
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use super::disk::{Disk, DiskFile, OpenMode};
+use crate::engine::LogFileInfo;
+use crate::format::{FaultReason, FileName, LogFault, LogScanner, Record, Step};
+use crate::types::Decree;
+use crate::wire::Vote;
+
+/// The served log files. Any thread may read the index; only the log writer adds to it.
+#[derive(Debug)]
+pub struct LogIndex {
+    directory: PathBuf,
+    files: RwLock<VecDeque<IndexedLog>>,
+    /// No transfer begins at this decree or before it.
+    unserved: OnceLock<Decree>,
+}
+
+/// A served log file.
+#[derive(Clone)]
+pub struct IndexedLog {
+    pub(super) name: Decree,
+    pub(super) file: LogFile,
+    /// Decree of the first vote record.
+    first: Decree,
+    /// The offset of the last vote record of each decree: `first`, `first + 1`, and so on.
+    offsets: Vec<u64>,
+    /// The end of the last durable record [HARD-61].
+    pub end: u64,
+}
+
+/// The file of an indexed log. Only the newest file stays open, because a replica that cannot delete its logs must
+/// not run out of file descriptors [HARD-103].
+#[derive(Clone)]
+pub(super) enum LogFile {
+    Open(Arc<dyn DiskFile>),
+    /// A file that is opened for each read.
+    Closed(Arc<dyn Disk>),
+}
+
+impl LogFile {
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        match self {
+            LogFile::Open(file) => Ok(Arc::clone(file)),
+            LogFile::Closed(disk) => disk.open(path, OpenMode::Read),
+        }
+    }
+}
+
+impl std::fmt::Debug for IndexedLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("IndexedLog").field("info", &self.info()).finish_non_exhaustive()
+    }
+}
+
+impl IndexedLog {
+    /// An empty log file, open for writing.
+    #[must_use]
+    pub const fn new(name: Decree, file: Arc<dyn DiskFile>) -> IndexedLog {
+        IndexedLog::without_votes(name, LogFile::Open(file))
+    }
+
+    /// A log file that is opened for each read.
+    pub(super) const fn closed(name: Decree, disk: Arc<dyn Disk>) -> IndexedLog {
+        IndexedLog::without_votes(name, LogFile::Closed(disk))
+    }
+
+    const fn without_votes(name: Decree, file: LogFile) -> IndexedLog {
+        IndexedLog { name, file, first: Decree::ZERO, offsets: Vec::new(), end: 0 }
+    }
+
+    /// Adds a vote record. Returns false if its decree does not follow the decree of the previous record [STOR-17].
+    #[must_use]
+    pub fn note(&mut self, decree: Decree, offset: u64) -> bool {
+        match self.last() {
+            None => {
+                self.first = decree;
+                self.offsets.push(offset);
+            }
+            Some(last) if decree == last => {
+                if let Some(latest) = self.offsets.last_mut() {
+                    *latest = offset;
+                }
+            }
+            Some(last) if decree.follows(last) => self.offsets.push(offset),
+            Some(_) => return false,
+        }
+        true
+    }
+
+    /// Removes the votes of `decree` and later ones: a linked vote replaces them [V7-21].
+    pub(super) fn cut(&mut self, decree: Decree) {
+        let kept = decree.0.saturating_sub(self.first.0);
+        self.offsets.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+    }
+
+    /// Whether the next vote record may have the decree `decree`.
+    pub(super) fn takes(&self, decree: Decree) -> bool {
+        self.last().is_none_or(|last| decree == last || decree.follows(last))
+    }
+
+    /// Decree of the last vote record.
+    pub(super) fn last(&self) -> Option<Decree> {
+        let count = self.offsets.len() as u64;
+        count.checked_sub(1).map(|steps| Decree(self.first.0 + steps))
+    }
+
+    fn offset_of(&self, decree: Decree) -> Option<u64> {
+        let steps = decree.0.checked_sub(self.first.0)?;
+        self.offsets.get(usize::try_from(steps).ok()?).copied()
+    }
+
+    /// The file of the newest log.
+    pub(super) fn open_file(&self) -> Arc<dyn DiskFile> {
+        match &self.file {
+            LogFile::Open(file) => Arc::clone(file),
+            LogFile::Closed(_) => unreachable!("the newest log is open"),
+        }
+    }
+
+    pub(super) fn info(&self) -> LogFileInfo {
+        LogFileInfo { name: self.name, votes: self.last().map(|last| (self.first, last)), len: self.end }
+    }
+}
+
+/// A range of a log file to send. The file is open, so that it stays readable after its deletion [HARD-366].
+#[derive(Clone)]
+pub struct Segment {
+    /// The path of the file, for error messages.
+    pub path: PathBuf,
+    /// The open file.
+    pub file: Arc<dyn DiskFile>,
+    /// The offset of the first byte.
+    pub offset: u64,
+    /// The number of bytes, up to the end of the last durable record.
+    pub length: u64,
+}
+
+/// A range of a log file.
+#[derive(Debug)]
+pub struct Place {
+    /// The file.
+    pub path: PathBuf,
+    /// The first byte.
+    pub offset: u64,
+    /// The number of bytes.
+    pub length: u64,
+}
+
+impl std::fmt::Debug for Segment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}[{}..+{}]", self.path.display(), self.offset, self.length)
+    }
+}
+
+/// Why a chosen vote could not be read from the log. The log is damaged, so its promises cannot be trusted either
+/// [HARD-376].
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {fault}", path.display())]
+pub struct ReadBackError {
+    /// The log file.
+    pub path: PathBuf,
+    /// The place and the cause.
+    #[source]
+    pub fault: LogFault,
+}
+
+impl LogIndex {
+    /// Creates an index of these files of `directory`, oldest first.
+    #[must_use]
+    pub fn new(directory: PathBuf, files: Vec<IndexedLog>) -> LogIndex {
+        LogIndex { directory, files: RwLock::new(files.into()), unserved: OnceLock::new() }
+    }
+
+    /// Serves only the votes after a copied checkpoint. A learner would take those before it for chosen ones [V7-18].
+    pub(super) fn serve_after(&self, copied: Decree) {
+        self.unserved.get_or_init(|| copied);
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, VecDeque<IndexedLog>> {
+        self.files.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, VecDeque<IndexedLog>> {
+        self.files.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn path(&self, name: Decree) -> PathBuf {
+        self.directory.join(FileName::Log(name).to_string())
+    }
+
+    /// The directory of the log files.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// The files, oldest first.
+    #[must_use]
+    pub fn files(&self) -> Vec<LogFileInfo> {
+        self.read().iter().map(IndexedLog::info).collect()
+    }
+
+    /// The name of the oldest file. Execution and learners may read every log from there on.
+    pub fn oldest(&self) -> Decree {
+        self.read().front().map_or(Decree::ZERO, |log| log.name)
+    }
+
+    /// Adds a file after its first record has become durable [XFER-28]. Closes the previous file.
+    pub(super) fn add(&self, log: IndexedLog, disk: &Arc<dyn Disk>) {
+        let mut files = self.write();
+        if let Some(last) = files.back_mut() {
+            last.file = LogFile::Closed(Arc::clone(disk));
+        }
+        files.push_back(log);
+    }
+
+    /// Publishes durable records of the newest file: the votes among them with their offsets, and the end of the
+    /// records.
+    pub(super) fn commit(&self, votes: &[(Decree, u64)], end: u64) {
+        let mut files = self.write();
+        let log = files.back_mut().expect("the file that is written is in the index");
+        for &(decree, offset) in votes {
+            log.cut(decree.next());
+            assert!(log.note(decree, offset), "the log has no gaps: {decree} in {}.log", log.name);
+        }
+        log.end = end;
+    }
+
+    /// The answer to a FetchVotes request for `decree`: the oldest file that contains a vote for it, from the last
+    /// such vote on, and every later file. An empty answer means that there is nothing to send [WIRE-35] [XFER-3]
+    /// [HARD-61]. The answer ends before a file that cannot be opened, and never begins with a replaced vote.
+    #[must_use]
+    pub fn segments(&self, decree: Decree) -> Vec<Segment> {
+        let open = |(log, place): (LogFile, Place)| {
+            let Place { path, offset, length } = place;
+            Some(Segment { file: log.open(&path).ok()?, path, offset, length })
+        };
+        self.find(decree).into_iter().map_while(open).collect()
+    }
+
+    /// Like [`segments`](Self::segments), but the reader opens each file when it reaches it.
+    pub fn places(&self, decree: Decree) -> impl Iterator<Item = Place> + use<> {
+        self.find(decree).into_iter().map(|(_, place)| place)
+    }
+
+    fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
+        let files = self.read();
+        // Only linked votes make a later file begin below the last vote of an earlier one [V7-21].
+        let is_replaced = |at: usize, last| {
+            files
+                .iter()
+                .skip(at + 1)
+                .any(|later| later.last().is_some() && later.first <= decree && later.first < last)
+        };
+        let start = files.iter().enumerate().find_map(|(at, log)| match log.last() {
+            None => (decree == Decree::ZERO).then_some((at, 0)),
+            Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
+        });
+        let is_served = self.unserved.get().is_none_or(|copied| decree > *copied);
+        let Some((first, offset)) = start.filter(|_| is_served) else { return Vec::new() };
+        let later = files.iter().skip(first).enumerate();
+        later
+            .map(|(at, log)| {
+                let offset = if at == 0 { offset } else { 0 };
+                (log.file.clone(), Place { path: self.path(log.name), offset, length: log.end - offset })
+            })
+            .filter(|(_, place)| place.length > 0)
+            .collect()
+    }
+
+    /// Reads accepted votes from decree `from` on, the last vote of each decree. Returns at least one vote, and as
+    /// many as fit in `max_bytes`. Returns nothing if `from` is not in the index.
+    ///
+    /// # Errors
+    /// When a record cannot be read or is damaged [HARD-376].
+    pub fn read_votes(&self, from: Decree, max_bytes: u64) -> Result<Vec<Vote>, ReadBackError> {
+        let mut votes = Vec::new();
+        let mut left = max_bytes;
+        let mut decree = from;
+        while let Some(run) = self.run_from(decree) {
+            let path = self.path(run.name);
+            let file = run.file.open(&path).map_err(|error| ReadBackError {
+                path: path.clone(),
+                fault: LogFault { offset: run.offsets[0], reason: FaultReason::Io(error) },
+            })?;
+            let mut scanner = LogScanner::within(&*file, run.offsets[0], run.end);
+            for offset in run.offsets {
+                let vote = read_vote(&mut scanner, offset, decree)
+                    .map_err(|fault| ReadBackError { path: path.clone(), fault })?;
+                let length = vote.encoded().len() as u64;
+                if length > left && !votes.is_empty() {
+                    return Ok(votes);
+                }
+                left = left.saturating_sub(length);
+                votes.push(vote);
+                decree = decree.next();
+            }
+        }
+        Ok(votes)
+    }
+
+    /// The votes from `decree` on in one file: the newest file that contains `decree`.
+    fn run_from(&self, decree: Decree) -> Option<Run> {
+        self.read().iter().rev().find_map(|log| {
+            let steps = usize::try_from(decree.0.checked_sub(log.first.0)?).ok()?;
+            let rest = log.offsets.get(steps..).filter(|rest| !rest.is_empty())?;
+            let offsets = rest[..rest.len().min(LONGEST_RUN)].to_vec();
+            Some(Run { name: log.name, file: log.file.clone(), offsets, end: log.end })
+        })
+    }
+
+    /// Removes the logs before `serve_from` from the index. The newest log always stays [STOR-57].
+    pub fn trim(&self, serve_from: Decree) {
+        let mut files = self.write();
+        while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {
+            files.pop_front();
+        }
+    }
+}
+
+/// Votes of consecutive decrees in one file.
+struct Run {
+    name: Decree,
+    file: LogFile,
+    /// The offsets of the votes, ascending. At least one.
+    offsets: Vec<u64>,
+    end: u64,
+}
+
+/// The maximum number of votes in one lookup.
+const LONGEST_RUN: usize = 1024;
+
+/// Reads the vote at `offset`, which must not be before the scanner's position.
+fn read_vote(
+    scanner: &mut LogScanner<'_, dyn DiskFile>,
+    wanted: u64,
+    decree: Decree,
+) -> Result<Vote, LogFault> {
+    loop {
+        match scanner.step()? {
+            Step::Record { offset, .. } if offset < wanted => {}
+            Step::Record { offset, record: Record::Vote(vote) }
+                if offset == wanted && vote.decree() == decree =>
+            {
+                return Ok(vote);
+            }
+            Step::Record { .. } | Step::End(_) => {
+                let text = format!(
+                    "the log index names a place for the vote of decree {decree} that holds another record"
+                );
+                let error = io::Error::new(io::ErrorKind::InvalidData, text);
+                return Err(LogFault { offset: wanted, reason: FaultReason::Io(error) });
+            }
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The progress file and the operator's word in a directory [HARD-398].
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::directory::Directory;
+use super::disk::{Disk, DiskFile, OpenMode, read_file};
+use crate::format::{PROGRESS_FILE, Progress, VOUCH_FILE};
+
+/// The maximum size of a progress file. Later layouts may be longer.
+const MAX_PROGRESS_FILE: usize = 4096;
+
+impl Directory {
+    /// Notes how far the log reaches. Call it only when that is durable. The file itself is not synced: an older one is
+    /// still true, and a torn one is no sign of a loss.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn keep_progress(&self, progress: &Progress) -> io::Result<()> {
+        write_progress(&*self.disk, self.path(), progress).map(drop)
+    }
+
+    /// What the logs are known to have held: no decree, if the file is missing or damaged. After a restart it goes to
+    /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn progress(&self) -> io::Result<Progress> {
+        read_progress(&*self.disk, self.path())
+    }
+
+    /// Whether an operator has vouched for this directory; see [`vouch`].
+    #[must_use]
+    pub fn is_vouched(&self) -> bool {
+        self.disk.open(&self.path().join(VOUCH_FILE), OpenMode::Read).is_ok()
+    }
+
+    /// Removes the operator's word, and the progress that it overrules. Call it before the replica votes: the word must not
+    /// count for a later loss.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn forget_vouch(&self) -> io::Result<()> {
+        self.remove_durably(PROGRESS_FILE)?;
+        self.remove_durably(VOUCH_FILE)
+    }
+
+    fn remove_durably(&self, name: &str) -> io::Result<()> {
+        match self.disk.remove(&self.path().join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.disk.sync_dir(self.path())),
+        }
+    }
+}
+
+/// Says that a directory which may have lost something may vote as it is. Its replica may be running. Acknowledged requests
+/// are lost if only absent members have them.
+///
+/// # Errors
+/// When the disk fails.
+pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    match disk.open(&directory.join(VOUCH_FILE), OpenMode::Create) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|_| disk.sync_dir(directory)),
+    }
+}
+
+pub(super) fn read_progress(disk: &dyn Disk, directory: &Path) -> io::Result<Progress> {
+    let damaged = Progress::DAMAGED;
+    match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Progress::default()),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(damaged),
+        read => read.map(|bytes| Progress::decode(&bytes.into()).unwrap_or(damaged)),
+    }
+}
+
+/// Overwrites the progress file in place, and returns it.
+pub(super) fn write_progress(
+    disk: &dyn Disk,
+    directory: &Path,
+    progress: &Progress,
+) -> io::Result<Arc<dyn DiskFile>> {
+    let path = directory.join(PROGRESS_FILE);
+    let file = match disk.open(&path, OpenMode::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create)?,
+        opened => opened?,
+    };
+    file.write_at(0, &progress.encode()).map(|()| file)
+}

@@ -1,0 +1,215 @@
+//! Selects the checkpoint for a restart: the newest one that is intact and that the application can load. Without a
+//! checkpoint the restart needs all logs from the start, or other members that can supply the rest [STOR-62].
+
+use super::{Help, Loaded, Replay};
+use crate::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
+use crate::disk::OpenMode;
+use crate::engine::CheckpointInfo;
+use crate::format::{CheckpointHeader, FileName, LogScanner, Record};
+use crate::header_check::{believable_promise, check_beside, is_placeholder};
+use crate::outcome::{Note, RestoreError, RestoreReason};
+use crate::restore::RestoreTarget;
+use crate::types::{Ballot, Decree, MemberId};
+
+impl Replay<'_> {
+    pub(super) fn choose_checkpoint(&mut self, target: &mut dyn RestoreTarget) -> Result<(), RestoreError> {
+        let (listing, limit) = (self.listing, self.limit);
+        // A read has failed, so the application may hold a part of a checkpoint.
+        let mut holds_damage = false;
+        // A checkpoint that the device or the application rejects may be intact and usable at the next start.
+        let mut may_be_sound = false;
+        for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
+            self.require_logs_after(decree)?;
+            let mut reader = match self.open_checkpoint(decree) {
+                Ok(reader) => reader,
+                Err(error) => {
+                    may_be_sound |= matches!(error, CheckpointError::Io(_));
+                    self.skip_checkpoint(decree, self.promise_in(decree), error.to_string(), error.clause());
+                    continue;
+                }
+            };
+            // The state after decree 0 is the initial state, whatever the flag in the header says.
+            let header = reader.header();
+            let with_state = header.state_saved && !(decree == Decree::ZERO && reader.is_empty());
+            let promised = header.promised;
+            let loaded = if with_state {
+                target.load(Some(&mut reader))
+            } else {
+                self.load_nothing(target, decree == Decree::ZERO && !holds_damage)
+            };
+            // The application may have ignored a read error. Its state must not be used then [STOR-46].
+            if !loaded || reader.has_failed() {
+                holds_damage |= reader.has_failed();
+                may_be_sound |= !reader.has_failed();
+                self.skip_checkpoint(decree, promised, "the application could not load it".to_owned(), None);
+                continue;
+            }
+            self.use_checkpoint(decree, &reader);
+            return Ok(());
+        }
+        self.require_history(may_be_sound)?;
+        if !self.load_nothing(target, !holds_damage) {
+            return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
+        }
+        Ok(())
+    }
+
+    /// Lets the application begin with its initial state. Existing services return false here at every start, although they
+    /// have that state, and legacy ignores the answer. `is_tolerated` is false if the state is known to be another one [DEC-5]
+    /// [HARD-573].
+    fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
+        let loaded = target.load(None);
+        if !loaded && is_tolerated {
+            self.notes.push(Note::FirstLoadRefused);
+        }
+        loaded || is_tolerated
+    }
+
+    fn skip_checkpoint(
+        &mut self,
+        decree: Decree,
+        promised: Ballot,
+        reason: String,
+        clause: Option<&'static str>,
+    ) {
+        self.unusable.push((decree, promised));
+        self.damaged.get_or_insert_with(|| (decree, reason.clone()));
+        self.notes.push(Note::CheckpointSkipped { decree, reason, clause });
+    }
+
+    /// Checks that the logs contain the whole history, because there is no usable checkpoint [STOR-61]. If a damaged
+    /// checkpoint covers the missing part, the replica starts with an older state and learns the rest from other
+    /// members [HARD-374]. If there is no log at all, the start fails: an empty start would forget the accepted votes
+    /// [HARD-69].
+    fn require_history(&self, may_be_sound: bool) -> Result<(), RestoreError> {
+        let oldest = self.listing.logs.first().copied();
+        let Some((decree, _)) = &self.damaged else {
+            return match oldest {
+                Some(log) if log != Decree::ZERO => {
+                    Err(RestoreError::new(self.path, RestoreReason::MissingLog(Decree::ZERO)))
+                }
+                _ => Ok(()),
+            };
+        };
+        // If the caller names no members, other members have invited this replica, so it is not alone.
+        let alone = self.settings.initial_members.as_ref().is_some_and(|members| members.nodes.len() == 1);
+        match oldest {
+            Some(Decree::ZERO) => Ok(()),
+            Some(log)
+                if self.help >= Help::Checkpoints && !may_be_sound && !alone && log <= decree.next() =>
+            {
+                Ok(())
+            }
+            Some(log) => {
+                let name = FileName::Log(log);
+                Err(self.irreplaceable(format!(
+                    "the logs begin with {name}, and only other members can have the earlier decrees"
+                )))
+            }
+            None => Err(self.irreplaceable("there is no log".to_owned())),
+        }
+    }
+
+    /// The error for a start that needs the damaged newest checkpoint.
+    pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
+        let (decree, error) = self.damaged.clone().unwrap_or_default();
+        let path = self.path.join(FileName::Checkpoint(decree).to_string());
+        let directory = self.path.to_owned();
+        RestoreError::new(path, RestoreReason::Irreplaceable { error, without, directory })
+    }
+
+    /// Opens a checkpoint. Its header must match the file and the other checkpoints.
+    fn open_checkpoint(&self, decree: Decree) -> Result<CheckpointReader, CheckpointError> {
+        let open = |decree: Decree| {
+            let path = self.path.join(FileName::Checkpoint(decree).to_string());
+            let reader = CheckpointReader::open(&**self.disk, &path)?;
+            reader.expect_decree(decree).map(|()| reader)
+        };
+        let reader = open(decree)?;
+        let others = self.listing.checkpoints.iter().filter(|other| **other != decree);
+        let others: Vec<CheckpointHeader> =
+            others.filter_map(|other| open(*other).ok()).map(|other| other.header().clone()).collect();
+        let exists = |name: &str| self.disk.open(&self.path.join(name), OpenMode::Read).is_ok();
+        check_beside(reader.header(), &others, self.settings.initial_members.as_deref(), exists)?;
+        self.check_number(reader.header())?;
+        Ok(reader)
+    }
+
+    /// Compares the configuration number with the logs. If the checkpoint directly follows a reconfiguration, its
+    /// next vote does not contain the new number, but the log with the reconfiguration does.
+    fn check_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
+        let Some(configuration) = header.configuration.as_ref().filter(|_| is_placeholder(header)) else {
+            return Ok(());
+        };
+        let executed = header.executed;
+        for &log in self.listing.logs.iter().rev().filter(|log| **log <= executed.next()) {
+            let path = self.path.join(FileName::Log(log).to_string());
+            let file = self.disk.open(&path, OpenMode::Read)?;
+            let mut number = None;
+            let mut found = false;
+            LogScanner::new(&*file)?.records_from(0, |_, record| {
+                let Record::Vote(vote) = record else { return };
+                found = true;
+                if vote.is_linked() && !(vote.decree() == executed && vote.reconfiguration().is_some()) {
+                    return; // It is not the vote that was chosen there.
+                }
+                let own = vote.header().configuration;
+                if vote.decree() == executed {
+                    number = Some(own.saturating_add(vote.reconfiguration().is_some().into()));
+                } else if vote.decree().follows(executed) {
+                    number = Some(own);
+                }
+            })?;
+            if let Some(number) = number.filter(|number| *number != configuration.number) {
+                let why = format!("it is {}, the votes in {log}.log say {number}", configuration.number);
+                return Err(CheckpointError::Field { field: "configuration number", why });
+            }
+            if found {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The promise in the header of an unusable checkpoint. It may be stored nowhere else [PROTO-14].
+    fn promise_in(&self, decree: Decree) -> Ballot {
+        let path = self.path.join(FileName::Checkpoint(decree).to_string());
+        let header = self
+            .disk
+            .open(&path, OpenMode::Read)
+            .map_err(CheckpointError::from)
+            .and_then(|file| read_header(&*file, file.size()?));
+        header.map_or(Ballot::EMPTY, |(header, _)| believable_promise(&header))
+    }
+
+    /// Detects missing logs by their names, before any checkpoint is read [STOR-61] [STOR-62].
+    fn require_logs_after(&self, checkpoint: Decree) -> Result<(), RestoreError> {
+        let next = checkpoint.next();
+        let logs = &self.listing.logs;
+        let needed = logs.last().is_some_and(|&newest| newest > next);
+        if needed && logs.iter().all(|&log| log > next) {
+            return Err(RestoreError::new(self.path, RestoreReason::MissingLog(next)));
+        }
+        Ok(())
+    }
+
+    fn use_checkpoint(&mut self, decree: Decree, reader: &CheckpointReader) {
+        let header = reader.header();
+        if let Some(configuration) = &header.configuration {
+            self.state_configuration = configuration.clone();
+            self.voting_configuration = configuration.clone();
+        }
+        self.executed = decree;
+        self.state_version = header.version;
+        self.promised = self.promised.max(header.promised);
+        self.checkpoint = Some(Loaded {
+            info: CheckpointInfo { decree, size: reader.file_size() },
+            version: header.version,
+            promised: header.promised,
+            next_vote: header.next_vote.clone(),
+            // A tool does not know the member id of the directory.
+            copied: self.is_marked(decree)
+                || (header.member != self.settings.member && self.settings.member != MemberId::EMPTY),
+        });
+    }
+}

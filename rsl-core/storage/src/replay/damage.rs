@@ -1,0 +1,111 @@
+//! Damage that other members can repair. The usable history ends before it, and the replica votes only after it has learned
+//! the rest. This happens only if the owner of the replica allows it: like legacy, a start otherwise fails [STOR-30]
+//! [HARD-375].
+
+use super::records::Current;
+use super::{Replay, ScannedLog};
+use crate::format::{LogEnd, PAGE, Promise, ReadAt, Tail, TailRecord, read_exact_at};
+use crate::outcome::{Note, RestoreError, RestoreReason};
+use crate::types::{Position, RareBranch};
+
+/// What a replica can get from other members, if its own files lack it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Help {
+    /// Nothing: it is alone, or the caller is a tool.
+    #[default]
+    None,
+    /// What a damaged checkpoint covered [HARD-374].
+    Checkpoints,
+    /// Everything.
+    All,
+}
+
+impl Replay<'_> {
+    /// Whether the error is one that other members can repair, if there are any.
+    fn can_repair(&self, error: &RestoreError) -> bool {
+        let is_damage = matches!(
+            *error.reason,
+            RestoreReason::Damaged(_)
+                | RestoreReason::DamagedTail(_)
+                | RestoreReason::PartialPage
+                | RestoreReason::TornInside(_)
+                | RestoreReason::EmptyBallot
+                | RestoreReason::Gap { .. }
+                | RestoreReason::NotNext { .. }
+                | RestoreReason::DecisionWithoutVote(_)
+        );
+        self.help == Help::All && is_damage
+    }
+
+    fn has_others(&self) -> bool {
+        self.voting_configuration.members.nodes.len() > 1
+    }
+
+    /// Ends the usable history at `offset` of a log, or returns the error again.
+    ///
+    /// The rest may contain any vote and promise, so the directory counts as lost. What the sound records in it prove is kept
+    /// in the progress file [HARD-395].
+    pub(super) fn end_history(
+        &mut self,
+        error: RestoreError,
+        log: Current<'_>,
+        offset: u64,
+    ) -> Result<(), RestoreError> {
+        if !self.can_repair(&error) {
+            return Err(error);
+        }
+        let remains = self.read_remains(log.name, offset)?;
+        // Those who have left the set cannot replace what it has chosen since.
+        if remains.members.map_or(!self.has_others(), |members| members <= 1) {
+            return Err(error);
+        }
+        RareBranch::LogRepaired.reached();
+        if !self.is_lost() {
+            // Nothing that is missing in another way may be newer.
+            let is_last = |newest: &Position| {
+                newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
+            };
+            self.progress.newest = remains.newest.filter(is_last);
+        }
+        self.progress.chosen = self.progress.chosen.max(remains.chosen);
+        self.progress.configuration = self.progress.configuration.max(remains.configuration);
+        self.promised = self.promised.max(remains.promised);
+        self.require_relearning(Promise::all_lost(remains.configuration));
+        self.is_cut = true;
+        if self.hidden.take().is_some()
+            && let Some(before) = self.logs.last_mut()
+        {
+            // Its last record was damaged, not torn.
+            before.is_damaged = true;
+        }
+        let (name, path) = (log.name, log.path.to_owned());
+        if offset == 0 || log.repeats || !self.logs_after_gap.is_empty() {
+            self.logs_after_gap.push(name);
+        } else {
+            let end = LogEnd { offset, tail: Tail::Clean, size: offset };
+            self.logs.push(ScannedLog { is_damaged: true, ..log.scanned(end) });
+        }
+        self.logs_after_gap.extend(self.listing.logs.iter().filter(|later| **later > name));
+        self.notes.push(Note::LogDamaged { path, offset, reason: error.reason.to_string() });
+        Ok(())
+    }
+
+    /// Whether a complete last record with a wrong checksum is damaged, and may have been acknowledged. An interrupted write
+    /// leaves pages of zeroes. Over zeroes it may also end within the last page: a replica with others then learns again, to be
+    /// safe, but a sole member would never start.
+    pub(super) fn is_damage<S: ReadAt + ?Sized>(
+        &self,
+        log: &Current<'_>,
+        file: &S,
+        offset: u64,
+        tail: &TailRecord,
+    ) -> bool {
+        let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
+        let page = usize::try_from(PAGE).unwrap_or(usize::MAX);
+        let is_zero = |page: &[u8]| page.iter().all(|&byte| byte == 0);
+        self.help == Help::All
+            && read_exact_at(file, offset, &mut record).is_ok()
+            && !record.chunks(page).any(is_zero)
+            && (self.has_others() || !self.is_over_zeroes(log) || record.last() != Some(&0))
+    }
+}

@@ -1,0 +1,130 @@
+//! A gap in the logs that only an unusable checkpoint covers, and the records after it [HARD-374].
+
+use super::Replay;
+use super::records::{Current, promise_of_next_configuration};
+use crate::directory::Directory;
+use crate::format::{Promise, Record, copy_mark};
+use crate::outcome::{RestoreError, RestoreReason};
+use crate::types::{Ballot, Decree, Position, RareBranch};
+use crate::wire::Vote;
+
+impl Replay<'_> {
+    /// Sets an empty log aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later start
+    /// could use that checkpoint [HARD-374] [STOR-17].
+    pub(super) fn leave_log_of_unusable_checkpoint(&mut self) {
+        while let [_, .., newest] = &self.logs[..]
+            && newest.end.offset == 0
+            && newest.indexed.name > self.accepted.decree().next()
+            && self.unusable.iter().any(|(decree, _)| newest.indexed.name.follows(*decree))
+        {
+            self.repeating.push(newest.indexed.name);
+            self.logs.pop();
+        }
+    }
+
+    /// Marks the unusable checkpoints that the shortened history does not reach. A later start may load one of them. Like a copied
+    /// one, it then lacks promises that the logs before it hold [HARD-368].
+    pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
+        let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
+        self.unusable
+            .iter()
+            .map(|(decree, _)| *decree)
+            .filter(is_unreached)
+            .try_for_each(|decree| self.mark(directory, decree))
+    }
+
+    /// Notes in the directory that the checkpoint of `decree` does not come from the logs before it.
+    pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
+        if self.is_marked(decree) {
+            return Ok(());
+        }
+        let name = copy_mark(decree);
+        directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
+    }
+
+    pub(super) fn is_marked(&self, decree: Decree) -> bool {
+        self.listing.copy_marks().any(|at| at == decree)
+    }
+
+    /// Handles missing votes before `found`. If an unusable checkpoint covers the gap, the history ends here;
+    /// otherwise the start fails [HARD-374] [HARD-375].
+    pub(super) fn gap(
+        &mut self,
+        current: &Current<'_>,
+        offset: u64,
+        found: &Vote,
+        expected: Decree,
+    ) -> Result<(), RestoreError> {
+        let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).decree();
+        let decree = found.decree();
+        let covers =
+            |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
+        // The log was started for the checkpoint directly before it, and that checkpoint contains all earlier
+        // promises.
+        if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()
+            && !current.used
+        {
+            self.promised = self.promised.max(promised);
+            RareBranch::GapInLogs.reached();
+            self.logs_after_gap.push(current.name);
+            self.hidden = None;
+            self.require_relearning(found.position());
+            self.vote_after_gap = Some(found.clone());
+            return Ok(());
+        }
+        if let Some(hidden) = &self.hidden {
+            return Err(RestoreError::at(
+                hidden.path.clone(),
+                hidden.offset,
+                RestoreReason::TornInside(hidden.decree),
+            ));
+        }
+        let found = found.position();
+        Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }))
+    }
+
+    /// Reads a record after the gap. Only the promises and votes that it proves count. The records must be in the
+    /// same order as before the gap [HARD-375], unless another unusable checkpoint covers a second gap.
+    pub(super) fn record_after_gap(
+        &mut self,
+        current: &mut Current<'_>,
+        offset: u64,
+        record: Record,
+    ) -> Result<(), RestoreError> {
+        let fail = |reason| RestoreError::at(current.path, offset, reason);
+        let found = record.position();
+        let Some(last) = &self.vote_after_gap else { return Ok(()) };
+        let previous = last.position();
+        match record {
+            Record::Prepare(_) => {}
+            Record::Decision(_) => {
+                let decided = previous.decree == found.decree && previous.ballot >= found.ballot;
+                if !decided || last.reconfiguration().is_none() {
+                    return Err(fail(RestoreReason::DecisionWithoutVote(found)));
+                }
+                self.promised = promise_of_next_configuration(self.promised);
+                self.vote_after_gap =
+                    Some(self.placeholder(found.decree).map_err(|error| fail(error.into()))?);
+            }
+            Record::Vote(vote) => {
+                let goes_back = vote.is_linked() && found.decree < previous.decree;
+                if found.decree != previous.decree && !found.decree.follows(previous.decree) && !goes_back {
+                    return self.gap(current, offset, &vote, previous.decree.next());
+                }
+                if !found.is_next(&previous) && !vote.is_linked() {
+                    return Err(fail(RestoreReason::NotNext { previous: Box::new(previous), found }));
+                }
+                current.used = true;
+                self.require_relearning(found);
+                self.vote_after_gap = Some(vote);
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks a vote that was accepted but cannot be read: the replica must learn it again.
+    pub(super) fn require_relearning(&mut self, missing: Position) {
+        let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };
+        self.relearn = wanted.merge(Promise { promised: Ballot::EMPTY, relearn: self.relearn }).relearn;
+    }
+}

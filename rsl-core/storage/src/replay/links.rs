@@ -1,0 +1,131 @@
+//! Linked votes in a replay, also those whose link does not name the vote before them [V7-21].
+//!
+//! Sound logs have such votes: the one before had passed, so the replica did not fetch it when a later primary proposed it again.
+//! But the votes before may also be those of a deposed primary. So the replay looks for signs of that before it executes them.
+
+use super::Replay;
+use super::records::Current;
+use crate::directory::Directory;
+use crate::disk::OpenMode;
+use crate::format::{FileName, LogScanner, Record};
+use crate::outcome::{RestoreError, RestoreReason};
+use crate::restore::RestoreTarget;
+use crate::types::Decree;
+use crate::wire::Vote;
+
+impl Replay<'_> {
+    /// Takes a linked vote. It replaces those of its decree and after it, and says which ones were chosen [V7-21].
+    pub(super) fn linked_vote(
+        &mut self,
+        vote: Vote,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreReason> {
+        let (previous, found) = (self.accepted.position(), vote.position());
+        let before = found.decree.previous();
+        if before > self.executed && !self.unexecuted(before).is_some_and(|last| vote.may_follow(last)) {
+            return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
+        }
+        while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
+        if found.decree.follows(previous.decree) && previous.decree > self.executed {
+            self.unpassed.push_back(self.accepted.clone());
+        }
+        let chosen = vote.chosen_before().min(self.limit);
+        self.accepted = vote;
+        while let Some(next) = self.unpassed.pop_front_if(|next| next.decree() <= chosen) {
+            let save = self.execute(&next, target);
+            let after = self.unpassed.front().unwrap_or(&self.accepted).clone();
+            self.save_if_asked(save, &after, target, save_to);
+        }
+        Ok(())
+    }
+
+    /// Refuses the linked vote at `offset` if it would pass votes that may not have been chosen.
+    pub(super) fn check_link(&self, vote: &Vote, log: &Current<'_>, offset: u64) -> Result<(), RestoreError> {
+        let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));
+        if !is_other || !self.logs_after_gap.is_empty() {
+            return Ok(());
+        }
+        let fail = |reason| RestoreError::at(log.path, offset, reason);
+        self.check_copies(vote).map_err(fail)?;
+        self.replaced_before(vote, log.name, offset)?.map_or(Ok(()), |decree| {
+            Err(fail(RestoreReason::Damaged(format!(
+                "vote {} is not linked to the votes before it, and the directory holds another value for decree {decree}",
+                vote.position()
+            ))))
+        })
+    }
+
+    /// The vote that the replay holds for a decree that it has not executed.
+    fn unexecuted(&self, decree: Decree) -> Option<&Vote> {
+        let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
+        tail.find(|own| own.decree() == decree).filter(|_| decree > self.executed)
+    }
+
+    /// A decree before `vote` that has another value in the checkpoint or in a later record. Then `vote` is a misplaced page, or
+    /// follows one.
+    fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
+        let before = vote.decree().previous();
+        let differs = |other: &Vote| {
+            other.decree() <= before
+                && self.unexecuted(other.decree()).is_some_and(|own| !own.same_proposal(other))
+        };
+        let saved = self.checkpoint.as_ref().map(|loaded| &loaded.next_vote);
+        if saved.is_some_and(|saved| vote.is_linked_to(saved) && differs(saved)) {
+            return Ok(Some(before));
+        }
+        for &name in self.listing.logs.iter().filter(|name| **name >= log) {
+            let path = self.path.join(FileName::Log(name).to_string());
+            let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
+            let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
+            let mut scanner = LogScanner::new(&*file).map_err(failed)?;
+            let judge = |_, record: &Record| match record {
+                Record::Vote(later) if later.position() == vote.position() => None,
+                Record::Vote(later) if differs(later) => Some(Some(later.decree())),
+                // Nothing replaces what has passed, so the search is about as long as the window.
+                Record::Vote(later) if later.is_linked() && later.chosen_before() >= before => Some(None),
+                _ => None,
+            };
+            let from = if name == log { offset } else { 0 };
+            if let Some(replaced) = scanner.find_from(from, judge).map_err(failed)? {
+                return Ok(replaced);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Refuses a linked vote that may continue a copied checkpoint which this replay has not loaded. Such a gap shows in no
+    /// decree: the log can hold votes of a deposed primary up to there, which were never chosen [V7-21].
+    fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
+        let before = vote.decree().previous();
+        let checkpoints = &self.listing.checkpoints;
+        let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
+        let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
+        // Earlier releases left no marks: before the oldest checkpoint, one may have been deleted anywhere.
+        let oldest = checkpoints.first().copied().filter(|at| *at > before && !self.unusable.is_empty());
+        adjacent.or(oldest).map_or(Ok(()), |needed| {
+            Err(RestoreReason::Damaged(format!(
+                "without {}, nothing proves that the votes before {} were chosen; see \"A damaged checkpoint\" in docs/RECOVERY.md",
+                FileName::Checkpoint(needed),
+                vote.position()
+            )))
+        })
+    }
+
+    /// The last decree up to which the logs may hold linked votes that were never chosen, and that no later record replaces.
+    pub(crate) fn last_copy(&self) -> Option<Decree> {
+        let loaded = self.checkpoint.as_ref().filter(|_| self.last_chosen > Decree::ZERO)?;
+        let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);
+        marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
+    }
+
+    /// Marks the place of a loaded checkpoint of another member, so that `check_copies` knows it without that file. Call it before
+    /// anything is appended.
+    pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
+        let Some(loaded) = &self.checkpoint else { return Ok(()) };
+        if loaded.copied && loaded.next_vote.is_linked() {
+            self.mark(directory, loaded.info.decree)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! Signs that a directory has lost records without any damage to show for it: missing, emptied or shortened logs. The replica
+//! then votes only when the engine has evidence that nothing is missing [HARD-395] [HARD-398].
+
+use super::{Help, Replay};
+use crate::format::{FileName, Progress, Promise};
+use crate::outcome::Note;
+use crate::types::{Ballot, Decree, RareBranch};
+
+impl Replay<'_> {
+    /// Sets what the progress file says.
+    pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
+        self.progress = progress;
+        if !self.is_lost() {
+            // It is left from a repair that has ended.
+            self.progress.newest = None;
+        }
+        self
+    }
+
+    /// Whether the directory may lack any promise or vote.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.relearn.and_then(Promise::lost_in).is_some()
+    }
+
+    /// Drops a progress file from before the loaded checkpoint's configuration: a tool may have made that checkpoint from an
+    /// older state.
+    pub(super) fn drop_outdated_progress(&mut self) {
+        let is_earlier = self.state_configuration.number > self.progress.configuration;
+        if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
+            self.progress = Progress::default();
+        }
+    }
+
+    /// Compares the logs with what the other files prove.
+    pub(super) fn look_for_loss(&mut self) {
+        if self.help < Help::Checkpoints || self.is_lost() {
+            return;
+        }
+        let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
+        let (held, proved) = (self.accepted.decree(), self.progress.chosen);
+        // A replica that knows the newest vote which it has to learn again has set its logs aside itself.
+        let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
+        let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
+            RareBranch::LogsMissing.reached();
+            Note::LogsMissing { checkpoint }
+        } else if (held < proved && !is_explained) || self.lacks_newest_log() {
+            RareBranch::Shortfall.reached();
+            Note::Shortfall { held, proved }
+        } else {
+            return;
+        };
+        self.notes.push(note);
+        self.require_relearning(Promise::all_lost(self.voting_configuration.number));
+    }
+
+    /// A replica with a history has a log record, and saves a checkpoint only when the vote after it is in the log [XFER-34].
+    fn lacks_logs(&self, checkpoint: Decree) -> bool {
+        let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
+        // The header of versions 1 and 2 does not say who has saved the checkpoint.
+        let is_own = self
+            .checkpoint
+            .as_ref()
+            .is_some_and(|loaded| !loaded.copied && loaded.version.has_configuration());
+        let is_beyond = is_own && self.ahead && !self.has_replaced && self.accepted.ballot() != Ballot::EMPTY;
+        is_beyond || (has_history && !self.has_log_from(Decree::ZERO))
+    }
+
+    pub(super) fn lacks_newest_log(&self) -> bool {
+        self.progress.log.is_some_and(|name| !self.has_log_from(name))
+    }
+
+    /// Whether a log of this name or a later one holds anything.
+    fn has_log_from(&self, name: Decree) -> bool {
+        self.listing.logs.iter().rev().any(|log| *log >= name && self.listing.size(FileName::Log(*log)) > 0)
+    }
+}

@@ -1,0 +1,384 @@
+//! Reads the logs record by record [STOR-29] [STOR-60].
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Replay, ScannedLog, empty_vote};
+use crate::directory::Directory;
+use crate::disk::OpenMode;
+use crate::format::{FileName, LogEnd, LogScanner, ReadAt, Record, Step};
+use crate::log_index::IndexedLog;
+use crate::outcome::{Note, RestoreError, RestoreReason};
+use crate::restore::RestoreTarget;
+use crate::types::{Ballot, Configuration, Decree, MemberId, Position};
+use crate::wire::{EncodeError, Header, Vote};
+
+/// The log that the replay is reading.
+pub(super) struct Current<'a> {
+    pub(super) path: &'a Path,
+    pub(super) name: Decree,
+    /// Whether a vote or decision of the log was used.
+    pub(super) used: bool,
+    /// Whether the log contained a vote so far.
+    pub(super) has_votes: bool,
+    /// Whether it contained a linked vote so far.
+    pub(super) has_links: bool,
+    /// Whether the log begins with a vote that an earlier log contains.
+    pub(super) repeats: bool,
+    /// The end of the last vote for a new decree. A record after it may be an old page that has landed on such a vote.
+    pub(super) advanced_to: u64,
+    /// The votes so far.
+    pub(super) indexed: IndexedLog,
+    /// The highest ballot of its Vote and Prepare records so far.
+    pub(super) highest_ballot: Ballot,
+}
+
+impl Current<'_> {
+    pub(super) fn scanned(mut self, end: LogEnd) -> ScannedLog {
+        self.indexed.end = end.offset;
+        ScannedLog { indexed: self.indexed, end, highest_ballot: self.highest_ballot, is_damaged: false }
+    }
+}
+
+impl Replay<'_> {
+    pub(super) fn read_logs(
+        &mut self,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreError> {
+        let listing = self.listing;
+        let next = self.executed.next();
+        // Logs before the selected one are not replayed [STOR-63]. Without a checkpoint all logs are replayed: even
+        // if `1.log` exists, `0.log` may contain a promise that is stored nowhere else [HARD-39].
+        let first = match &self.checkpoint {
+            Some(_) => listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len()),
+            None => 0,
+        };
+        let (earlier, selected) = listing.logs.split_at(first);
+        if self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied) {
+            self.read_promises(earlier, false)?;
+        }
+        for (at, &name) in selected.iter().enumerate() {
+            if self.is_done() {
+                break;
+            }
+            let later = &selected[at + 1..];
+            let is_last = later.iter().all(|&log| listing.size(FileName::Log(log)) == 0);
+            self.read_log(name, is_last, target, save_to)?;
+            if self.is_cut {
+                break;
+            }
+        }
+        if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
+            self.read_promises(earlier, true)?;
+        }
+        if !self.logs_after_gap.is_empty() && !self.is_cut {
+            let name = |log: &Decree| self.path.join(FileName::Log(*log).to_string());
+            let set_aside = self.logs_after_gap.iter().map(name).collect();
+            self.notes.push(Note::HistoryEnds { last: self.accepted.position(), set_aside });
+        }
+        Ok(())
+    }
+
+    /// Whether the next record of the log may have been written over zeroes.
+    pub(super) const fn is_over_zeroes(&self, log: &Current<'_>) -> bool {
+        self.settings.zeroes_ahead > 0 || log.has_links
+    }
+
+    /// Whether replay mode has reached its last decree. The replay ignores the rest of the logs.
+    fn is_done(&self) -> bool {
+        self.executed >= self.limit
+    }
+
+    fn read_log(
+        &mut self,
+        name: Decree,
+        is_last: bool,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreError> {
+        let path = self.path.join(FileName::Log(name).to_string());
+        let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
+        let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
+        let mut scanner = LogScanner::new(&*file).map_err(failed)?;
+        let indexed = IndexedLog::closed(name, Arc::clone(self.disk));
+        let mut current = Current {
+            path: &path,
+            name,
+            used: false,
+            has_votes: false,
+            has_links: false,
+            repeats: false,
+            advanced_to: 0,
+            indexed,
+            highest_ballot: Ballot::EMPTY,
+        };
+        let end = loop {
+            // All records of this log were durable before a newer log was started.
+            scanner = scanner.over_zeroes(self.is_over_zeroes(&current) && is_last);
+            let (offset, reached) = (scanner.offset(), self.last_vote.max(Some(self.executed)));
+            match self.next_record(&mut current, &mut scanner, target, save_to) {
+                Ok(None) if self.is_done() => return Ok(()),
+                Ok(None) if self.last_vote > reached => current.advanced_to = scanner.offset(),
+                Ok(None) => {}
+                Ok(Some(end)) => break end,
+                Err(error) => return self.end_history(error, current, offset),
+            }
+        };
+        if let Err(error) = self.check_end(&current, &*file, &end, is_last, &mut scanner) {
+            return self.end_history(error, current, end.offset);
+        }
+        if current.repeats {
+            self.repeating.push(name);
+            self.notes.push(Note::RepeatingLog(path));
+            return Ok(());
+        }
+        if self.logs_after_gap.is_empty() {
+            self.logs.push(current.scanned(end));
+        } else if self.logs_after_gap.last() != Some(&name) {
+            self.logs_after_gap.push(name);
+        }
+        Ok(())
+    }
+
+    /// Reads a record, or returns the end of the log.
+    fn next_record<S: ReadAt + ?Sized>(
+        &mut self,
+        current: &mut Current<'_>,
+        scanner: &mut LogScanner<'_, S>,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<Option<LogEnd>, RestoreError> {
+        let (offset, record) =
+            match scanner.step().map_err(|fault| RestoreError::fault(current.path, fault))? {
+                Step::End(end) => return Ok(Some(end)),
+                Step::Record { offset, record } => (offset, record),
+            };
+        let vote = match &record {
+            Record::Vote(vote) => Some(vote.position()),
+            Record::Prepare(_) | Record::Decision(_) => None,
+        };
+        let mut replaces = false;
+        if let Record::Vote(vote) = &record
+            && vote.is_linked()
+            && vote.decree() >= self.last_chosen
+        {
+            self.check_link(vote, current, offset)?;
+            replaces = current.indexed.last() > Some(vote.decree());
+            self.last_chosen = self.last_chosen.max(vote.chosen_before());
+        }
+        if let Some(found) = vote.filter(|vote| !replaces && !current.indexed.takes(vote.decree)) {
+            let expected = self.last_vote.unwrap_or_default().next();
+            return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
+        }
+        let ballot = record.header().ballot;
+        let promises = !matches!(record, Record::Decision(_));
+        self.record(current, offset, record, target, save_to)?;
+        if promises {
+            current.highest_ballot = current.highest_ballot.max(ballot);
+        }
+        if let Some(vote) = vote {
+            // Only now: after a refused record, a repair continues the log as it was.
+            current.indexed.cut(vote.decree.next());
+            assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
+            self.highest_vote = self.highest_vote.max(vote.decree);
+        }
+        Ok(None)
+    }
+
+    fn record(
+        &mut self,
+        current: &mut Current<'_>,
+        offset: u64,
+        record: Record,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreError> {
+        let is_first_vote = !current.has_votes;
+        current.has_votes |= matches!(record, Record::Vote(_));
+        current.has_links |= matches!(&record, Record::Vote(vote) if vote.is_linked());
+        let fail = |reason| RestoreError::at(current.path, offset, reason);
+        let position = record.position();
+        if position.ballot == Ballot::EMPTY {
+            return Err(fail(RestoreReason::EmptyBallot));
+        }
+        if !matches!(record, Record::Decision(_)) {
+            // A promise counts for any decree, because it must not be forgotten [HARD-39] [HARD-368].
+            self.promised = self.promised.max(position.ballot);
+        }
+        if !self.logs_after_gap.is_empty() {
+            return self.record_after_gap(current, offset, record);
+        }
+        if current.repeats {
+            return self.repeated(&record).map_err(fail);
+        }
+        if let Record::Vote(vote) = &record
+            && !self.follows(vote)
+        {
+            if is_first_vote && position.decree <= self.executed && self.hidden.is_none() {
+                current.repeats = true;
+                return Ok(());
+            }
+            let expected = self.last_vote.unwrap_or(self.executed).next();
+            return self.gap(current, offset, vote, expected);
+        }
+        // Without a checkpoint, decree 0 was accepted but is never executed [HARD-369].
+        let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
+        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
+        // The vote was in flight when its configuration ended. The loaded checkpoint is of a later one.
+        if is_linked && record.header().configuration < self.state_configuration.number {
+            if self.last_configuration > record.header().configuration {
+                let previous = Box::new(self.accepted.position());
+                return Err(fail(RestoreReason::NotNext { previous, found: position }));
+            }
+            self.has_replaced |= position.decree > self.executed;
+            return Ok(());
+        }
+        if !matches!(record, Record::Prepare(_)) {
+            self.last_configuration =
+                record.header().configuration.saturating_add(matches!(record, Record::Decision(_)).into());
+        }
+        // This vote may replace all that the log has after the executed state. It may also be the last executed one, proposed
+        // again.
+        let replaces =
+            is_linked && position.decree <= self.executed && self.accepted.decree() > self.executed;
+        let is_again =
+            is_linked && position.decree == self.executed && self.accepted.decree() >= self.executed;
+        // The votes that it replaces may be in an earlier log, which a start from a copied checkpoint does not read. After a
+        // repair, an own checkpoint can be ahead of the log as well.
+        let may_be_ahead =
+            self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
+        self.has_replaced |=
+            is_linked && may_be_ahead && position.decree < self.executed && self.executed < current.name;
+        if replaces {
+            self.replace_accepted().map_err(|error| fail(error.into()))?;
+        }
+        if is_again && let Record::Vote(vote) = &record {
+            self.accepted = vote.clone();
+        }
+        if position.decree <= self.executed && !(is_first && self.executed == Decree::ZERO) {
+            return Ok(());
+        }
+        match record {
+            Record::Prepare(_) => Ok(()),
+            Record::Decision(header) => {
+                current.used = true;
+                self.decision(&header, target).map_err(fail)
+            }
+            Record::Vote(vote) => {
+                current.used = true;
+                self.vote(vote, target, save_to).map_err(fail)
+            }
+        }
+    }
+
+    /// Whether the next vote may have the decree of `vote`. This also checks a vote that a torn record hides
+    /// [STOR-17].
+    fn follows(&mut self, vote: &Vote) -> bool {
+        let decree = vote.decree();
+        let in_order = match self.last_vote {
+            Some(last) => {
+                let replaces = vote.is_linked() && decree < last && decree >= self.last_chosen;
+                decree == last || decree.follows(last) || replaces
+            }
+            None => decree <= self.executed.next(),
+        };
+        let hidden = self.hidden.as_ref().is_some_and(|hidden| hidden.decree != decree);
+        if in_order && !hidden {
+            self.last_vote = Some(decree);
+            self.hidden = None;
+            return true;
+        }
+        false
+    }
+
+    fn decision(&mut self, header: &Header, target: &mut dyn RestoreTarget) -> Result<(), RestoreReason> {
+        let decided = self.accepted.decree() == header.decree && self.accepted.ballot() >= header.ballot;
+        if !decided || self.accepted.reconfiguration().is_none() {
+            return Err(RestoreReason::DecisionWithoutVote(header.position()));
+        }
+        self.execute_accepted(target);
+        self.voting_configuration = self.state_configuration.clone();
+        self.promised = promise_of_next_configuration(self.promised);
+        self.accepted = self.placeholder(header.decree)?;
+        Ok(())
+    }
+
+    /// The accepted vote of a configuration that begins after `decree` [WIRE-92].
+    pub(super) fn placeholder(&self, decree: Decree) -> Result<Vote, EncodeError> {
+        empty_vote(self.settings.version, self.settings.member, decree.next(), 0)
+    }
+
+    fn vote(
+        &mut self,
+        vote: Vote,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreReason> {
+        let previous = self.accepted.position();
+        if vote.is_linked() {
+            return self.linked_vote(vote, target, save_to);
+        }
+        if previous != Position::default() {
+            let found = vote.position();
+            // Only a decision ends the linked votes.
+            if !found.is_next(&previous) || self.accepted.is_linked() {
+                return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
+            }
+            if found.decree != previous.decree {
+                // A vote for the next decree under the same ballot proves that the previous vote was chosen
+                // [STOR-60].
+                let save = self.execute_accepted(target);
+                self.save_if_asked(save, &vote, target, save_to);
+            }
+        }
+        assert!(vote.ballot() <= self.promised, "every ballot read raises the promise");
+        self.accepted = vote;
+        Ok(())
+    }
+
+    /// Saves the checkpoint that an executed request has asked for. `next` is the vote after it.
+    pub(super) fn save_if_asked(
+        &mut self,
+        is_asked: bool,
+        next: &Vote,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) {
+        // No start could use a checkpoint without members.
+        let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
+        if let Some(directory) = save_to.filter(|_| is_asked && can_save) {
+            self.save(directory, next, target);
+        }
+    }
+
+    /// Executes the accepted vote, unless its decree is 0 or the state already contains it.
+    fn execute_accepted(&mut self, target: &mut dyn RestoreTarget) -> bool {
+        let accepted = self.accepted.clone();
+        accepted.decree() != self.executed && self.execute(&accepted, target)
+    }
+
+    pub(super) fn execute(&mut self, vote: &Vote, target: &mut dyn RestoreTarget) -> bool {
+        let decree = vote.decree();
+        assert!(decree.follows(self.executed), "decrees are executed in order: {decree}");
+        self.executed = decree;
+        self.state_version = vote.version();
+        let save = target.execute(vote);
+        if let Some(members) = vote.reconfiguration() {
+            // A replay from the first decree may not know the number, because the checkpoint of the bootstrap is gone.
+            let number = self.state_configuration.number.max(vote.header().configuration);
+            self.state_configuration = Configuration {
+                number: number.saturating_add(1),
+                initial_decree: decree.next(),
+                members: Arc::clone(members),
+            };
+            target.reconfigured(&self.state_configuration);
+        }
+        save
+    }
+}
+
+/// The promise after a Decision [PROTO-73].
+pub(super) fn promise_of_next_configuration(promised: Ballot) -> Ballot {
+    Ballot::new(promised.id.saturating_add(1), MemberId::EMPTY)
+}

@@ -1,0 +1,87 @@
+//! What the sound records after damage prove: promises, chosen decrees, the members, and perhaps the newest vote.
+
+use std::io;
+
+use super::Replay;
+use crate::disk::OpenMode;
+use crate::format::{FileName, LogEnd, LogScanner, PAGE, Record, Step, Tail};
+use crate::outcome::{RestoreError, RestoreReason};
+use crate::types::{Ballot, Decree, Position};
+
+/// The sound records after damage.
+#[derive(Debug, Default)]
+pub(super) struct Remains {
+    pub(super) promised: Ballot,
+    /// The last configuration, and the number of its members if the change to it is among these records.
+    pub(super) configuration: u32,
+    pub(super) members: Option<usize>,
+    /// A decree that was chosen.
+    pub(super) chosen: Decree,
+    /// The newest vote, if nothing is damaged after it.
+    pub(super) newest: Option<Position>,
+    /// The highest vote so far, by ballot and decree, and the number of members that it proposes.
+    highest: (Ballot, Decree),
+    proposed: Option<usize>,
+}
+
+impl Remains {
+    fn note(&mut self, record: &Record) {
+        let header = record.header();
+        let configuration = header.configuration.saturating_add(matches!(record, Record::Decision(_)).into());
+        if configuration > self.configuration {
+            (self.configuration, self.members) = (configuration, self.proposed.take());
+        }
+        if !matches!(record, Record::Decision(_)) {
+            self.promised = self.promised.max(header.ballot);
+        }
+        let Record::Vote(vote) = record else { return };
+        let chosen = if vote.is_linked() { vote.chosen_before() } else { header.decree.previous() };
+        self.chosen = self.chosen.max(chosen);
+        self.proposed = vote.reconfiguration().map(|members| members.nodes.len());
+        // Any other vote may be an old page that has landed on the newest one.
+        self.newest = ((header.ballot, header.decree) > self.highest).then(|| vote.position());
+        self.highest = self.highest.max((header.ballot, header.decree));
+    }
+}
+
+impl Replay<'_> {
+    /// Reads the log `first` from `offset` on, and all later logs.
+    pub(super) fn read_remains(&self, first: Decree, offset: u64) -> Result<Remains, RestoreError> {
+        let mut remains = Remains {
+            configuration: self.voting_configuration.number,
+            highest: (self.accepted.ballot(), self.accepted.decree()),
+            proposed: self.accepted.reconfiguration().map(|members| members.nodes.len()),
+            ..Remains::default()
+        };
+        for &name in self.listing.logs.iter().filter(|name| **name >= first) {
+            let from = if name == first { offset } else { 0 };
+            let path = self.path.join(FileName::Log(name).to_string());
+            let read = self.read_remains_of(name, from, &mut remains);
+            read.map_err(|error| RestoreError::new(path, RestoreReason::Io(error)))?;
+        }
+        Ok(remains)
+    }
+
+    fn read_remains_of(&self, name: Decree, from: u64, remains: &mut Remains) -> io::Result<()> {
+        let file = self.disk.open(&self.path.join(FileName::Log(name).to_string()), OpenMode::Read)?;
+        let reached = name.max(self.highest_vote).max(self.executed);
+        let mut end = from;
+        LogScanner::new(&*file)?.records_from(from, |at, record| {
+            // A record takes at least one page, which limits the decree at this place. A vote above it is data of a damaged
+            // record that resembles one.
+            let is_near = record.header().decree.0 <= reached.0.saturating_add(2 + at / PAGE);
+            if at != end {
+                remains.newest = None;
+            }
+            if is_near || matches!(record, Record::Prepare(_)) {
+                remains.note(record);
+                end = at + record.padded_len();
+            }
+        })?;
+        let rest = LogScanner::within(&*file, end, file.size()?).step();
+        if !matches!(rest, Ok(Step::End(LogEnd { tail: Tail::Clean | Tail::Zeros, .. }))) {
+            remains.newest = None;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,239 @@
+//! The end of a log: torn and damaged records, and complete records after them. Also logs that repeat other logs.
+
+use std::path::Path;
+
+use super::records::{Current, promise_of_next_configuration};
+use super::{Hidden, Replay};
+use crate::disk::OpenMode;
+use crate::format::{FileName, LogEnd, LogScanner, PAGE, ReadAt, Record, RecordId, Tail, TailRecord};
+use crate::outcome::{Note, RestoreError, RestoreReason};
+use crate::types::{Ballot, Decree, Position, RareBranch};
+
+impl Replay<'_> {
+    /// Handles what follows the last intact record of a log.
+    pub(super) fn check_end<S: ReadAt + ?Sized>(
+        &mut self,
+        log: &Current<'_>,
+        file: &S,
+        end: &LogEnd,
+        is_last: bool,
+        scanner: &mut LogScanner<'_, S>,
+    ) -> Result<(), RestoreError> {
+        let path = log.path;
+        if let Tail::Damaged(record) = &end.tail
+            && is_last
+            && self.is_damage(log, file, end.offset, record)
+        {
+            let reason = RestoreReason::DamagedTail(record.header.position());
+            return Err(RestoreError::at(path, end.offset, reason));
+        }
+        if log.repeats {
+            return self.check_repeated_end(path, end.offset, scanner);
+        }
+        self.tail(path, end, is_last)?;
+        let damaged = match &end.tail {
+            Tail::Torn(damaged) | Tail::Damaged(damaged) => Some(damaged),
+            Tail::Headless => None,
+            _ => return Ok(()),
+        };
+        self.find_records_after(log, scanner, end.offset, damaged, is_last)
+    }
+
+    /// Handles the bytes after the last intact record of a log [STOR-30].
+    fn tail(&mut self, path: &Path, end: &LogEnd, is_last: bool) -> Result<(), RestoreError> {
+        let offset = end.offset;
+        let path = path.to_owned();
+        match &end.tail {
+            Tail::Clean | Tail::Zeros => {}
+            Tail::PartialPage { .. } if is_last => self.notes.push(Note::PartialPage { path, offset }),
+            Tail::PartialPage { .. } => {
+                return Err(RestoreError::at(path, offset, RestoreReason::PartialPage));
+            }
+            Tail::Torn(tail) => {
+                self.hide(&path, offset, tail, is_last);
+                self.notes.push(Note::TornTail { path, offset, position: Some(tail.header.position()) });
+            }
+            Tail::Headless => self.notes.push(Note::TornTail { path, offset, position: None }),
+            Tail::Damaged(tail) => {
+                let position = tail.header.position();
+                if self.settings.refuse_damaged_tail {
+                    return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(position)));
+                }
+                self.hide(&path, offset, tail, is_last);
+                self.notes.push(Note::DamagedTail { path, offset, position });
+            }
+        }
+        Ok(())
+    }
+
+    /// Searches for complete records after a damaged one.
+    ///
+    /// A torn write leaves only a part of a single record. If complete records follow the first page of a bad record,
+    /// they were written and may have been acknowledged. The bad record is then damaged, not torn, whether its length
+    /// ends within the file or beyond it. The replay keeps what all these records prove, and the replica must learn
+    /// their votes again, as after a gap [HARD-374]. The header of the damaged record counts if it is plausible;
+    /// otherwise the record may have been a vote for the next decree.
+    ///
+    /// With preallocated zeroes each record is written alone, so the same holds there. However, the header itself may
+    /// be missing; the log is then unusable.
+    ///
+    /// The ballot of the damaged header counts even if it exceeds the ballots after it, because an apparent record
+    /// there may be part of a request in the damaged record. A ballot that is too high costs one election. A ballot
+    /// that is too low forgets a vote.
+    fn find_records_after<S: ReadAt + ?Sized>(
+        &mut self,
+        log: &Current<'_>,
+        scanner: &mut LogScanner<'_, S>,
+        offset: u64,
+        damaged: Option<&TailRecord>,
+        is_last: bool,
+    ) -> Result<(), RestoreError> {
+        let path = log.path;
+        let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
+        // The history reaches at least the last vote read and the loaded checkpoint. An unusable checkpoint may
+        // extend it.
+        let reached = accepted.decree.max(self.executed);
+        let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
+        let (mut last, mut promised) = (accepted, self.promised);
+        let believed = damaged.filter(|damaged| {
+            let own = damaged.header.position();
+            let fits = own.decree >= reached && own.decree <= known.next();
+            match damaged.id {
+                RecordId::Vote => fits && own.is_higher(&accepted),
+                RecordId::Prepare => fits,
+                RecordId::Decision => own.decree == accepted.decree,
+            }
+        });
+        let is_linked = self.accepted.is_linked();
+        let prove = |id, position: Position, last: &mut Position, promised: &mut Ballot| {
+            let known = *last;
+            prove(id, position, last, promised);
+            if is_linked && id == RecordId::Vote {
+                // The newest linked vote need not be the highest: both parts have to be learned again.
+                *last = Position::new(known.decree.max(position.decree), known.ballot.max(position.ballot));
+            }
+        };
+        if let Some(damaged) = believed {
+            prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
+        }
+        let mut found = None;
+        let beyond = |at: u64, record: &Record| {
+            let position = record.position();
+            // A record takes at least one page, which limits the decree at this place. Anything above is data of a
+            // request that resembles a record.
+            let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
+            // A promise has the decree of the candidate, however far that is ahead. Linked votes may go back.
+            let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
+            if is_near && (position.decree >= reached || is_linked || log.has_links) {
+                found = Some(position);
+                prove(record.id(), position, &mut last, &mut promised);
+            }
+        };
+        scanner
+            .records_from(offset + PAGE, beyond)
+            .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
+        let Some(found) = found else { return Ok(()) };
+        let Some(damaged) = damaged else {
+            // Nothing limits what the damaged record contained. It may have been a promise above all records that
+            // follow [PROTO-14].
+            let text = format!("a page is missing, but complete records follow it, the last of them {found}");
+            return Err(RestoreError::at(path, offset, RestoreReason::Damaged(text)));
+        };
+        if !is_last {
+            return Err(RestoreError::at(path, offset, RestoreReason::TornInside(damaged.header.decree)));
+        }
+        if self.settings.refuse_damaged_tail {
+            return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(found)));
+        }
+        if believed.is_none() && last == accepted {
+            last = Position::new(reached.next(), accepted.ballot);
+        }
+        self.promised = promised;
+        if last != accepted {
+            self.require_relearning(last);
+        }
+        RareBranch::RecordsAfterTorn.reached();
+        self.records_after_torn = true;
+        self.notes.push(Note::RecordsBeyondTorn { path: path.to_owned(), offset, last: found });
+        Ok(())
+    }
+
+    /// Reads the promises in logs that are not replayed. They count for any decree [HARD-368]; other records of these
+    /// logs are ignored [STOR-63]. With `newest_only`, reads only the newest log that has a record: after a first
+    /// checkpoint, a legacy restart creates an empty log and never reads the previous one again [HARD-371].
+    pub(super) fn read_promises(&mut self, logs: &[Decree], newest_only: bool) -> Result<(), RestoreError> {
+        let known = self.promised;
+        for &name in logs.iter().rev() {
+            let path = self.path.join(FileName::Log(name).to_string());
+            let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
+            let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
+            let mut found = false;
+            let promises = |_, record: &Record| {
+                found = true;
+                if !matches!(record, Record::Decision(_)) {
+                    self.promised = self.promised.max(record.position().ballot);
+                }
+            };
+            let mut scanner = LogScanner::new(&*file).map_err(failed)?;
+            scanner.records_from(0, promises).map_err(failed)?;
+            if found && newest_only {
+                break;
+            }
+        }
+        self.promise_only_in_old_logs |= self.promised > known;
+        Ok(())
+    }
+
+    fn hide(&mut self, path: &Path, offset: u64, tail: &TailRecord, is_last: bool) {
+        if !is_last && tail.id == RecordId::Vote {
+            let decree = tail.header.decree;
+            self.hidden = Some(Hidden { path: path.to_owned(), offset, decree });
+        }
+    }
+
+    /// A log only repeats others if no new record follows its damage either [HARD-374].
+    fn check_repeated_end<S: ReadAt + ?Sized>(
+        &self,
+        path: &Path,
+        offset: u64,
+        scanner: &mut LogScanner<'_, S>,
+    ) -> Result<(), RestoreError> {
+        let mut result = Ok(());
+        let check = |at, record: &Record| {
+            if result.is_ok() {
+                result = self.repeated(record).map_err(|reason| RestoreError::at(path, at, reason));
+            }
+        };
+        scanner
+            .records_from(offset, check)
+            .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
+        result
+    }
+
+    /// Checks a record of a log that begins with a vote of an earlier log. Like legacy, the replay skips records that
+    /// are already part of the state. A new record is an error.
+    pub(super) fn repeated(&self, record: &Record) -> Result<(), RestoreReason> {
+        let found = record.position();
+        let is_known = match record {
+            Record::Prepare(_) => true,
+            Record::Vote(vote) => found == self.accepted.position() && vote.same_value(&self.accepted),
+            Record::Decision(_) => false,
+        };
+        if is_known || found.decree <= self.executed {
+            return Ok(());
+        }
+        Err(RestoreReason::Gap { expected: self.accepted.decree().next(), found })
+    }
+}
+
+/// Adds what an unusable record proves: an accepted vote or a promise.
+fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
+    *promised = (*promised).max(position.ballot);
+    // The decree is compared first, because the ballot of a damaged header may be too high.
+    if id != RecordId::Prepare && (last.decree, last.ballot) < (position.decree, position.ballot) {
+        *last = position;
+    }
+    if id == RecordId::Decision {
+        *promised = promise_of_next_configuration(*promised);
+    }
+}

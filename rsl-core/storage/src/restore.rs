@@ -1,0 +1,451 @@
+//! Restart: restores the engine's initial state from a working directory and opens the log for appending [STOR-59].
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::checkpoint_reader::CheckpointReader;
+use super::directory::{Directory, Listing, read_defunct, read_promise};
+use super::disk::{DiskFile, OpenMode};
+use super::log_index::{IndexedLog, LogFile, LogIndex, ReadBackError};
+use super::log_writer::{LogWriteError, LogWriter, MOST_UNSYNCED, create_log};
+use super::outcome::{Note, RestoreError};
+use super::preallocation::Preallocation;
+use super::replay::{Help, Loaded, Replay, ScannedLog};
+use super::retention::Retention;
+use crate::engine::{CheckpointInfo, Recovered};
+use crate::format::{FileName, PROGRESS_FILE, PROMISE_FILE, Progress, Promise, Record, read_exact_at};
+use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion, RareBranch};
+use crate::wire::{Header, Prepare, PrimaryCookie, Vote};
+
+/// The settings of a restart.
+#[derive(Clone, Debug)]
+pub struct RestoreSettings {
+    /// This replica.
+    pub member: MemberId,
+    /// The protocol version in the configuration [STOR-65].
+    pub version: ProtocolVersion,
+    /// The members that the caller names, for replicas whose files contain none [STOR-64].
+    pub initial_members: Option<Arc<MemberSet>>,
+    /// The files to keep when the replay saves a checkpoint.
+    pub retention: Retention,
+    /// Whether the start fails at a complete last record with a wrong checksum, instead of dropping it. The record
+    /// may have been acknowledged [HARD-34].
+    pub refuse_damaged_tail: bool,
+    /// The number of bytes that are zeroed at a time before log records are written over them; see
+    /// [`Preallocation`](super::Preallocation). The log must have been written with the same setting. 0 means that
+    /// log files end with their last record, as any cluster with legacy members needs it [DEC-20].
+    pub zeroes_ahead: usize,
+}
+
+/// The application's answer to a request to save its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveAnswer {
+    /// The whole state is written.
+    Saved,
+    /// The application declined. Automatic saving stays off [XFER-38].
+    Refused,
+    /// Writing failed.
+    Failed,
+}
+
+/// The application, as the restart calls it. All calls come in order from one thread.
+pub trait RestoreTarget {
+    /// Loads the state of a checkpoint, or the initial state. If it returns false, the restart tries an older
+    /// checkpoint.
+    fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool;
+
+    /// Reports the configuration of the state that the replay begins with: before the first `load`, and after the last one. It
+    /// has no members unless a checkpoint names them [API-93].
+    fn configured(&mut self, configuration: &Configuration) {
+        let _ = configuration;
+    }
+
+    /// Executes the requests of the next decree. Returns true if one of them asks for a checkpoint.
+    fn execute(&mut self, vote: &Vote) -> bool;
+
+    /// Reports an executed reconfiguration.
+    fn reconfigured(&mut self, configuration: &Configuration);
+
+    /// Writes the application's state [XFER-46].
+    fn save(&mut self, into: &mut dyn Write) -> SaveAnswer;
+
+    /// Reports that the checkpoint is durable under its final name.
+    fn saved(&mut self, checkpoint: &CheckpointInfo) {
+        let _ = checkpoint;
+    }
+}
+
+/// A restored replica.
+#[derive(Debug)]
+pub struct Restored {
+    /// The initial state of the engine.
+    pub recovered: Recovered,
+    /// The log, ready to append after the last accepted record.
+    pub log: LogWriter,
+    /// Notes for the operator.
+    pub notes: Vec<Note>,
+    /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
+    pub saving_refused: bool,
+}
+
+impl Restored {
+    /// The accepted votes between the last executed decree and the newest vote. There are some only if that is linked. The
+    /// engine takes them after [`Engine::recover`](crate::engine::Engine::recover).
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn unpassed_votes(&self) -> Result<Vec<Vote>, ReadBackError> {
+        let (first, newest) = (self.recovered.executed.next(), self.recovered.accepted.decree());
+        if !self.recovered.accepted.is_linked() || first >= newest {
+            return Ok(Vec::new());
+        }
+        let mut votes = self.log.index().read_votes(first, u64::MAX)?;
+        votes.retain(|vote| vote.decree() < newest);
+        Ok(votes)
+    }
+
+    /// Whether the log was damaged, so that the replica does not know what it has promised and accepted.
+    #[must_use]
+    pub fn is_repaired(&self) -> bool {
+        self.notes.iter().any(|note| matches!(note, Note::LogDamaged { .. }))
+    }
+}
+
+/// A function that restarts from a directory: [`restore`], or the one of another consensus core.
+pub type Restore = fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
+
+/// Restores a replica: loads the newest usable checkpoint into `target`, replays the logs, truncates a torn tail and
+/// opens the log for appending [STOR-59] [XFER-44].
+///
+/// # Errors
+/// When the files do not allow a safe start. Then no file was deleted.
+pub fn restore(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    target: &mut dyn RestoreTarget,
+) -> Result<Restored, RestoreError> {
+    restore_with(directory, settings, target, Help::None)
+}
+
+/// Like [`restore`], for a replica that has other members. If a damaged checkpoint covers decrees that the logs lack,
+/// the replica starts with an older state, and the engine learns the rest from the others before it votes [HARD-374].
+///
+/// # Errors
+/// Like [`restore`], and when there is no log either, because then nothing tells what this replica has accepted
+/// [HARD-69].
+pub fn restore_or_learn(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    target: &mut dyn RestoreTarget,
+) -> Result<Restored, RestoreError> {
+    restore_with(directory, settings, target, Help::Checkpoints)
+}
+
+/// Like [`restore_or_learn`], but damage in a log does not end the start either. The replica keeps the history before it,
+/// sets the damaged files aside (`.unreachable`), and votes only when nothing is missing any more. A damaged promise file is
+/// replaced in the same way.
+///
+/// # Errors
+/// Like [`restore`]. Errors of the device are no damage: the files may be sound.
+pub fn restore_or_repair(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    target: &mut dyn RestoreTarget,
+) -> Result<Restored, RestoreError> {
+    restore_with(directory, settings, target, Help::All)
+}
+
+fn restore_with(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    target: &mut dyn RestoreTarget,
+    help: Help,
+) -> Result<Restored, RestoreError> {
+    let path = directory.path();
+    let failed = |error: io::Error| RestoreError::new(path, error);
+    let listing = Listing::read(&**directory.disk(), path).map_err(failed)?;
+    make_newest_durable(directory, &listing, settings)?;
+    let defunct = read_defunct(&**directory.disk(), path).map_err(failed)?;
+    let (known, damaged) = read_or_replace_promise(directory, help)?;
+    let progress =
+        directory.progress().map_err(|error| RestoreError::new(path.join(PROGRESS_FILE), error))?;
+    let mut replay = Replay::new(directory.disk(), path, &listing, settings, known)?
+        .with_help(help)
+        .with_progress(progress);
+    replay.notes.extend(damaged);
+    replay.run(target, Some(directory))?;
+    let checkpoint_lag = replay.checkpoint_lag();
+    sync_used(directory, &replay)?;
+    // The replica relies on names from here on that an earlier process may not have synced [STOR-19] [HARD-50]. A new
+    // directory is synced below, with its first log.
+    if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
+        directory.disk().sync_dir(path).map_err(failed)?;
+    }
+    set_aside(directory, &mut replay, known)?;
+    let log = open_log(directory, settings, &mut replay)?;
+    if let Some(copied) = replay.last_copy() {
+        log.index().serve_after(copied);
+    }
+    if !replay.saved.is_empty() {
+        // Deleting is best effort. The next checkpoint deletes the remaining files [STOR-58].
+        drop(directory.retain_from(settings.retention, log.index().oldest()));
+    }
+    if known.relearn.is_some() && replay.relearn.is_none() {
+        directory.finish_relearning().map_err(failed)?;
+    }
+    let recovered = Recovered {
+        accepted: replay.accepted,
+        promised: replay.promised,
+        executed: replay.executed,
+        state_configuration: replay.state_configuration,
+        voting_configuration: replay.voting_configuration,
+        checkpoint: replay.checkpoint.map(|loaded| loaded.info),
+        defunct,
+        relearn: replay.relearn,
+        checkpoint_lag,
+        logs: log.index().files(),
+    };
+    Ok(Restored { recovered, log, notes: replay.notes, saving_refused: replay.saving_refused })
+}
+
+/// Reads the promise file. A damaged one may have held any promise, and the mark of an unfinished return, so a repair replaces
+/// it by that mark.
+fn read_or_replace_promise(
+    directory: &Directory,
+    help: Help,
+) -> Result<(Promise, Option<Note>), RestoreError> {
+    let path = directory.path().join(PROMISE_FILE);
+    match read_promise(&**directory.disk(), directory.path()) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData && help == Help::All => {
+            RareBranch::PromiseRepaired.reached();
+            let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
+            let progress = directory.progress().map_err(|error| RestoreError::new(&path, error))?;
+            let progress = progress.without_newest();
+            let replaced = directory.replace(PROGRESS_FILE, &progress.encode());
+            let replaced = replaced.and_then(|()| directory.replace(PROMISE_FILE, &lost.encode()));
+            replaced.map_err(|error| RestoreError::new(&path, error))?;
+            Ok((lost, Some(Note::PromiseDamaged { path, reason: error.to_string() })))
+        }
+        read => read.map(|known| (known, None)).map_err(|error| RestoreError::new(path, error)),
+    }
+}
+
+/// Makes the newest log durable before the replay relies on its contents. After a failed write, the end of the log
+/// may exist only in the page cache, and no later sync reports that [HARD-63].
+///
+/// This affects only the last bytes of the newest log. [`LogWriter`] and the restart make a log durable before they
+/// start the next one, and a checkpoint is durable before it gets its name.
+fn make_newest_durable(
+    directory: &Directory,
+    listing: &Listing,
+    settings: &RestoreSettings,
+) -> Result<(), RestoreError> {
+    let names = listing.logs.iter().rev().map(|log| FileName::Log(*log));
+    let Some(newest) = names.into_iter().find(|name| listing.size(*name) > 0) else { return Ok(()) };
+    let path = directory.file(newest);
+    let unproved = MOST_UNSYNCED as u64 + settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
+    let prove = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(unproved));
+    directory
+        .disk()
+        .open(&path, OpenMode::Write)
+        .and_then(prove)
+        .map_err(|error| RestoreError::new(path, error))
+}
+
+/// Syncs the other files that the replay used, because an operator may have just copied them here.
+fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreError> {
+    let logs = replay.logs.iter().map(|log| FileName::Log(log.indexed.name));
+    let checkpoint = replay.checkpoint.iter().map(|loaded| FileName::Checkpoint(loaded.info.decree));
+    for name in logs.chain(checkpoint) {
+        let path = directory.file(name);
+        let synced = match directory.disk().open(&path, OpenMode::Write) {
+            // A file that this process cannot write belongs to another user, who is responsible for it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            // The system reports a write error only once, so the next start would not see it.
+            opened => opened.and_then(|file| file.sync().or_else(|_| file.rewrite(0))),
+        };
+        synced.map_err(|error| RestoreError::new(path, error))?;
+    }
+    Ok(())
+}
+
+/// Opens the log for appending at the end that the replay found.
+fn open_log(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    replay: &mut Replay<'_>,
+) -> Result<LogWriter, RestoreError> {
+    let mut logs = std::mem::take(&mut replay.logs);
+    if let Some(loaded) = replay.checkpoint.as_ref().filter(|_| replay.ahead) {
+        return open_ahead(directory, settings, replay, loaded, logs);
+    }
+    let Some(mut newest) = logs.pop() else {
+        return create(directory, settings, replay.accepted.decree());
+    };
+    // An older log is truncated only if all later logs are empty.
+    if newest.end.size == 0
+        && let Some(before) = logs.iter_mut().rev().find(|log| log.end.size > 0)
+    {
+        cut_tail(directory, before)?;
+    }
+    cut_tail(directory, &mut newest)?;
+    let mut indexed: Vec<_> = logs.into_iter().map(|log| log.indexed).collect();
+    indexed.push(newest.indexed.clone());
+    Ok(writer(directory, settings, indexed, &newest.indexed))
+}
+
+fn writer(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    indexed: Vec<IndexedLog>,
+    newest: &IndexedLog,
+) -> LogWriter {
+    let index = LogIndex::new(directory.path().to_owned(), indexed);
+    LogWriter::new(Arc::clone(directory.disk()), index, newest, settings.zeroes_ahead)
+}
+
+/// Creates an empty log file durably [HARD-50].
+fn create(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    name: Decree,
+) -> Result<LogWriter, RestoreError> {
+    let path = directory.file(FileName::Log(name));
+    let file = create_log(&**directory.disk(), &path)
+        .and_then(|file| directory.disk().sync_dir(directory.path()).map(|()| file))
+        .map_err(|error| RestoreError::new(path, error))?;
+    let log = IndexedLog::new(name, file);
+    Ok(writer(directory, settings, vec![log.clone()], &log))
+}
+
+/// Opens the log when the checkpoint is ahead of every log. The log is named after the next vote of the checkpoint.
+/// An existing log of that name is continued, never emptied [HARD-371]. Promises that no remaining file would contain
+/// are written again [HARD-40] [HARD-41].
+fn open_ahead(
+    directory: &Directory,
+    settings: &RestoreSettings,
+    replay: &Replay<'_>,
+    loaded: &Loaded,
+    logs: Vec<ScannedLog>,
+) -> Result<LogWriter, RestoreError> {
+    let vote = &loaded.next_vote;
+    let name = vote.decree();
+    let existing = logs.into_iter().find(|log| log.indexed.name == name);
+    let mut covered = vote.ballot();
+    if let Some(log) = &existing {
+        covered = covered.max(log.highest_ballot);
+    }
+    if loaded.version.has_configuration() {
+        covered = covered.max(loaded.promised);
+    }
+    let uncovered = replay.promised > covered;
+    if uncovered {
+        // This must happen before the new log exists. After a crash the log may lack the record below, and the next
+        // start would not read the old logs.
+        let promise = Promise { promised: replay.promised, relearn: None };
+        directory.remember(promise).map_err(|error| RestoreError::new(directory.path(), error))?;
+    }
+    let mut log = match existing {
+        Some(mut log) => {
+            cut_tail(directory, &mut log)?;
+            writer(directory, settings, vec![log.indexed.clone()], &log.indexed)
+        }
+        None => create(directory, settings, name)?,
+    };
+    let fail = |error: LogWriteError| RestoreError::new(error.path.clone(), error);
+    if vote.ballot() != Ballot::EMPTY {
+        log.append(&Record::Vote(vote.clone()), None).map_err(fail)?;
+    }
+    if uncovered {
+        let version = loaded.version.max(settings.version);
+        let number = replay.voting_configuration.number;
+        let header = Header::new(version, replay.promised.member, name, number, replay.promised);
+        let prepare = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
+        // This record is for a legacy replica that takes the directory over. In versions 1 and 2 it would make the
+        // legacy replica fail at the next checkpoint, whose header does not contain the promise.
+        if loaded.version.has_configuration() && prepare.encode().is_ok() {
+            log.append(&prepare, None).map_err(fail)?;
+        }
+    }
+    log.flush().map_err(fail)?;
+    Ok(log)
+}
+
+/// Truncates the log durably after the last accepted record, before anything is appended [HARD-32] [HARD-367].
+fn cut_tail(directory: &Directory, log: &mut ScannedLog) -> Result<(), RestoreError> {
+    let path = directory.file(FileName::Log(log.indexed.name));
+    if log.is_damaged {
+        replace_damaged(directory, &path, log.end.offset).map_err(|error| RestoreError::new(&path, error))?;
+    }
+    let cut = || -> io::Result<Arc<dyn DiskFile>> {
+        let file = directory.disk().open(&path, OpenMode::Write)?;
+        if file.size()? > log.end.offset {
+            file.set_len(log.end.offset)?;
+            file.sync()?;
+        }
+        Ok(file)
+    };
+    log.indexed.file = LogFile::Open(cut().map_err(|error| RestoreError::new(&path, error))?);
+    Ok(())
+}
+
+/// Sets a damaged log aside, and puts the part before the damage in its place. After a crash between the two renames the log is
+/// missing. That is safe, because the directory says that the replica has to learn from all others.
+fn replace_damaged(directory: &Directory, path: &Path, length: u64) -> io::Result<()> {
+    let disk = directory.disk();
+    let new = with_suffix(path, ".repaired");
+    match disk.remove(&new) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let (from, to) = (disk.open(path, OpenMode::Read)?, disk.open(&new, OpenMode::Create)?);
+    let mut piece = vec![0; MOST_UNSYNCED];
+    let mut offset = 0;
+    while offset < length {
+        let count = piece.len().min(usize::try_from(length - offset).unwrap_or(usize::MAX));
+        read_exact_at(&*from, offset, &mut piece[..count])?;
+        to.write_at(offset, &piece[..count])?;
+        offset += count as u64;
+    }
+    to.sync()?;
+    disk.rename(path, &with_suffix(path, ".unreachable"))?;
+    disk.rename(&new, path)?;
+    disk.sync_dir(directory.path())
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Sets logs aside that must not be continued: those after a gap [HARD-374] or damage, and those that only repeat others.
+/// Before that, stores what only these logs, unusable records or obsolete logs prove. `known` is what the promise file holds.
+fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
+    let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
+    let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;
+    if nothing && !is_new_loss && !replay.records_after_torn && !replay.promise_only_in_old_logs {
+        return Ok(());
+    }
+    let failed = |error| RestoreError::new(directory.path(), error);
+    let promise = Promise { promised: replay.promised, relearn: replay.relearn };
+    // Without the name of the newest log, the next start might not find the loss again, so the mark comes before that goes.
+    let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
+    if replay.is_lost() {
+        keep(replay.progress)?;
+    }
+    directory.remember(promise).map_err(failed)?;
+    if replay.progress.log.take().is_some() {
+        keep(replay.progress)?;
+    }
+    let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.repeating).collect();
+    // The newest first: an interruption must not leave logs without those before them.
+    for log in logs.into_iter().rev() {
+        let path = directory.file(FileName::Log(*log));
+        let aside = with_suffix(&path, ".unreachable");
+        directory.disk().rename(&path, &aside).map_err(|error| RestoreError::new(path, error))?;
+    }
+    directory.disk().sync_dir(directory.path()).map_err(failed)
+}

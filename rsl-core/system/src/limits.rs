@@ -1,0 +1,228 @@
+//! What the system lets this process have: open files, threads and memory. Raised where it may be, kept free for the replica's
+//! own files, and named in every error that comes of it.
+
+use std::fs::File;
+use std::io;
+
+use parking_lot::Mutex;
+
+/// The limit of open files is raised up to this.
+#[cfg(unix)]
+const FILES_WANTED: u64 = 1 << 16;
+/// Below this a replica with a few peers, clients and logs may run out of them.
+#[cfg(unix)]
+const FEW_FILES: u64 = 256;
+
+/// How many files this process may have open; `None` = as many as it likes, or the system does not tell.
+#[cfg(unix)]
+fn open_files() -> Option<u64> {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current
+}
+
+/// How many bytes of memory this process may map (`ulimit -v` and `-d`), if there is a limit.
+#[cfg(unix)]
+pub fn memory() -> Option<u64> {
+    use rustix::process::{Resource, getrlimit};
+    [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current).min()
+}
+
+/// How many bytes of memory this process may map: here the system does not tell.
+#[cfg(not(unix))]
+pub const fn memory() -> Option<u64> {
+    None
+}
+
+/// Descriptors that are held back, so that a log, a checkpoint or a peer's connection can be opened when all others are in
+/// use, whoever uses them: strangers, the application's clients [HARD-103].
+static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));
+
+/// Opens a file or a socket that the replica cannot do without; gives a descriptor of the reserve for it where there is no other.
+pub fn open_reserved<T>(open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    RESERVE.open(open).map_err(explain)
+}
+
+/// Whether an error says that no descriptor is left.
+pub fn is_exhausted(error: &io::Error) -> bool {
+    cfg!(unix) && error.raw_os_error().is_some_and(|code| NO_FILES.contains(&code))
+}
+
+#[cfg(unix)]
+const NO_FILES: [i32; 2] = [libc::EMFILE, libc::ENFILE];
+#[cfg(not(unix))]
+const NO_FILES: [i32; 0] = [];
+
+/// Open files that stand for descriptors.
+struct Reserve(Mutex<Vec<File>>);
+
+impl Reserve {
+    fn open<T>(&self, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        loop {
+            match open() {
+                // Somebody else may be quicker, so one may not be enough.
+                Err(error) if is_exhausted(&error) && self.0.lock().pop().is_some() => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Takes up to `count` descriptors; whether it has as many.
+    #[cfg(unix)]
+    fn fill(&self, count: usize) -> bool {
+        let mut held = self.0.lock();
+        while held.len() < count {
+            match File::open("/dev/null") {
+                Ok(file) => held.push(file),
+                Err(_) => return false,
+            }
+        }
+        true
+    }
+}
+
+/// How many descriptors the reserve should hold.
+#[cfg(unix)]
+fn reserved() -> usize {
+    open_files().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
+}
+
+/// Raises the limit of open files as far as this process may. One that stays low is named, so that it is known before a
+/// replica ends for want of a descriptor [HARD-103].
+#[cfg(unix)]
+pub fn raise_open_files() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    let allowed = limit.maximum.map_or(FILES_WANTED, |most| most.min(FILES_WANTED));
+    if limit.current.is_some_and(|current| current < allowed) {
+        let raised = Rlimit { current: Some(allowed), maximum: limit.maximum };
+        match setrlimit(Resource::Nofile, raised) {
+            Ok(()) => tracing::info!(from = limit.current, to = allowed, "more open files are allowed"),
+            Err(error) => tracing::info!(%error, "the limit of open files cannot be raised"),
+        }
+    }
+    RESERVE.fill(reserved());
+    if let Some(limit) = open_files().filter(|limit| *limit < FEW_FILES) {
+        tracing::warn!(
+            "this process may open {limit} files only, {FEW_FILES} or more are advised: {}",
+            HOW_FILES
+        );
+    }
+}
+
+/// Raises the limit of open files where there is one.
+#[cfg(not(unix))]
+pub const fn raise_open_files() {}
+
+#[cfg(unix)]
+const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
+
+/// Whether `socket` took one of the last descriptors, which are kept for logs, checkpoints and members: a quarter of all,
+/// 256 at most, or the reserve is not whole [HARD-103]. The system gives out the lowest free number, so a high one says that all
+/// below are in use.
+#[cfg(unix)]
+pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
+    let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
+    !RESERVE.fill(reserved()) || open_files().is_some_and(|limit| number + (limit / 4).min(256) >= limit)
+}
+
+/// Whether descriptors are scarce: here there is no limit.
+#[cfg(not(unix))]
+pub const fn is_scarce<T>(_socket: &T) -> bool {
+    false
+}
+
+/// The error with the limit that it comes from, if it is one of open files.
+#[cfg(unix)]
+pub fn explain(error: io::Error) -> io::Error {
+    let why = match error.raw_os_error() {
+        Some(libc::EMFILE) => {
+            let limit = open_files().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
+            format!("this process may open {limit} files: {HOW_FILES}")
+        }
+        Some(libc::ENFILE) => "the machine's limit: raise the sysctl fs.file-max".to_owned(),
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}; {why}"))
+}
+
+/// The error with the limit that it comes from.
+#[cfg(not(unix))]
+pub fn explain(error: io::Error) -> io::Error {
+    error
+}
+
+/// The error of a thread that was not created, with the limit that it comes from.
+#[cfg(unix)]
+pub fn explain_thread(error: io::Error) -> io::Error {
+    if error.raw_os_error() != Some(libc::EAGAIN) {
+        return error;
+    }
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nproc).current;
+    let limit = limit.map_or_else(|| "any number of".to_owned(), |limit| limit.to_string());
+    let why = format!(
+        "this user may run {limit} processes and threads: raise `ulimit -u`, or LimitNPROC= and TasksMax= of a systemd unit, \
+         or pids.max of the container"
+    );
+    io::Error::new(error.kind(), format!("{error}; {why}"))
+}
+
+/// The error of a thread that was not created.
+#[cfg(not(unix))]
+pub fn explain_thread(error: io::Error) -> io::Error {
+    error
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    /// [HARD-103] Whoever reads the message knows which limit was hit, its value, and how to raise it.
+    #[test]
+    fn errors_name_the_limit() {
+        let limit = open_files().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
+        let text = explain(io::Error::from_raw_os_error(libc::EMFILE)).to_string();
+        assert!(text.contains(&format!("may open {limit} files")) && text.contains("ulimit -n"), "{text}");
+        let text = explain_thread(io::Error::from_raw_os_error(libc::EAGAIN)).to_string();
+        assert!(text.contains("threads") && text.contains("ulimit -u"), "{text}");
+        let other = explain(io::Error::from_raw_os_error(libc::ENOSPC));
+        assert_eq!(other.raw_os_error(), Some(libc::ENOSPC), "nothing is changed without a reason");
+    }
+
+    /// [HARD-103] When no descriptor is left the reserve gives its own, as many as it takes, and is filled again later.
+    #[test]
+    fn the_reserve_helps_when_no_descriptor_is_left() {
+        let reserve = Reserve(Mutex::new(Vec::new()));
+        assert!(reserve.fill(4));
+        let mut attempts = 0;
+        let mut open = |succeeds_at: u32| {
+            reserve.open(|| {
+                attempts += 1;
+                if attempts < succeeds_at {
+                    Err(io::Error::from_raw_os_error(libc::EMFILE))
+                } else {
+                    Ok(attempts)
+                }
+            })
+        };
+        assert_eq!(open(3).unwrap(), 3);
+        assert_eq!(reserve.0.lock().len(), 2);
+        assert!(is_exhausted(&open(100).unwrap_err()));
+        assert!(reserve.0.lock().is_empty() && reserve.fill(4));
+        let other = reserve.open(|| Err::<(), _>(io::Error::from_raw_os_error(libc::ENOENT)));
+        assert_eq!((other.unwrap_err().kind(), reserve.0.lock().len()), (io::ErrorKind::NotFound, 4));
+    }
+
+    /// [HARD-103] Low descriptors are for everyone, the last quarter is not for strangers.
+    #[test]
+    fn the_last_descriptors_are_scarce() {
+        struct Fd(i32);
+        impl std::os::fd::AsRawFd for Fd {
+            fn as_raw_fd(&self) -> i32 {
+                self.0
+            }
+        }
+        let Some(limit) = open_files() else { return };
+        let fd = |number: u64| Fd(i32::try_from(number).unwrap_or(i32::MAX));
+        assert!(is_scarce(&fd(limit - 1)) && is_scarce(&fd(limit - (limit / 4).min(256))));
+        assert!(!is_scarce(&fd(limit - (limit / 4).min(256) - 1)) && !is_scarce(&fd(3)));
+    }
+}

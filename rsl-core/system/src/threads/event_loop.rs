@@ -1,0 +1,469 @@
+//! Threads that many replicas of a process share: each waits for the sockets of all its clients at once.
+//!
+//! Without it, every replica has threads of its own, and a thousand replicas have thousands.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Token};
+use parking_lot::Mutex;
+
+use super::{Sleeper, Threads, catch_panic, processors, wake, wake_together};
+
+/// The token of the loop's own waker. No client has the number 0.
+const WAKER: Token = Token(0);
+/// The bits of a token that its client chooses. The others are the number of the client.
+const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
+/// The number of events that are taken from the system at once.
+const EVENTS: usize = 1024;
+/// [`Turn::About`]: turns that are further away than the first value of a pair wait until a multiple of the second one. Clients
+/// that do little, such as a heartbeat, then do it together. One at a time costs a wake-up and a sync for each.
+const ROUNDED: [(Duration, Duration); 2] = [
+    (Duration::from_secs(1), Duration::from_millis(100)),
+    (Duration::from_millis(100), Duration::from_millis(20)),
+];
+/// There is one loop for this many processors, but at most [`MAX_LOOPS`].
+const PROCESSORS: usize = 2;
+const MAX_LOOPS: usize = 4;
+
+/// Something that runs on an event loop. No method may block, because other clients wait meanwhile.
+pub trait Client: Send {
+    /// Notes that a socket is ready. A turn follows.
+    fn ready(&mut self, event: &Event);
+
+    /// Notes a call of [`Place::notify`]. A turn follows.
+    fn notified(&mut self, token: Token) {
+        let _ = token;
+    }
+
+    /// Handles everything that has happened.
+    fn turn(&mut self) -> Turn;
+
+    /// Handles a panic of this client. It gets no further call.
+    fn panicked(&mut self, text: String);
+}
+
+/// What a client wants next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// Another turn after this time, or earlier if a socket is ready or the client is woken.
+    Within(Option<Duration>),
+    /// The same, but a turn that is far away may come a little later, together with those of other clients.
+    About(Option<Duration>),
+    /// No further turn. The client is dropped.
+    End,
+}
+
+/// The event loops of a runtime. They are created when they are needed.
+pub struct EventLoops {
+    threads: Arc<Threads>,
+    loops: Mutex<Vec<Arc<EventLoop>>>,
+}
+
+impl EventLoops {
+    /// No loop yet.
+    pub fn new(threads: &Arc<Threads>) -> EventLoops {
+        EventLoops { threads: Arc::clone(threads), loops: Mutex::default() }
+    }
+
+    /// A place on the loop with the fewest clients.
+    ///
+    /// # Errors
+    /// When the system refuses a thread or its poll.
+    pub fn place(&self) -> io::Result<Place> {
+        let mut loops = self.loops.lock();
+        if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
+            && loops.iter().all(|one| one.clients.load(Ordering::Relaxed) > 0)
+        {
+            loops.push(EventLoop::new(&self.threads)?);
+        }
+        let fewest = loops.iter().min_by_key(|one| one.clients.load(Ordering::Relaxed));
+        let event_loop = fewest.ok_or_else(|| io::Error::other("no event loop"))?;
+        event_loop.attend()?;
+        Ok(Place::on(event_loop))
+    }
+
+    /// Ends the threads of the loops that have no client. The next client starts one again, unless the threads are closed.
+    pub fn dismiss(&self) {
+        let mut loops = self.loops.lock();
+        for event_loop in loops.iter() {
+            let unattended = event_loop.unattended.lock();
+            if unattended.is_none() {
+                event_loop.dismissed.store(true, Ordering::SeqCst);
+                // The caller tries again.
+                let _ = event_loop.waker.wake();
+            }
+        }
+        if self.threads.is_closed() {
+            loops.clear();
+        }
+    }
+}
+
+/// One thread and its clients.
+struct EventLoop {
+    threads: Arc<Threads>,
+    inbox: Mutex<Inbox>,
+    /// Whether the thread will look into the inbox before it sleeps. Others then save the system call that wakes it.
+    signalled: AtomicBool,
+    waker: mio::Waker,
+    registry: Registry,
+    clients: AtomicUsize,
+    next: AtomicUsize,
+    /// Whether the thread should end if it has no client.
+    dismissed: AtomicBool,
+    /// What the next thread needs, while there is none.
+    unattended: Mutex<Option<Poll>>,
+}
+
+#[derive(Default)]
+struct Inbox {
+    new: Vec<(usize, Box<dyn Client>)>,
+    woken: Vec<usize>,
+    notified: Vec<(usize, Token)>,
+}
+
+/// The place of a client on an event loop.
+#[derive(Clone)]
+pub struct Place {
+    event_loop: Arc<EventLoop>,
+    number: usize,
+}
+
+impl std::fmt::Debug for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Place({})", self.number)
+    }
+}
+
+impl Place {
+    /// Another place on the same loop.
+    pub fn beside(&self) -> Place {
+        Place::on(&self.event_loop)
+    }
+
+    fn on(event_loop: &Arc<EventLoop>) -> Place {
+        event_loop.clients.fetch_add(1, Ordering::Relaxed);
+        Place { event_loop: Arc::clone(event_loop), number: event_loop.next.fetch_add(1, Ordering::Relaxed) }
+    }
+
+    /// Registers the client's sockets.
+    pub fn registry(&self) -> &Registry {
+        &self.event_loop.registry
+    }
+
+    /// The first token of this client. All that follow are its own, too.
+    pub const fn first_token(&self) -> usize {
+        self.number << CLIENT_BITS
+    }
+
+    /// Gives the client its first turn. Call it once.
+    pub fn start(&self, client: Box<dyn Client>) {
+        self.event_loop.inbox.lock().new.push((self.number, client));
+        wake(&self.event_loop);
+    }
+
+    /// Gives the client a turn.
+    pub fn wake(&self) {
+        self.event_loop.inbox.lock().woken.push(self.number);
+        wake(&self.event_loop);
+    }
+
+    /// Reports an event to the client that comes from no socket.
+    pub fn notify(&self, token: Token) {
+        self.event_loop.inbox.lock().notified.push((self.number, token));
+        wake(&self.event_loop);
+    }
+}
+
+impl Inbox {
+    fn is_empty(&self) -> bool {
+        self.new.is_empty() && self.woken.is_empty() && self.notified.is_empty()
+    }
+}
+
+/// A client with its next turn.
+struct Hosted {
+    client: Box<dyn Client>,
+    wakes_at: Option<Instant>,
+    /// Its entry in the timers, at `wakes_at` or earlier. A busy client postpones its turn thousands of times before that.
+    timer: Option<Instant>,
+}
+
+impl Hosted {
+    /// Makes sure that a timer ends in time for the next turn.
+    fn set_timer(&mut self, number: usize, timers: &mut BTreeSet<(Instant, usize)>) {
+        let Some(at) = self.wakes_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) else { return };
+        if let Some(later) = self.timer.replace(at) {
+            timers.remove(&(later, number));
+        }
+        timers.insert((at, number));
+    }
+}
+
+/// The clients of one thread.
+#[derive(Default)]
+struct Clients {
+    all: BTreeMap<usize, Hosted>,
+    /// The times of the next turns.
+    timers: BTreeSet<(Instant, usize)>,
+    /// The clients that get a turn now, some more than once in the list.
+    due: Vec<usize>,
+    started: Option<Instant>,
+}
+
+impl EventLoop {
+    /// A loop without a thread.
+    fn new(threads: &Arc<Threads>) -> io::Result<Arc<EventLoop>> {
+        let poll = Poll::new()?;
+        Ok(Arc::new(EventLoop {
+            threads: Arc::clone(threads),
+            inbox: Mutex::default(),
+            signalled: AtomicBool::new(false),
+            waker: mio::Waker::new(poll.registry(), WAKER)?,
+            registry: poll.registry().try_clone()?,
+            clients: AtomicUsize::new(0),
+            next: AtomicUsize::new(1),
+            dismissed: AtomicBool::new(false),
+            unattended: Mutex::new(Some(poll)),
+        }))
+    }
+
+    /// Starts the thread, unless it runs.
+    fn attend(self: &Arc<Self>) -> io::Result<()> {
+        if self.unattended.lock().is_none() {
+            return Ok(());
+        }
+        // Of two threads that start at once, the second one finds nothing.
+        let event_loop = Arc::clone(self);
+        self.threads.start(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
+            let poll = event_loop.unattended.lock().take();
+            poll.into_iter().for_each(|poll| event_loop.run(poll));
+        })
+    }
+
+    fn run(&self, mut poll: Poll) {
+        super::become_loop_thread();
+        let mut events = Events::with_capacity(EVENTS);
+        let mut clients = Clients::default();
+        loop {
+            self.signalled.store(false, Ordering::SeqCst);
+            if clients.all.is_empty()
+                && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
+            {
+                // Whoever fills the inbox from now on finds the loop unattended.
+                let mut unattended = self.unattended.lock();
+                if self.inbox.lock().is_empty() {
+                    *unattended = Some(poll);
+                    return;
+                }
+            }
+            let timeout = if self.inbox.lock().is_empty() { clients.timeout() } else { Some(Duration::ZERO) };
+            let polled = poll.poll(&mut events, timeout);
+            self.signalled.store(true, Ordering::SeqCst);
+            match polled {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    let text = format!("the event loop cannot wait for sockets: {error}");
+                    return clients.all.values_mut().for_each(|one| one.client.panicked(text.clone()));
+                }
+            }
+            for event in &events {
+                let number = event.token().0 >> CLIENT_BITS;
+                if let Some(hosted) = clients.all.get_mut(&number) {
+                    hosted.client.ready(event);
+                    clients.due.push(number);
+                }
+            }
+            events.clear();
+            let inbox = std::mem::take(&mut *self.inbox.lock());
+            for (number, client) in inbox.new {
+                clients.all.insert(number, Hosted { client, wakes_at: None, timer: None });
+                clients.due.push(number);
+            }
+            clients.due.extend(inbox.woken);
+            for (number, token) in inbox.notified {
+                if let Some(hosted) = clients.all.get_mut(&number) {
+                    hosted.client.notified(token);
+                    clients.due.push(number);
+                }
+            }
+            wake_together(|| {
+                let ended = clients.run();
+                self.clients.fetch_sub(ended, Ordering::Relaxed);
+            });
+        }
+    }
+}
+
+impl Sleeper for EventLoop {
+    fn wake_now(self: Arc<Self>) {
+        if !self.signalled.swap(true, Ordering::SeqCst)
+            && let Err(error) = self.waker.wake().and_then(|()| self.attend())
+        {
+            tracing::error!(%error, "cannot wake an event loop");
+        }
+    }
+}
+
+impl Clients {
+    /// The longest time until the next turn of a client.
+    fn timeout(&self) -> Option<Duration> {
+        if !self.due.is_empty() {
+            return Some(Duration::ZERO);
+        }
+        self.timers.first().map(|(at, _)| at.saturating_duration_since(Instant::now()))
+    }
+
+    /// Gives a turn to every client that is due. Returns how many have ended.
+    fn run(&mut self) -> usize {
+        let mut now = Instant::now();
+        let started = *self.started.get_or_insert(now);
+        while let Some(&(at, number)) = self.timers.first()
+            && at <= now
+        {
+            self.timers.pop_first();
+            let Some(hosted) = self.all.get_mut(&number) else { continue };
+            hosted.timer = None;
+            if hosted.wakes_at.is_some_and(|at| at <= now) {
+                self.due.push(number);
+            } else {
+                hosted.set_timer(number, &mut self.timers);
+            }
+        }
+        let mut ended = 0;
+        let mut due = std::mem::take(&mut self.due);
+        due.sort_unstable();
+        due.dedup();
+        for number in due {
+            // A client that has ended may have been woken once more.
+            let Some(hosted) = self.all.get_mut(&number) else { continue };
+            let mut turn = Turn::End;
+            if let Err(text) = catch_panic("rsl loop", || turn = hosted.client.turn()) {
+                hosted.client.panicked(text);
+            }
+            hosted.wakes_at = None;
+            match turn {
+                Turn::Within(Some(Duration::ZERO)) | Turn::About(Some(Duration::ZERO)) => {
+                    self.due.push(number);
+                }
+                Turn::Within(timeout) | Turn::About(timeout) => {
+                    now = Instant::now();
+                    let rounds = matches!(turn, Turn::About(_));
+                    let timeout =
+                        timeout.map(|timeout| if rounds { round(now - started, timeout) } else { timeout });
+                    hosted.wakes_at = timeout.and_then(|timeout| now.checked_add(timeout));
+                    hosted.set_timer(number, &mut self.timers);
+                }
+                Turn::End => {
+                    self.all.remove(&number);
+                    ended += 1;
+                }
+            }
+        }
+        ended
+    }
+}
+
+/// The time until a turn, rounded up if it is far away. The loop has run for the time `age`.
+fn round(age: Duration, timeout: Duration) -> Duration {
+    let Some((_, step)) = ROUNDED.iter().find(|(far, _)| timeout >= *far) else { return timeout };
+    let at = (age + timeout).as_micros();
+    let rest = at.next_multiple_of(step.as_micros()) - at;
+    timeout + Duration::from_micros(u64::try_from(rest).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{self, Receiver, Sender};
+
+    use super::*;
+
+    /// Reports its turns, and does next what it is told.
+    struct Told(Sender<&'static str>, Receiver<Turn>);
+
+    impl Client for Told {
+        fn ready(&mut self, _: &Event) {}
+
+        fn turn(&mut self) -> Turn {
+            self.0.send("turn").unwrap();
+            self.1.try_recv().expect("on purpose")
+        }
+
+        fn panicked(&mut self, text: String) {
+            assert!(text.contains("on purpose"), "{text}");
+            self.0.send("panicked").unwrap();
+        }
+    }
+
+    /// Turns that are far away fall together, and are never early.
+    #[test]
+    fn far_turns_are_rounded_up() {
+        let ms = Duration::from_millis;
+        assert_eq!(round(ms(7), ms(99)), ms(99));
+        assert_eq!((round(ms(7), ms(100)), round(ms(13), ms(100))), (ms(113), ms(107)));
+        assert_eq!(round(ms(20), ms(200)), ms(200));
+        assert_eq!((round(ms(7), ms(2000)), round(ms(93), ms(2000))), (ms(2093), ms(2007)));
+    }
+
+    /// A turn that was postponed does not come at its first time, and one that was brought forward does not wait.
+    #[test]
+    fn the_last_time_that_a_client_names_counts() {
+        let ((says, said), (tell, told)) = (mpsc::channel(), mpsc::channel());
+        let ms = Duration::from_millis;
+        let mut clients = Clients::default();
+        clients.all.insert(1, Hosted { client: Box::new(Told(says, told)), wakes_at: None, timer: None });
+        let mut turn_after = |first: Duration, second: Duration| {
+            for timeout in [first, second] {
+                tell.send(Turn::Within(Some(timeout))).unwrap();
+                clients.due.push(1);
+                clients.run();
+            }
+            assert_eq!(said.try_iter().count(), 2);
+            tell.send(Turn::Within(None)).unwrap();
+            let (begun, wakes_at) = (Instant::now(), clients.all[&1].wakes_at.unwrap());
+            while said.try_recv().is_err() {
+                std::thread::sleep(clients.timeout().expect("a timer runs"));
+                clients.run();
+            }
+            assert!(Instant::now() >= wakes_at, "never early");
+            begun.elapsed()
+        };
+        turn_after(ms(10), ms(50));
+        assert!(turn_after(ms(20_000), ms(10)) < ms(10_000));
+    }
+
+    /// A client gets a turn at the start, when it is woken, and after the time that it names. A panic ends this client
+    /// alone.
+    #[test]
+    fn turns_follow_wake_ups_and_timers() {
+        let loops = EventLoops::new(&Arc::default());
+        let client = || {
+            let ((says, said), (tell, told)) = (mpsc::channel(), mpsc::channel());
+            let place = loops.place().unwrap();
+            (place.clone(), said, tell, move || place.start(Box::new(Told(says, told))))
+        };
+        let next = |said: &Receiver<&'static str>| said.recv_timeout(Duration::from_secs(60));
+        let (place, said, tell, start) = client();
+        let (other_place, other_said, other_tell, start_other) = client();
+        tell.send(Turn::Within(Some(Duration::from_millis(20)))).unwrap();
+        tell.send(Turn::Within(None)).unwrap();
+        other_tell.send(Turn::Within(None)).unwrap();
+        start();
+        start_other();
+        assert_eq!((next(&said), next(&said), next(&other_said)), (Ok("turn"), Ok("turn"), Ok("turn")));
+        // It has no instruction, and panics.
+        place.wake();
+        assert_eq!((next(&said), next(&said)), (Ok("turn"), Ok("panicked")));
+        assert!(next(&said).is_err(), "it is dropped");
+        other_tell.send(Turn::End).unwrap();
+        other_place.wake();
+        assert_eq!(next(&other_said), Ok("turn"));
+        assert!(next(&other_said).is_err(), "it is dropped");
+    }
+}

@@ -1,0 +1,44 @@
+//! Threads that the replicas of a runtime share, so that a thousand of them need no thousands of threads.
+//!
+//! | file | job |
+//! |---|---|
+//! | `event_loop.rs` | [`event_loop`]: threads that wait for the sockets and timers of many replicas |
+//! | `workers.rs` | [`Workers`]: threads for work that may block: callbacks, disks, transfers |
+//! | `signal.rs` | [`Signal`]: wakes whoever takes work from a queue, a thread of its own or a task of the workers |
+//! | `wake.rs` | [`wake_together`]: wakes a thread once for many pieces of work |
+//! | `started.rs` | [`Threads`]: starts threads so that their end can be awaited |
+//! | `catch_panic.rs` | reports the panic of a thread |
+
+mod catch_panic;
+pub mod event_loop;
+mod signal;
+mod started;
+mod wake;
+mod workers;
+
+pub use catch_panic::catch_panic;
+pub use signal::{Next, Signal};
+pub use started::Threads;
+pub use wake::wake_together;
+use wake::{Sleeper, wake};
+pub use workers::{Task, Workers};
+
+thread_local! {
+    static IS_LOOP: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Notes that this thread runs the loop of a replica from now on.
+pub fn become_loop_thread() {
+    IS_LOOP.set(true);
+}
+
+/// Whether this thread runs the loop of a replica, and so must not wait for one.
+pub fn is_loop_thread() -> bool {
+    IS_LOOP.get()
+}
+
+/// The number of processors that this process may use. Finding it reads several files, so that happens once.
+pub fn processors() -> usize {
+    static COUNT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+    *COUNT.get_or_init(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
+}

@@ -1,0 +1,124 @@
+//! Wakes whoever takes work from a queue.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use parking_lot::{Condvar, MutexGuard};
+
+use super::Task;
+
+/// What a queue gives to whoever takes work from it.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next<T> {
+    /// Some work.
+    Work(T),
+    /// Nothing now. Only a task of the workers gets this answer; it runs again after the next signal.
+    Nothing,
+    /// No work will follow.
+    End,
+}
+
+/// Wakes whoever takes work from a queue: threads of its own, which wait here, or tasks of the [`Workers`](super::Workers),
+/// which return in the meantime.
+#[derive(Debug, Default)]
+pub struct Signal {
+    changed: Condvar,
+    tasks: OnceLock<Vec<Arc<Task>>>,
+    /// Whether the waiting thread looks for work instead of sleeping.
+    polls: AtomicBool,
+}
+
+impl Signal {
+    /// These tasks take the work from now on, in place of threads.
+    pub fn attach(&self, tasks: Vec<Arc<Task>>) {
+        assert!(self.tasks.set(tasks).is_ok(), "a queue gets its tasks once");
+        self.notify_all();
+    }
+
+    /// Whether tasks take the work.
+    pub fn has_tasks(&self) -> bool {
+        self.tasks.get().is_some()
+    }
+
+    /// Sets whether the thread that waits here looks for work all the time, and never sleeps.
+    pub fn set_polling(&self, yes: bool) {
+        self.polls.store(yes, Ordering::Relaxed);
+    }
+
+    /// Wakes one thread or task.
+    pub fn notify_one(&self) {
+        match self.tasks.get() {
+            // A task that runs already looks into the queue once more.
+            Some(tasks) => {
+                tasks.iter().any(Task::wake);
+            }
+            None => {
+                self.changed.notify_one();
+            }
+        }
+    }
+
+    /// Wakes all threads or tasks.
+    pub fn notify_all(&self) {
+        match self.tasks.get() {
+            Some(tasks) => {
+                for task in tasks {
+                    task.wake();
+                }
+            }
+            None => {
+                self.changed.notify_all();
+            }
+        }
+    }
+
+    /// Waits for a signal. Returns false at once in a task: it must return, and runs again after the next signal.
+    pub fn wait<T>(&self, queue: &mut MutexGuard<'_, T>) -> bool {
+        let is_thread = self.tasks.get().is_none();
+        if is_thread && self.polls.load(Ordering::Relaxed) {
+            MutexGuard::unlocked(queue, std::thread::yield_now);
+        } else if is_thread {
+            self.changed.wait(queue);
+        }
+        is_thread
+    }
+
+    /// Like [`wait`](Self::wait), but until `at` at most.
+    pub fn wait_until<T>(&self, queue: &mut MutexGuard<'_, T>, at: Instant) -> bool {
+        match self.tasks.get() {
+            Some(tasks) => {
+                if let Some(task) = tasks.first() {
+                    task.wake_at(at);
+                }
+                false
+            }
+            None => {
+                self.changed.wait_until(queue, at);
+                true
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    /// A thread that polls looks into its queue again without a signal.
+    #[test]
+    fn polling_needs_no_signal() {
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            let signal = Signal::default();
+            signal.set_polling(true);
+            sender.send(signal.wait(&mut Mutex::new(()).lock()))
+        });
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(60)), Ok(true));
+    }
+}

@@ -1,0 +1,47 @@
+//! The threads that a runtime has started, so that it can wait for their end.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, Builder, JoinHandle};
+
+use parking_lot::Mutex;
+
+/// Starts threads and remembers them.
+#[derive(Debug, Default)]
+pub struct Threads {
+    started: Mutex<Vec<JoinHandle<()>>>,
+    is_closed: AtomicBool,
+}
+
+impl Threads {
+    /// Starts a thread that [`join_finished`](Self::join_finished) knows.
+    pub fn start(&self, builder: Builder, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        // A new thread may end and be waited for before this one continues.
+        let mut started = self.started.lock();
+        started.retain(|thread| !thread.is_finished());
+        started.push(builder.spawn(body)?);
+        Ok(())
+    }
+
+    /// Joins the threads whose work is done. Returns the names of the others, without the calling one.
+    pub fn join_finished(&self) -> Vec<String> {
+        let mut started = self.started.lock();
+        let finished: Vec<_> = started.extract_if(.., |thread| thread.is_finished()).collect();
+        let others =
+            started.iter().map(JoinHandle::thread).filter(|other| other.id() != thread::current().id());
+        let left = others.map(|thread| thread.name().unwrap_or_default().to_owned()).collect();
+        drop(started);
+        // A panic was reported where it happened.
+        finished.into_iter().for_each(|thread| drop(thread.join()));
+        left
+    }
+
+    /// From now on, a thread that runs out of work ends. Those that sleep already have to be dismissed once.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+}

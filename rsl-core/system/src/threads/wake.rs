@@ -1,0 +1,48 @@
+//! Wakes threads once for many things that they have to do.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+/// A thread, or a group of them, that sleeps when it has nothing to do.
+pub(super) trait Sleeper {
+    /// Wakes a thread if there is work.
+    fn wake_now(self: Arc<Self>);
+}
+
+thread_local! {
+    /// Who is woken at the end of [`wake_together`]. `None` outside of it.
+    static LATER: RefCell<Option<Vec<Arc<dyn Sleeper>>>> = const { RefCell::new(None) };
+}
+
+/// Wakes `sleeper`, within [`wake_together`] at its end.
+pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
+    // The list is gone when a destructor of the application calls while the process exits.
+    let is_later = LATER.try_with(|later| {
+        let Some(later) = &mut *later.borrow_mut() else { return false };
+        if !later.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
+            later.push(Arc::clone(sleeper) as _);
+        }
+        true
+    });
+    if is_later != Ok(true) {
+        Arc::clone(sleeper).wake_now();
+    }
+}
+
+/// Runs `body`, which gives work to other threads, and wakes them afterwards: a thread that is woken for the first piece of
+/// work often sleeps again before the second one comes.
+pub fn wake_together(body: impl FnOnce()) {
+    /// Wakes them after a panic as well.
+    struct Woken;
+    impl Drop for Woken {
+        fn drop(&mut self) {
+            LATER.take().into_iter().flatten().for_each(|sleeper| sleeper.wake_now());
+        }
+    }
+    let is_outermost = |later: &RefCell<Option<Vec<_>>>| {
+        let mut later = later.borrow_mut();
+        later.is_none() && later.replace(Vec::new()).is_none()
+    };
+    let _woken = (LATER.try_with(is_outermost) == Ok(true)).then(|| Woken);
+    body();
+}

@@ -1,0 +1,436 @@
+//! Threads for work that may block: callbacks of applications, disks, transfers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::io;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::{Sleeper, Threads, catch_panic, wake};
+
+/// When no thread has taken work for this long, all of them are blocked, and more start.
+const PATIENCE: Duration = Duration::from_millis(10);
+/// Another one also starts when work has waited this long, because callbacks may wait for something. Above [`MANY`] threads
+/// this does not apply: the processors are too slow.
+const SLOW: Duration = Duration::from_millis(100);
+const MANY: usize = 16;
+/// A thread that leaves this much work wakes another one.
+const SHARED_FROM: usize = 4;
+/// A thread without work ends after this time.
+const IDLE: Duration = Duration::from_secs(10);
+/// The limit for threads that wait for disks and networks.
+const MAX_THREADS: usize = 1024;
+
+/// A group of threads that starts more when all are busy.
+#[derive(Debug)]
+pub struct Workers {
+    threads: Arc<Threads>,
+    name: &'static str,
+    /// The number of threads that start without waiting.
+    usual: usize,
+    /// Whether the work calls applications.
+    is_for_callbacks: bool,
+    state: Mutex<State>,
+    work: Condvar,
+    keeper: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// The work with the time since which it waits.
+    queue: VecDeque<(Instant, Work)>,
+    /// When a thread last took work.
+    taken_at: Option<Instant>,
+    threads: usize,
+    idle: usize,
+    timers: BTreeMap<Timer, Weak<Task>>,
+    next_timer: u64,
+    /// Whether the keeper runs, and until when it sleeps.
+    keeps: bool,
+    keeper_wakes_at: Option<Instant>,
+    /// How often the idle threads were told to end.
+    dismissals: u64,
+}
+
+/// The time of a wake-up, and a number that makes it unique.
+type Timer = (Instant, u64);
+
+enum Work {
+    Once(Box<dyn FnOnce() + Send>),
+    Task(Arc<Task>),
+}
+
+impl Sleeper for Workers {
+    fn wake_now(self: Arc<Self>) {
+        let mut state = self.state.lock();
+        if state.queue.is_empty() {
+            return;
+        }
+        if state.idle == 0
+            && state.threads < self.usual
+            && let Err(error) = self.start_thread(&mut state)
+        {
+            // The keeper tries again.
+            tracing::warn!(%error, "cannot create a thread for callbacks");
+        }
+        // One thread is woken, and its first piece of work may hang.
+        if state.idle == 0 || state.queue.len() > 1 {
+            self.call_keeper(&mut state, Instant::now() + PATIENCE);
+        }
+        drop(state);
+        self.work.notify_one();
+    }
+}
+
+impl fmt::Debug for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (queued, threads) = (self.queue.len(), self.threads);
+        f.debug_struct("State").field("queued", &queued).field("threads", &threads).finish_non_exhaustive()
+    }
+}
+
+impl Workers {
+    /// A group without threads. `usual` of them start as soon as there is work for them.
+    pub fn new(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
+        Workers::create(threads, name, usual, false)
+    }
+
+    /// Threads whose work calls applications. Many callbacks may block at once, for a lock that they share. So the threads double
+    /// while all are blocked, until every callback has one.
+    pub fn for_callbacks(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
+        Workers::create(threads, name, usual, true)
+    }
+
+    fn create(
+        threads: &Arc<Threads>,
+        name: &'static str,
+        usual: usize,
+        is_for_callbacks: bool,
+    ) -> Arc<Workers> {
+        let (threads, state, work, keeper) =
+            (Arc::clone(threads), Mutex::default(), Condvar::new(), Condvar::new());
+        Arc::new(Workers { threads, name, usual, is_for_callbacks, state, work, keeper })
+    }
+
+    /// Ends the threads that have nothing to do. New work starts new ones.
+    pub fn dismiss(&self) {
+        self.state.lock().dismissals += 1;
+        self.work.notify_all();
+        self.keeper.notify_one();
+    }
+
+    /// Runs `body` once.
+    ///
+    /// # Errors
+    /// When there is no thread yet and none can be created. Then `body` does not run.
+    pub fn run(self: &Arc<Self>, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.threads == 0 {
+            self.start_thread(&mut state)?;
+        }
+        drop(state);
+        self.submit(Work::Once(body));
+        Ok(())
+    }
+
+    fn submit(self: &Arc<Self>, work: Work) {
+        self.state.lock().queue.push_back((Instant::now(), work));
+        wake(self);
+    }
+
+    fn start_thread(self: &Arc<Self>, state: &mut State) -> io::Result<()> {
+        let workers = Arc::clone(self);
+        self.threads.start(Builder::new().name(self.name.to_owned()), move || workers.work())?;
+        state.threads += 1;
+        Ok(())
+    }
+
+    /// Wakes so many threads, and starts those that are missing.
+    fn add_threads(self: &Arc<Self>, state: &mut State, wanted: usize) {
+        (0..wanted.min(state.idle)).for_each(|_| _ = self.work.notify_one());
+        for _ in state.idle..wanted {
+            if state.threads >= MAX_THREADS && !self.is_for_callbacks {
+                return;
+            }
+            if let Err(error) = self.start_thread(state) {
+                return tracing::warn!(%error, "cannot create another thread for callbacks");
+            }
+        }
+    }
+
+    /// Makes the keeper look at `at`.
+    fn call_keeper(self: &Arc<Self>, state: &mut State, at: Instant) {
+        if !state.keeps {
+            let workers = Arc::clone(self);
+            match self
+                .threads
+                .start(Builder::new().name(format!("{} keeper", self.name)), move || workers.keep())
+            {
+                Ok(()) => state.keeps = true,
+                Err(error) => tracing::error!(%error, "cannot create a thread: timers of replicas are late"),
+            }
+        } else if state.keeper_wakes_at.is_none_or(|wakes_at| at < wakes_at) {
+            state.keeper_wakes_at = Some(at);
+            self.keeper.notify_one();
+        }
+    }
+
+    /// The body of a thread.
+    fn work(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        loop {
+            if let Some((_, work)) = state.queue.pop_front() {
+                state.taken_at = Some(Instant::now());
+                // The thread that gives work wakes one thread for all of it.
+                if state.queue.len() >= SHARED_FROM && state.idle > 0 {
+                    self.work.notify_one();
+                }
+                MutexGuard::unlocked(&mut state, || match work {
+                    Work::Once(body) => drop(catch_panic(self.name, body)),
+                    Work::Task(task) => task.run(),
+                });
+                continue;
+            }
+            state.idle += 1;
+            let dismissals = state.dismissals;
+            let timed_out = self.threads.is_closed() || self.work.wait_for(&mut state, IDLE).timed_out();
+            state.idle -= 1;
+            if (timed_out || state.dismissals > dismissals) && state.queue.is_empty() {
+                state.threads -= 1;
+                return;
+            }
+        }
+    }
+
+    /// The body of the keeper: wakes tasks at their time, and wakes or starts threads when work waits for too long.
+    fn keep(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        let mut dismissals = state.dismissals;
+        loop {
+            let now = Instant::now();
+            // A task that is woken early sets its timer again. One that has ended does not.
+            let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
+            while let Some(entry) = state.timers.first_entry()
+                && (entry.key().0 <= now || is_dismissed)
+            {
+                if let Some(task) = entry.remove().upgrade() {
+                    *task.timer.lock() = None;
+                    MutexGuard::unlocked(&mut state, move || task.wake());
+                }
+            }
+            let mut next = state.timers.first_key_value().map(|((at, _), _)| *at);
+            if let Some((since, _)) = state.queue.front() {
+                let waited = now.duration_since(*since);
+                let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= PATIENCE);
+                let is_late = waited >= PATIENCE && is_blocked
+                    || waited >= SLOW && state.threads < MANY.max(self.usual);
+                if is_late {
+                    let doubles = is_blocked && self.is_for_callbacks;
+                    let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
+                    self.add_threads(&mut state, wanted);
+                }
+                next = next.into_iter().chain([now + PATIENCE]).min();
+            }
+            state.keeper_wakes_at = next;
+            if (is_dismissed || self.threads.is_closed()) && next.is_none() {
+                state.keeps = false;
+                return;
+            }
+            match next {
+                Some(at) => drop(self.keeper.wait_until(&mut state, at)),
+                None => self.keeper.wait(&mut state),
+            }
+        }
+    }
+}
+
+/// A task has nothing to do.
+const IDLE_TASK: u8 = 0;
+/// It waits for a thread.
+const QUEUED: u8 = 1;
+const RUNNING: u8 = 2;
+/// It was woken while it runs, and has to run again.
+const AGAIN: u8 = 3;
+
+/// Work that comes in portions. Only one thread runs it at a time.
+pub struct Task {
+    workers: Arc<Workers>,
+    state: AtomicU8,
+    body: Mutex<Option<Box<dyn FnMut() -> bool + Send>>>,
+    /// The next wake-up. It changes only while the state of the workers is locked.
+    timer: Mutex<Option<Timer>>,
+}
+
+impl fmt::Debug for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Task({})", self.state.load(Ordering::Relaxed))
+    }
+}
+
+impl Task {
+    /// `body` does what there is to do. It returns whether the task has ended; then it is dropped.
+    pub fn new(workers: &Arc<Workers>, body: impl FnMut() -> bool + Send + 'static) -> Arc<Task> {
+        let (state, body) = (AtomicU8::new(IDLE_TASK), Mutex::new(Some(Box::new(body) as _)));
+        Arc::new(Task { workers: Arc::clone(workers), state, body, timer: Mutex::default() })
+    }
+
+    /// Runs the task soon. Returns false if it runs at this moment; it then runs once more.
+    pub fn wake(self: &Arc<Self>) -> bool {
+        let wakes = |state| match state {
+            IDLE_TASK => Some(QUEUED),
+            RUNNING => Some(AGAIN),
+            _ => None,
+        };
+        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, wakes) {
+            Ok(IDLE_TASK) => {
+                self.submit();
+                true
+            }
+            Ok(_) | Err(AGAIN) => false,
+            Err(_) => true,
+        }
+    }
+
+    /// Wakes the task at this time, unless it is woken earlier.
+    pub fn wake_at(self: &Arc<Self>, at: Instant) {
+        let workers = &self.workers;
+        let mut state = workers.state.lock();
+        let mut timer = self.timer.lock();
+        if timer.is_some_and(|(earlier, _)| earlier <= at) {
+            return;
+        }
+        if let Some(later) = timer.take() {
+            state.timers.remove(&later);
+        }
+        state.next_timer += 1;
+        let new = (at, state.next_timer);
+        *timer = Some(new);
+        drop(timer);
+        state.timers.insert(new, Arc::downgrade(self));
+        workers.call_keeper(&mut state, at);
+    }
+
+    fn submit(self: &Arc<Self>) {
+        self.workers.submit(Work::Task(Arc::clone(self)));
+    }
+
+    fn run(self: &Arc<Self>) {
+        self.state.store(RUNNING, Ordering::Release);
+        let mut body = self.body.lock();
+        let ended = body.as_mut().is_none_or(|body| body());
+        if ended {
+            *body = None;
+        }
+        drop(body);
+        if self.state.compare_exchange(RUNNING, IDLE_TASK, Ordering::AcqRel, Ordering::Acquire).is_err() {
+            self.state.store(QUEUED, Ordering::Release);
+            self.submit();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::mpsc;
+
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// Work runs although everything before it hangs.
+    #[test]
+    fn work_that_hangs_delays_no_other() {
+        let workers = Workers::new(&Arc::default(), "test", 1);
+        let (sender, receiver) = mpsc::channel();
+        let hanging: Vec<_> = (0..20)
+            .map(|_| {
+                let (release, hangs) = mpsc::channel::<()>();
+                workers.run(Box::new(move || assert!(hangs.recv().is_err()))).unwrap();
+                release
+            })
+            .collect();
+        workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
+        assert_eq!(receiver.recv_timeout(LONG), Ok(()));
+        drop(hanging);
+    }
+
+    /// Threads for callbacks double, so they are enough after few looks of the keeper, and they have no limit. They end when
+    /// they are dismissed, and come back for new work.
+    #[test]
+    fn every_blocked_callback_gets_a_thread() {
+        let workers = Workers::for_callbacks(&Arc::default(), "test", 1);
+        let all = Arc::new(std::sync::Barrier::new(MAX_THREADS + 2));
+        for _ in 0..=MAX_THREADS {
+            let all = Arc::clone(&all);
+            workers.run(Box::new(move || _ = all.wait())).unwrap();
+        }
+        all.wait();
+        let (begun, has_threads) = (Instant::now(), |state: &State| state.threads > 0 || state.keeps);
+        while has_threads(&workers.state.lock()) {
+            assert!(begun.elapsed() < LONG);
+            workers.dismiss();
+            std::thread::sleep(PATIENCE);
+        }
+        let (sender, receiver) = mpsc::channel();
+        workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
+        assert_eq!(receiver.recv_timeout(LONG), Ok(()));
+    }
+
+    /// One thread is woken for several pieces of work. If the first one hangs, an idle thread takes the next.
+    #[test]
+    fn work_that_hangs_delays_nothing_that_came_with_it() {
+        let workers = Workers::new(&Arc::default(), "test", 1);
+        workers.run(Box::new(|| ())).unwrap();
+        let is_quiet = |state: &State| state.idle > 0 && state.keeper_wakes_at.is_none();
+        while !is_quiet(&workers.state.lock()) {
+            std::thread::sleep(2 * PATIENCE);
+        }
+        let ((release, hangs), (sender, receiver)) = (mpsc::channel::<()>(), mpsc::channel());
+        crate::threads::wake_together(|| {
+            workers.run(Box::new(move || assert!(hangs.recv().is_err()))).unwrap();
+            workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
+        });
+        assert_eq!(receiver.recv_timeout(IDLE / 2), Ok(()));
+        drop(release);
+    }
+
+    /// A task runs once more when it is woken while it runs, and never on two threads at once. It is woken at its time.
+    #[test]
+    fn a_task_misses_no_signal() {
+        let workers = Workers::new(&Arc::default(), "test", 4);
+        static RUNNING_NOW: AtomicUsize = AtomicUsize::new(0);
+        let (wanted, (sender, receiver)) = (Arc::new(AtomicUsize::new(0)), mpsc::channel());
+        let (for_task, mut done) = (Arc::clone(&wanted), 0);
+        let task = Task::new(&workers, move || {
+            assert_eq!(RUNNING_NOW.fetch_add(1, Ordering::SeqCst), 0);
+            let now = for_task.load(Ordering::SeqCst);
+            if now > done {
+                done = now;
+                sender.send(now).unwrap();
+            }
+            RUNNING_NOW.fetch_sub(1, Ordering::SeqCst);
+            now == usize::MAX
+        });
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..1000 {
+                        wanted.fetch_add(1, Ordering::SeqCst);
+                        task.wake();
+                    }
+                });
+            }
+        });
+        while receiver.recv_timeout(LONG).unwrap() < 4000 {}
+        wanted.store(usize::MAX, Ordering::SeqCst);
+        task.wake_at(Instant::now() + LONG);
+        task.wake_at(Instant::now() + Duration::from_millis(20));
+        assert_eq!(receiver.recv_timeout(LONG), Ok(usize::MAX));
+        assert!(receiver.recv_timeout(LONG).is_err(), "a task that has ended is dropped");
+    }
+}
