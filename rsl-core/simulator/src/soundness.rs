@@ -4,6 +4,8 @@
 
 use super::plan::node_of;
 use super::world::World;
+use legacy_model::Core;
+use rsl_core_protocol::engine::Wait;
 use rsl_core_protocol::types::{Decree, MemberSet};
 
 /// What a directory is worth to its set.
@@ -84,11 +86,20 @@ impl World<'_> {
     /// Whether a directory may be unable to return before a majority has decided something: a change of members that an intact
     /// replica has accepted, or the decree of a vote which only that directory has held.
     pub(super) fn returns_need_a_majority(&self) -> bool {
-        let lacks_a_vote =
-            self.nodes.iter().flat_map(|node| &node.process).any(|run| run.relearns && run.must_relearn());
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core.status().accepted);
-        let intact = (0..self.nodes.len()).filter(|node| self.is_intact(*node));
-        lacks_a_vote || intact.filter_map(accepted).any(|position| self.checker.history.is_change(position))
+        let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
+        // A journal that no longer fits its log still names the votes that it has held.
+        let is_only_in_journal = |decree: Decree| {
+            self.plan.journal.is_some()
+                && decree <= self.checker.history.last_proposed()
+                && intact().map(|position| position.decree).max().is_some_and(|newest| newest < decree)
+        };
+        let lacks_a_vote = self.nodes.iter().flat_map(|node| &node.process).any(|run| {
+            let Core::Engine(engine) = &run.core else { return false };
+            (run.relearns && engine.must_relearn())
+                || matches!(engine.waits_for(), Some(Wait::History { decree }) if is_only_in_journal(decree))
+        });
+        lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run and every majority

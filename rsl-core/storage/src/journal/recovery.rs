@@ -217,13 +217,13 @@ pub(crate) fn recover(
 }
 
 /// Writes the entries to their log again. Whatever follows them stays: it is an interrupted write, which the restart handles as
-/// in any log, or another program has continued the log. Returns the entries that other records have displaced.
+/// in any log, or another program has continued the log. Returns the entries that do not fit the log.
 fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
     let Some(first) = entries.first() else { return Ok(&[]) };
     let mut rest = entries;
     while let [entry, later @ ..] = rest {
-        if !is_in_log(log, entry)? && has_other_record(log, entry)? {
-            // The directory was used without its journal, so its log has another continuation.
+        if log.size()? < entry.offset || (!is_in_log(log, entry)? && has_other_record(log, entry)?) {
+            // The log has lost what the entry follows. Or the directory was used without its journal, and has another continuation.
             break;
         }
         log.write_at(entry.offset, &entry.bytes)?;

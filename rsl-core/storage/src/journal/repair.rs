@@ -74,9 +74,12 @@ pub fn give_up_damaged_journal(
         return Ok(false);
     }
     // An earlier repair may have noted which vote completes the log. That is no longer known.
-    let progress = directory.progress().map_err(failed)?.without_newest();
+    let mut progress = directory.progress().map_err(failed)?.without_newest();
+    // The journal may have held the first votes of the set, and then nothing else shows that it has begun [HARD-395].
+    let number = found.map_or(0, |found| found.number);
+    progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
-    match directory.keep_return_mark(Some(Promise::all_lost(found.map_or(0, |found| found.number)))) {
+    match directory.keep_return_mark(Some(Promise::all_lost(number))) {
         // The start takes a damaged promise file for this very mark.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
         marked => marked.map_err(failed)?,

@@ -102,3 +102,28 @@ fn an_absent_journal_is_not_repaired() {
     }
     assert_eq!(read_promise(&disk, &path("1")).unwrap(), Promise::default());
 }
+
+/// [HARD-395] The journal may have held the first votes of a set, so its directories do not count as new ones afterwards.
+#[test]
+fn a_directory_without_its_journal_has_been_in_use() {
+    let disk = after_power_failure();
+    flip(&disk, "journal/1.journal");
+    assert_eq!(open_member(&disk, "1", Some(3)), Ok(true));
+    assert_eq!(crate::progress::read_progress(&disk, &path("1")).unwrap().configuration, 1);
+}
+
+/// [HARD-398] The first record of a log is not in the journal. Without it, the later ones would look like an interrupted write.
+#[test]
+fn entries_beyond_the_end_of_their_log_show_a_loss() {
+    let disk = disk();
+    let (mut journal, _) = open_journal(&disk);
+    let mut writer = Member::start(&disk, &journal, 1, None);
+    (1..=4).for_each(|decree| writer.write(&mut journal, decree, decree == 3));
+    journal.commit().unwrap();
+    let disk = disk.after_power_failure(|_, _| 0);
+    disk.put(&path("1/3.log"), &[]);
+    let directory = Directory::open_after(Arc::new(disk.clone()), &root(), member("1"), true, None).unwrap();
+    let recovered = restore_or_learn(&directory, &settings(), &mut App::default()).unwrap().recovered;
+    assert!(recovered.relearn.and_then(Promise::lost_in).is_some(), "{recovered:?}");
+    assert_eq!((directory.progress().unwrap().chosen, disk.get(&path("1/3.log"))), (Decree(4), Some(vec![])));
+}
