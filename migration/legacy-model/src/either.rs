@@ -2,7 +2,8 @@
 
 use crate::LegacyModel;
 use rsl_core_protocol::engine::{
-    Consensus, Effect, Engine, Input, ReadToken, Recovered, Role, Settings, Status, Window,
+    Consensus, Effect, Engine, Input, Notice, Options, Output, ReadToken, Recovered, Role, Settings, Status,
+    Window,
 };
 use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
 use rsl_core_protocol::wire::Vote;
@@ -29,12 +30,25 @@ macro_rules! either {
 impl Core {
     /// Starts from the state that a restart found on disk.
     #[must_use]
-    pub fn recover(model: bool, settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Core {
+    pub fn start(
+        model: bool,
+        settings: Settings,
+        disk: Recovered,
+        options: Options,
+        seed: u64,
+        now: Instant,
+    ) -> Core {
         if model {
-            Core::Model(Box::new(Consensus::recover(settings, disk, seed, now)))
+            Core::Model(Box::new(Consensus::start(settings, disk, options, seed, now)))
         } else {
-            Core::Engine(Box::new(Consensus::recover(settings, disk, seed, now)))
+            Core::Engine(Box::new(Consensus::start(settings, disk, options, seed, now)))
         }
+    }
+
+    /// Like [`start`](Self::start), without options.
+    #[must_use]
+    pub fn recover(model: bool, settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Core {
+        Core::start(model, settings, disk, Options::default(), seed, now)
     }
 
     /// Whether it is the model.
@@ -48,36 +62,20 @@ impl Core {
         either!(self, core => core.turn(now, inputs, effects));
     }
 
+    /// A turn with all its results.
+    pub fn step(&mut self, now: Instant, inputs: Vec<Input>, output: &mut Output) {
+        either!(self, core => core.step(now, inputs, output));
+    }
+
+    /// Takes a notice. The model ignores it.
+    pub fn notice(&mut self, notice: Notice<'_>) {
+        either!(self, core => core.notice(notice));
+    }
+
     /// The latest time for the next turn.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         either!(self, core => core.deadline())
-    }
-
-    /// Begins a read that needs no log record. The model never completes it.
-    pub fn begin_read(&mut self, read: ReadToken) {
-        either!(self, core => core.begin_read(read));
-    }
-
-    /// Takes the latest read whose decree has been chosen.
-    pub fn take_reads(&mut self) -> Option<(ReadToken, Decree)> {
-        either!(self, core => core.take_reads())
-    }
-
-    /// Makes a primary report in its next StatusResponse that its newest vote is chosen.
-    pub fn note_chosen(&mut self, chosen: Position) {
-        either!(self, core => core.note_chosen(chosen));
-    }
-
-    /// Lets a primary have several votes in flight. The model ignores it.
-    pub fn pipeline(&mut self, window: Window) {
-        either!(self, core => core.allow_pipelining(true));
-        either!(self, core => core.set_window(window));
-    }
-
-    /// Supplies the votes before the newest one that a restart found.
-    pub fn restore_votes(&mut self, votes: Vec<Vote>) {
-        either!(self, core => core.restore_votes(votes));
     }
 
     /// The position that the driver must record as missing from the directory.
@@ -105,5 +103,19 @@ impl Core {
     #[must_use]
     pub fn role(&self) -> Role {
         either!(self, core => core.role())
+    }
+}
+
+/// For drivers of earlier releases.
+#[doc(hidden)]
+#[rustfmt::skip]
+impl Core {
+    pub fn begin_read(&mut self, read: ReadToken) { self.notice(Notice::Read(read)) }
+    pub fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { either!(self, core => Consensus::take_reads(&mut **core)) }
+    pub fn note_chosen(&mut self, chosen: Position) { either!(self, core => Consensus::note_chosen(&mut **core, chosen)) }
+    pub fn restore_votes(&mut self, votes: Vec<Vote>) { either!(self, core => Consensus::restore_votes(&mut **core, votes)) }
+    pub fn pipeline(&mut self, window: Window) {
+        self.notice(Notice::MayPipeline(true));
+        either!(self, core => Consensus::set_window(&mut **core, window));
     }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{
-    Answer, Apply, Command, ConnectionId, Consensus, Direction, Effect, Input, LogFileInfo, Origin, PeerLink,
-    Recovered, Request, RequestToken, Role, Settings, StopReason,
+    Answer, Apply, Command, ConnectionId, Consensus, Direction, Effect, Input, LogFileInfo, Notice, Origin,
+    PeerLink, Recovered, Request, RequestToken, Role, Settings, StopReason,
 };
 use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion,
@@ -106,7 +106,7 @@ impl<C: Consensus> TestReplica<C> {
         };
         // The tests act as the peers and do not answer the inquiry of a new directory, so vouch for
         // it.
-        replica.core.vouch();
+        replica.core.notice(Notice::Vouched);
         replica.give(Vec::new());
         (0..5).for_each(|_| replica.wait(Duration::from_millis(100)));
         replica

@@ -12,7 +12,7 @@ use super::network::End;
 use super::plan::Fault;
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::engine::{
-    BootstrapToken, Command, ReadToken, Request, RequestToken, Role, StopReason,
+    BootstrapToken, Command, Notice, ReadToken, Request, RequestToken, Role, StopReason,
 };
 use rsl_core_protocol::types::Decree;
 
@@ -229,17 +229,17 @@ impl World<'_> {
         self.consistent_reads += 1;
         let read = ReadToken(self.consistent_reads);
         if let Some(process) = self.process(end) {
-            process.core.begin_read(read);
+            process.core.notice(Notice::Read(read));
             process.reads.insert(read, seen);
             self.wake(end, self.now);
         }
     }
 
     /// Checks the decree that a replica has found for its reads.
-    pub(super) fn answer_reads(&mut self, end: End) -> Check {
+    pub(super) fn answer_reads(&mut self, end: End, found: Option<(ReadToken, Decree)>) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let mut answered = 0;
-        if let Some((ReadToken(last), decree)) = process.core.take_reads() {
+        if let Some((ReadToken(last), decree)) = found {
             let later = process.reads.split_off(&ReadToken(last + 1));
             for seen in std::mem::replace(&mut process.reads, later).into_values() {
                 if decree < seen {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::process::Process;
 use legacy_model::Core;
-use rsl_core_protocol::engine::Engine;
+use rsl_core_protocol::engine::{Engine, Notice};
+use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// `progress.dat` shows a chosen decree once the log has been written this much later, on any clock.
@@ -55,7 +56,7 @@ impl Process {
     pub(super) fn look_for_vouch(&mut self) {
         if self.must_relearn() && !self.is_vouched && self.directory.is_vouched() {
             self.is_vouched = true;
-            self.engine().into_iter().for_each(Engine::vouch);
+            self.core.notice(Notice::Vouched);
         }
     }
 
@@ -79,9 +80,9 @@ impl Process {
     }
 
     /// After a turn that has appended: takes the progress that goes with the next write.
-    pub(super) fn take_progress(&mut self, now: Instant) {
+    pub(super) fn note_progress(&mut self, now: Instant, progress: Option<Progress>) {
         let Some(engine) = self.engine() else { return };
-        let (progress, votes) = (engine.take_progress(), !engine.must_relearn());
+        let votes = !engine.must_relearn();
         let status = engine.status();
         let chosen = status.passed.min(status.accepted.decree.previous());
         self.next_progress = (progress.or(self.next_progress.0), votes.then_some((now, chosen)));

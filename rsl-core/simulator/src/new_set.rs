@@ -17,7 +17,7 @@ use super::plan::{address, member, member_set, node_of};
 use super::process::DIRECTORY;
 use super::world::{Check, World};
 use rsl_core_protocol::engine::{
-    Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Origin, Question,
+    Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Options, Origin, Question,
     SaveOutcome, Settings,
 };
 use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion};
@@ -156,10 +156,10 @@ impl World<'_> {
         let directory = Directory::open(Arc::clone(disk), path).map_err(|error| no_start(&error))?;
         let restored =
             restore_or_learn(&directory, &settings, &mut application).map_err(|error| no_start(&error))?;
-        let votes = restored.unpassed_votes().map_err(|error| no_start(&error))?;
+        let mut options = Options::default();
+        options.votes = restored.unpassed_votes().map_err(|error| no_start(&error))?;
         let settings = Settings { member: member(node), ..self.plan.settings.clone() };
-        let mut engine = Engine::recover(settings, restored.recovered, node as u64, Instant(0));
-        engine.restore_votes(votes);
+        let engine = Engine::start(settings, restored.recovered, options, node as u64, Instant(0));
         Ok(Member { engine, application, inbox: VecDeque::new() })
     }
 }

@@ -10,7 +10,9 @@ use super::plan::{address, member_set, node_at};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
 use super::world::{Event, World};
-use rsl_core_protocol::engine::{ChangeToken, Command, ConnectionId, Direction, Engine, Input, Origin};
+use rsl_core_protocol::engine::{
+    ChangeToken, Command, ConnectionId, Direction, Engine, Input, Notice, Origin,
+};
 use rsl_core_protocol::types::{Ballot, Decree};
 use rsl_core_protocol::wire::{Message, StatusResponse};
 use rsl_core_storage::vouch;
@@ -130,7 +132,7 @@ impl World<'_> {
         let (primary, members, answers) = (*primary, member_set(members.iter().copied()), answers.clone());
         let Some(process) = self.process(primary) else { return };
         if let Some(engine) = process.engine() {
-            answers.iter().for_each(|(_, answer)| engine.introduce(answer));
+            answers.iter().for_each(|(_, answer)| engine.notice(Notice::Newcomer(answer)));
         }
         self.requests += 1;
         let token = self.requests;

@@ -15,9 +15,10 @@ use super::plan::{address, member, node_at, node_of};
 use super::process::Process;
 use super::world::{Check, Event, MAX_SPINS, World};
 use rsl_core_protocol::engine::{
-    AppendSeq, ConnectionId, Destination, Direction, Effect, Input, Origin, PeerLink, Report, Role,
-    StopReason,
+    AppendSeq, ConnectionId, Destination, Direction, Effect, Input, Notice, Origin, Output, PeerLink, Report,
+    Role, StopReason,
 };
+use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::{Instant, MemberId, Position};
 use rsl_core_protocol::wire::{Message, encode_packet};
@@ -89,16 +90,17 @@ impl World<'_> {
             inputs.insert(0, Input::Links(self.links(end)));
         }
         let count = inputs.len() as u64;
-        let mut effects = Vec::new();
+        let mut output = Output::default();
         let lesson = self.lesson(end, &inputs);
         let invitations = invitations(&inputs);
         self.allow_pipelining(end);
         let Some(process) = self.process(end) else { return Ok(()) };
         process.look_for_vouch();
         let before = process.core.role();
-        process.core.turn(local, inputs, &mut effects);
+        process.core.step(local, inputs, &mut output);
+        let Output { effects, reads, progress, .. } = output;
         let after = process.core.role();
-        self.answer_reads(end)?;
+        self.answer_reads(end, reads)?;
         if let Some(lesson) = lesson {
             self.check_learned(end, &lesson, &effects)?;
         }
@@ -116,7 +118,7 @@ impl World<'_> {
         });
         // The old library as a sole member proposes a change and leaves its configuration in one turn.
         let leads = before == Role::Primary || after == Role::Primary;
-        self.perform(end, effects, leads)?;
+        self.perform(end, effects, progress, leads)?;
         self.identify(end)
     }
 
@@ -131,7 +133,7 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return };
         let is_ready =
             process.identity.as_ref().is_some_and(|identity| identity.machine.may_pipeline(&links));
-        process.engine().into_iter().for_each(|engine| engine.allow_pipelining(is_ready));
+        process.engine().into_iter().for_each(|engine| engine.notice(Notice::MayPipeline(is_ready)));
     }
 
     fn links(&mut self, end: End) -> Vec<PeerLink> {
@@ -149,7 +151,7 @@ impl World<'_> {
             .collect()
     }
 
-    fn perform(&mut self, end: End, effects: Vec<Effect>, leads: bool) -> Check {
+    fn perform(&mut self, end: End, effects: Vec<Effect>, progress: Option<Progress>, leads: bool) -> Check {
         let node = end.node;
         let proposed: Vec<Position> = effects
             .iter()
@@ -230,7 +232,10 @@ impl World<'_> {
             return self.stop(end, &reason);
         }
         let now = self.now;
-        self.process(end).filter(|_| appends).into_iter().for_each(|process| process.take_progress(now));
+        self.process(end)
+            .filter(|_| appends)
+            .into_iter()
+            .for_each(|process| process.note_progress(now, progress));
         if let Some(takes) = self.write_log(end)? {
             let Some(process) = self.process(end) else { return Ok(()) };
             // The old library waits for its disk, however long; ours lets another thread go on with the turns.

@@ -18,7 +18,7 @@ use super::rng::Rng;
 use super::soundness::Standing;
 use super::transfer::Transfer;
 use legacy_model::Core;
-use rsl_core_protocol::engine::{AppendSeq, FetchId, Input, Outbox, ReadToken, Settings};
+use rsl_core_protocol::engine::{AppendSeq, FetchId, Input, Options, Outbox, ReadToken, Settings};
 use rsl_core_protocol::format::{Progress, Promise, Record};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
@@ -193,15 +193,15 @@ impl Start<'_> {
         if self.disk.is_off() {
             return Err(NoStart::Disk);
         }
-        let mut core = Core::recover(model, settings, recovered, seed, clock.shows(self.now));
-        core.restore_votes(votes);
-        if let Core::Engine(engine) = &mut core {
-            engine.step_down_in_place(self.plan.steps_down_in_place);
-            engine.restore_progress(directory.progress().map_err(|error| failed(&error))?);
-            self.plan.window.into_iter().for_each(|window| engine.set_window(window));
-            if !engine.must_relearn() && directory.is_vouched() {
-                directory.forget_vouch().map_err(|error| failed(&error))?;
-            }
+        let mut options = Options::default();
+        (options.votes, options.steps_down_in_place) = (votes, self.plan.steps_down_in_place);
+        options.window = self.plan.window.unwrap_or_default();
+        if !model {
+            options.progress = directory.progress().map_err(|error| failed(&error))?;
+        }
+        let core = Core::start(model, settings, recovered, options, seed, clock.shows(self.now));
+        if matches!(&core, Core::Engine(engine) if !engine.must_relearn()) && directory.is_vouched() {
+            directory.forget_vouch().map_err(|error| failed(&error))?;
         }
         let return_mark = core.return_mark();
         Ok(Process {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rsl_core::engine::{
     Answer, AppendSeq, Apply, ChangeToken, Command, ConnectionId, Destination, Direction, Effect, Engine,
-    FetchId, FetchKind, FetchOutcome, Input, Origin, Outbox, PeerLink, Question, Request, RequestToken, Role,
-    Settings,
+    FetchId, FetchKind, FetchOutcome, Input, Notice, Options, Origin, Outbox, Output, PeerLink, Question,
+    Request, RequestToken, Role, Settings,
 };
 use rsl_core::format::{Progress, Record};
 use rsl_core::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
@@ -228,10 +228,10 @@ impl Replica {
             recovered.logs.iter_mut().for_each(|log| log.len = log.len.max(512));
         }
         facts.starts(&recovered);
-        let mut engine = Engine::recover(settings(member), recovered, start.runs * 10 + member, now);
-        engine.restore_votes(unpassed);
-        engine.restore_progress(store.directory.progress().unwrap());
-        engine.allow_pipelining(start.pipelining);
+        let mut options = Options::default();
+        (options.votes, options.progress) = (unpassed, store.directory.progress().unwrap());
+        let mut engine = Engine::start(settings(member), recovered, options, start.runs * 10 + member, now);
+        engine.notice(Notice::MayPipeline(start.pipelining));
         let mut replica = Replica {
             member,
             script: Script { start, told: Vec::new() },
@@ -352,7 +352,7 @@ impl Replica {
                 vec![Input::Command(Command::Replicate(vec![request]))]
             }
             Told::Introduce(answer) => {
-                self.engine.introduce(&answer);
+                self.engine.notice(Notice::Newcomer(&answer));
                 Vec::new()
             }
             Told::Change(set) => {
@@ -398,19 +398,16 @@ impl Replica {
 
     fn turns(&mut self, mut inputs: Vec<Input>) {
         for _ in 0..100 {
-            let mut effects = Vec::new();
-            self.engine.turn(self.now, std::mem::take(&mut inputs), &mut effects);
+            let mut output = Output::default();
+            self.engine.step(self.now, std::mem::take(&mut inputs), &mut output);
             if self.return_mark != self.engine.return_mark() {
                 self.return_mark = self.engine.return_mark();
                 self.store.directory.keep_return_mark(self.return_mark).unwrap();
             }
-            let appended = self.appended;
-            for effect in effects {
+            for effect in output.effects {
                 self.perform(effect, &mut inputs);
             }
-            if self.appended > appended {
-                self.progress = self.engine.take_progress().or(self.progress);
-            }
+            self.progress = output.progress.or(self.progress);
             if self.defunct.is_some() && !self.has_unsynced() {
                 self.write_log();
             }

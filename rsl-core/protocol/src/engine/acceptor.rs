@@ -1,5 +1,7 @@
 //! The acceptor: what a replica accepts, promises and logs, and how it answers.
 
+use std::collections::BTreeMap;
+
 use super::claims::{Claim, Subject};
 use super::core::{Engine, Role};
 use super::effect::{AppendSeq, Effect, Question, QuestionId};
@@ -7,6 +9,7 @@ use super::input::{Answer, Origin};
 use super::receive::MAX_BALLOT_ID;
 use super::report::Report;
 use super::vote_cache::CachedVote;
+use super::vote_cache::VoteCache;
 use super::window::{Newest, Place};
 use crate::format::Record;
 use crate::types::{Ballot, Decree, Instant, Position, RareBranch};
@@ -25,6 +28,43 @@ pub(super) enum PositiveAnswer {
     Promise { to: Origin, prepare: Position, newest: Newest },
 }
 
+/// What the acceptor keeps beside the accepted vote and the promise.
+#[derive(Debug)]
+pub(super) struct Acceptor {
+    /// When `accepted` was received or proposed; `None` if a restart found it in the log.
+    pub(super) received_at: Option<Instant>,
+    /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
+    pub(super) highest_seen: Ballot,
+    pub(super) cache: VoteCache,
+    /// The application's number in the next VoteAccepted messages.
+    vote_payload: u64,
+    /// Whether to answer votes and Prepares positively, if the settings replace the question by this flag.
+    accept_messages: bool,
+    /// Positive answers that wait for the application's consent.
+    pub(super) questions: BTreeMap<QuestionId, PositiveAnswer>,
+}
+
+impl Acceptor {
+    pub(super) fn new(max_cache_len: u64) -> Acceptor {
+        Acceptor {
+            received_at: None,
+            highest_seen: Ballot::EMPTY,
+            cache: VoteCache::new(max_cache_len),
+            vote_payload: 0,
+            accept_messages: true,
+            questions: BTreeMap::new(),
+        }
+    }
+
+    pub(super) const fn set_payload(&mut self, payload: u64) {
+        self.vote_payload = payload;
+    }
+
+    pub(super) const fn set_accepting(&mut self, yes: bool) {
+        self.accept_messages = yes;
+    }
+}
+
 impl Engine {
     /// Accepts or refuses the cached votes, as one batch [PROTO-77..84].
     pub(super) fn on_cached_votes(&mut self) {
@@ -33,11 +73,11 @@ impl Engine {
         }
         match self.role {
             Role::Initializing => return,
-            Role::Inactive => return self.vote_cache.clear(),
+            Role::Inactive => return self.acceptor.cache.clear(),
             Role::Secondary | Role::Preparing | Role::Primary => {}
         }
-        let batch = self.vote_cache.take();
-        if self.relinquishing || self.stopped {
+        let batch = self.acceptor.cache.take();
+        if self.proposer.relinquishing || self.stopped {
             return;
         }
         // The connection of the last accepted vote. Of several votes on one connection only the last one is
@@ -64,7 +104,7 @@ impl Engine {
                 if position.is_same(&current) && !vote.same_value(&self.accepted) {
                     if position.ballot < self.promised {
                         // The accepted vote may be a synthetic one, with the value of a later primary [XFER-16].
-                        self.answer_not_accepted(&from, self.vote_payload);
+                        self.answer_not_accepted(&from, self.acceptor.vote_payload);
                     } else {
                         // The sender has proposed two values under one ballot [DEC-21].
                         self.report(Report::ConflictingVote(vote.header().member));
@@ -102,7 +142,7 @@ impl Engine {
         if self.role == Role::Preparing {
             self.become_secondary();
         }
-        self.force_election = true;
+        self.election.is_forced = true;
     }
 
     /// Answers the newest accepted vote [PROTO-81]. Returns true if the primary gives up leadership with that
@@ -110,8 +150,8 @@ impl Engine {
     fn answer_accepted(&mut self, to: &Origin) -> bool {
         let relinquish = self.accepted.relinquish();
         if self.accepted.ballot() < self.promised {
-            self.answer_not_accepted(to, self.vote_payload);
-            self.force_election |= relinquish;
+            self.answer_not_accepted(to, self.acceptor.vote_payload);
+            self.election.is_forced |= relinquish;
             return relinquish;
         }
         let answer = PositiveAnswer::Vote { to: *to, vote: self.accepted.position(), relinquish };
@@ -124,15 +164,15 @@ impl Engine {
     /// the answer was sent.
     fn answer_positively(&mut self, answer: PositiveAnswer, question: Question) -> bool {
         if self.settings.use_global_accept_flag {
-            if self.accept_messages {
+            if self.acceptor.accept_messages {
                 self.deliver(answer);
             }
-            return self.accept_messages;
+            return self.acceptor.accept_messages;
         }
         let id = self.ask(question);
-        self.questions.insert(id, answer);
-        if self.questions.len() > MAX_QUESTIONS {
-            self.questions.pop_first();
+        self.acceptor.questions.insert(id, answer);
+        if self.acceptor.questions.len() > MAX_QUESTIONS {
+            self.acceptor.questions.pop_first();
         }
         false
     }
@@ -140,7 +180,7 @@ impl Engine {
     pub(super) fn on_answered(&mut self, question: QuestionId, answer: Answer) {
         match answer {
             Answer::Accept(accept) => {
-                if let Some(positive) = self.questions.remove(&question).filter(|_| accept) {
+                if let Some(positive) = self.acceptor.questions.remove(&question).filter(|_| accept) {
                     self.deliver(positive);
                 }
             }
@@ -157,9 +197,10 @@ impl Engine {
                 let current = self.accepted.position();
                 let is_held = current == vote || (self.accepted.is_linked() && current.ballot == vote.ballot);
                 if is_held && self.promised == vote.ballot {
-                    let header = Header { payload: self.vote_payload, ..self.own_header(self.promised) };
+                    let header =
+                        Header { payload: self.acceptor.vote_payload, ..self.own_header(self.promised) };
                     self.answer(&to, Message::VoteAccepted(header));
-                    self.force_election |= relinquish;
+                    self.election.is_forced |= relinquish;
                 }
             }
             PositiveAnswer::Promise { to, prepare, newest } => {
@@ -187,7 +228,7 @@ impl Engine {
     pub(super) fn on_prepare(&mut self, from: &Origin, prepare: Prepare) {
         let position = prepare.header.position();
         let decree = self.accepted.decree();
-        if self.relinquishing || position.ballot == Ballot::EMPTY {
+        if self.proposer.relinquishing || position.ballot == Ballot::EMPTY {
             return;
         }
         let newest = self.newest_in(&prepare.header);
@@ -222,7 +263,7 @@ impl Engine {
         let claim = Claim::Position(position);
         // With several votes in flight a member that refuses may never reach the newest one, yet be needed for a majority.
         let is_in_flight =
-            self.outstanding.front().is_some_and(|first| first.vote.decree() <= position.decree);
+            self.proposer.outstanding.front().is_some_and(|first| first.vote.decree() <= position.decree);
         if position.is_lower(&self.accepted.position()) && !is_in_flight {
             if self.role == Role::Preparing
                 && position.ballot > self.promised
@@ -274,8 +315,8 @@ impl Engine {
                 self.pass(self.accepted.clone(), Vec::new(), None);
             }
             let own = self.promised.member == self.settings.member;
-            let delay = if own { self.settings.heartbeat_interval } else { self.election_delay };
-            self.election_at = Some(received_at.unwrap_or(self.now) + delay);
+            let delay = if own { self.settings.heartbeat_interval } else { self.election.delay };
+            self.election.at = Some(received_at.unwrap_or(self.now) + delay);
         }
         let chosen = vote.chosen_before();
         if is_linked {
@@ -295,7 +336,7 @@ impl Engine {
             // The vote differs only in version and checksum [PROTO-6]. The record in the log remains valid.
             assert!(vote.same_value(&self.accepted), "one value per decree and ballot");
             self.accepted = vote;
-            self.received_at = received_at;
+            self.acceptor.received_at = received_at;
             return self.log.last();
         }
         let follows = vote.is_linked() || vote.position().is_next(&current);
@@ -310,7 +351,7 @@ impl Engine {
         self.note_defunct(vote.header().configuration.saturating_sub(1), Some(seq));
         let ballot = vote.ballot();
         self.accepted = vote;
-        self.received_at = received_at;
+        self.acceptor.received_at = received_at;
         self.raise_promise(ballot);
         self.start_checkpoint_if_due();
         seq
@@ -346,7 +387,7 @@ impl Engine {
             let own = ballot.member == self.settings.member;
             let grace =
                 if own { self.settings.heartbeat_interval } else { self.settings.new_leader_grace_period };
-            self.election_at = self.election_at.map(|at| at.max(self.now + grace));
+            self.election.at = self.election.at.map(|at| at.max(self.now + grace));
         }
     }
 }

@@ -141,7 +141,7 @@ impl Engine {
         let Ok(first) = self.first_vote() else { return };
         assert!(!self.is_bootstrapped(), "nothing was accepted without a configuration");
         self.configuration = Configuration { number: 1, initial_decree: Decree(1), members };
-        self.state_configurations = [self.configuration.clone()].into();
+        self.membership.state_configurations = [self.configuration.clone()].into();
         self.accepted = first;
         self.checkpoints.install_first();
         self.apply(Apply::MembersPersisted);

@@ -146,7 +146,7 @@ fn next_due(settings: &Settings, percent: u32, prng: &mut Prng, now: Instant) ->
 impl Engine {
     /// The other members save the state after this decree. A primary copies that checkpoint, so that it need not stop for a
     /// save. Any other replica saves its own.
-    pub fn copy_checkpoint_at(&mut self, at: Decree) {
+    pub(super) fn want_copy(&mut self, at: Decree) {
         if self.role == Role::Primary && self.quorum() > 1 {
             self.checkpoints.copy_at = Some(at);
             self.checkpoints.query_at = Some(self.now.max(self.checkpoints.copy_after));
@@ -157,7 +157,7 @@ impl Engine {
 
     /// The files so far are damaged. The next vote starts another log, and a checkpoint for it is due then: a restart needs none of
     /// the others.
-    pub const fn renew_files(&mut self) {
+    pub(super) const fn want_new_files(&mut self) {
         self.log.end_file();
     }
 
@@ -258,7 +258,7 @@ impl Engine {
 
     /// The configuration that belongs to the state after `decree`.
     fn configuration_of_state(&self, decree: Decree) -> Configuration {
-        let states = self.state_configurations.iter().rev();
+        let states = self.membership.state_configurations.iter().rev();
         let mut reached = states.filter(|state| state.initial_decree <= decree.next());
         reached.next().unwrap_or_else(|| self.state_configuration()).clone()
     }

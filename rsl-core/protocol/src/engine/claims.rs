@@ -183,7 +183,9 @@ impl Engine {
     pub(super) fn objections_are_confirmed(&self) -> bool {
         let first = self.claims.objections.values().map(|(since, _)| *since).min();
         let asked_at = match self.role {
-            Role::Primary => first.and(self.outstanding.front().map(|outstanding| outstanding.proposed_at)),
+            Role::Primary => {
+                first.and(self.proposer.outstanding.front().map(|outstanding| outstanding.proposed_at))
+            }
             Role::Preparing => first,
             Role::Inactive | Role::Secondary | Role::Initializing => None,
         };

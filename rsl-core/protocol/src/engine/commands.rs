@@ -20,15 +20,15 @@ impl Engine {
             Command::Bootstrap { members, timeout, token } => self.on_bootstrap_call(members, timeout, token),
             Command::AttemptPromotion => self.attempt_promotion(),
             Command::RelinquishPrimary => self.on_relinquish(),
-            Command::SetVotePayload(payload) => self.vote_payload = payload,
+            Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
             Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),
             Command::InstallCheckpoint(checkpoint) => {
                 self.mark_directory();
                 self.install_checkpoint(checkpoint);
             }
-            Command::SetAcceptMessages(accept) => self.accept_messages = accept,
+            Command::SetAcceptMessages(accept) => self.acceptor.set_accepting(accept),
             Command::ChangeElectionDelay(delay) => {
-                self.election_delay = randomized_election_delay(&self.settings, delay, &mut self.prng);
+                self.election.delay = randomized_election_delay(&self.settings, delay, &mut self.prng);
             }
             Command::Stop(reason) => self.shut_down(reason),
         }

@@ -14,8 +14,7 @@
 //! 6. Late answers to questions and late results of transfers do no harm: the engine drops them by their id.
 //! 7. If [`Consensus::return_mark`](super::Consensus::return_mark) has changed in a turn, record that durably
 //!    in the directory before performing the effects of the turn.
-//! 8. Write what [`Consensus::take_progress`](super::Consensus::take_progress) returns after the appends of the turn
-//!    are durable.
+//! 8. Write [`Output::progress`](super::Output::progress) after the appends of the turn are durable.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;

@@ -31,13 +31,42 @@ pub(super) struct Promotion {
     until: Instant,
 }
 
+/// When and how this replica stands for election.
+#[derive(Debug, Default)]
+pub(super) struct Election {
+    /// How long a secondary waits for a vote before it calls an election. Randomized at the start and by
+    /// ChangeElectionDelay [PROTO-123].
+    pub(super) delay: Duration,
+    /// Call an election at once, without waiting for the election timer.
+    pub(super) is_forced: bool,
+    /// A call of AttemptPromotion that has not led to a Prepare yet.
+    pub(super) promotion: Option<Promotion>,
+    /// When a secondary without a newer vote starts a status round, and may stand for election after it. `None`: never.
+    pub(super) at: Option<Instant>,
+    /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
+    /// application continues the round.
+    pub(super) status_round_at: Option<Instant>,
+    /// The question CanBecomePrimary that the application has not answered. A change of role or configuration voids it.
+    pub(super) question: Option<QuestionId>,
+    /// The state of a candidate; set only if the role is Preparing.
+    pub(super) candidate: Option<Candidate>,
+    /// The application's data about this primary, which every vote and Prepare carries.
+    pub(super) cookie: PrimaryCookie,
+}
+
+impl Election {
+    pub(super) fn new(delay: Duration) -> Election {
+        Election { delay, ..Election::default() }
+    }
+}
+
 impl Engine {
     /// Handles AttemptPromotion: calls an election at once [PROTO-122].
     pub(super) fn attempt_promotion(&mut self) {
-        self.force_election = true;
+        self.election.is_forced = true;
         if !matches!(self.role, Role::Preparing | Role::Primary) {
             let again_at = self.now + PROMOTION_RETRY;
-            self.promotion = Some(Promotion { again_at, until: self.now + self.election_delay });
+            self.election.promotion = Some(Promotion { again_at, until: self.now + self.election.delay });
         }
     }
 
@@ -46,10 +75,12 @@ impl Engine {
         if self.role != Role::Secondary {
             return;
         }
-        self.promotion.take_if(|promotion| promotion.until <= self.now);
-        if let Some(promotion) = self.promotion.as_mut().filter(|promotion| promotion.again_at <= self.now) {
+        self.election.promotion.take_if(|promotion| promotion.until <= self.now);
+        if let Some(promotion) =
+            self.election.promotion.as_mut().filter(|promotion| promotion.again_at <= self.now)
+        {
             promotion.again_at = self.now + PROMOTION_RETRY;
-            self.force_election = true;
+            self.election.is_forced = true;
         }
     }
 
@@ -80,7 +111,7 @@ impl Engine {
             // The round starts when the running transfer has ended [XFER-21] [HARD-341].
             return;
         }
-        self.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
+        self.election.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
         if self.quorum() > 1 {
             self.query_status();
         } else {
@@ -93,7 +124,7 @@ impl Engine {
         if self.quorum() > 1 {
             self.decide_round();
         } else if !self.must_relearn() {
-            self.election_at = Some(self.now);
+            self.election.at = Some(self.now);
             self.consider_candidacy();
         }
     }
@@ -109,7 +140,7 @@ impl Engine {
 
     /// SEC: follows the votes of a primary [PROTO-61].
     pub(super) fn become_secondary(&mut self) {
-        self.force_election = false;
+        self.election.is_forced = false;
         self.set_role(Role::Secondary);
     }
 
@@ -118,18 +149,18 @@ impl Engine {
     pub(super) fn set_role(&mut self, role: Role) {
         if self.role != role {
             self.claims.role_changed();
-            self.lacks_members_since = None;
+            self.membership.lacks_members_since = None;
             tracing::info!(from = ?self.role, to = ?role, accepted = %self.accepted.position(), promised = %self.promised, "role changes");
         }
         self.role = role;
-        self.acks.clear();
-        self.candidate = None;
-        self.election_question = None;
-        self.status_round_at = None;
-        self.resend_at = None;
+        self.proposer.acks.clear();
+        self.election.candidate = None;
+        self.election.question = None;
+        self.election.status_round_at = None;
+        self.proposer.resend_at = None;
         if role != Role::Primary {
             // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
-            self.relinquishing = false;
+            self.proposer.relinquishing = false;
         }
     }
 
@@ -137,32 +168,32 @@ impl Engine {
     /// prevents it [PROTO-62].
     pub(super) fn consider_candidacy(&mut self) {
         let own_ballot = self.promised.member == self.settings.member;
-        if is_due(self.election_at, self.now) || own_ballot || self.force_election {
+        if is_due(self.election.at, self.now) || own_ballot || self.election.is_forced {
             // A replica that takes no more requests leaves leadership to the others [HARD-322].
-            let draining = self.draining && self.quorum() > 1;
+            let draining = self.proposer.draining && self.quorum() > 1;
             if !self.checkpoints.is_saving() && !draining {
                 self.checkpoints.cancel_automatic_save();
                 if self.execution_is_ready() {
-                    self.election_question = Some(self.ask(Question::CanBecomePrimary));
-                    self.status_round_at = None;
+                    self.election.question = Some(self.ask(Question::CanBecomePrimary));
+                    self.election.status_round_at = None;
                     return;
                 }
             }
-            self.election_at = Some(self.now + self.settings.heartbeat_interval);
+            self.election.at = Some(self.now + self.settings.heartbeat_interval);
         }
         self.become_secondary();
     }
 
     /// The application has answered whether this replica may become primary [PROTO-121] [PROTO-124].
     pub(super) fn on_may_lead(&mut self, question: QuestionId, verdict: Option<PrimaryCookie>) {
-        if self.election_question.take_if(|asked| *asked == question).is_none() {
+        if self.election.question.take_if(|asked| *asked == question).is_none() {
             return;
         }
         assert_eq!(self.role, Role::Initializing, "a change of role voids the question");
         match verdict {
             Some(cookie) => {
-                self.cookie = cookie;
-                if self.vote_cache.is_empty() || self.force_election {
+                self.election.cookie = cookie;
+                if self.acceptor.cache.is_empty() || self.election.is_forced {
                     self.prepare();
                 } else {
                     // Another primary has sent votes meanwhile. Handle them first.
@@ -170,8 +201,8 @@ impl Engine {
                 }
             }
             None => {
-                self.promotion = None;
-                self.election_at = Some(self.now + self.settings.heartbeat_interval);
+                self.election.promotion = None;
+                self.election.at = Some(self.now + self.settings.heartbeat_interval);
                 self.become_secondary();
             }
         }
@@ -181,32 +212,32 @@ impl Engine {
     fn prepare(&mut self) {
         let me = self.settings.member;
         let mut ballot = Ballot::new(self.promised.id.saturating_add(1), me);
-        if ballot < self.highest_seen {
-            ballot.id = self.highest_seen.id.saturating_add(1);
+        if ballot < self.acceptor.highest_seen {
+            ballot.id = self.acceptor.highest_seen.id.saturating_add(1);
         }
         if ballot.id > MAX_BALLOT_ID {
             self.report(Report::BallotsExhausted);
-            self.election_at = Some(self.now + self.settings.heartbeat_interval);
+            self.election.at = Some(self.now + self.settings.heartbeat_interval);
             return self.become_secondary();
         }
         assert!(ballot > self.promised, "a new ballot is above the promise");
         self.set_role(Role::Preparing);
-        self.promotion = None;
-        self.resend_at = Some(self.now + RESEND_INTERVAL);
+        self.election.promotion = None;
+        self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
         let header = Header { payload: self.mark_of(&self.newest()), ..self.own_header(ballot) };
-        let mut prepare = Prepare { header, cookie: self.cookie.clone() };
+        let mut prepare = Prepare { header, cookie: self.election.cookie.clone() };
         if self.quorum() > 1 {
             // The Prepare leaves before it is durable here [PROTO-9], without a message checksum [PROTO-31].
             self.send(Destination::AllPeers, Message::Prepare(prepare.clone()));
         }
         self.log_promise(prepare.clone());
         prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
-        self.candidate = Some(Candidate {
+        self.election.candidate = Some(Candidate {
             prepare,
             promised: self.log.last(),
             freshest: self.accepted.clone(),
             sent_at: self.now,
-            gives_up_at: self.now + self.election_delay * CANDIDACY_DELAYS,
+            gives_up_at: self.now + self.election.delay * CANDIDACY_DELAYS,
             retry_at: None,
         });
     }
@@ -214,7 +245,7 @@ impl Engine {
     /// Handles a promise (phase 1b) [PROTO-94].
     pub(super) fn on_prepare_accepted(&mut self, promise: PrepareAccepted) {
         let position = promise.header.position();
-        let Some(candidate) = &mut self.candidate else { return };
+        let Some(candidate) = &mut self.election.candidate else { return };
         if !position.is_same(&candidate.prepare.header.position()) {
             return;
         }
@@ -231,7 +262,7 @@ impl Engine {
             }
             candidate.freshest = promise.vote;
         }
-        self.acks.insert(promise.header.member, position.decree);
+        self.proposer.acks.insert(promise.header.member, position.decree);
         self.check_promises();
     }
 
@@ -240,7 +271,7 @@ impl Engine {
         if self.role == Role::Preparing
             && self.acks_suffice()
             && let Some(candidate) =
-                self.candidate.take_if(|candidate| self.log.is_durable(candidate.promised))
+                self.election.candidate.take_if(|candidate| self.log.is_durable(candidate.promised))
         {
             self.become_primary(candidate);
         }
@@ -254,11 +285,11 @@ impl Engine {
             self.accepted.decree(),
             "nothing is accepted while preparing [PROTO-96]"
         );
-        self.force_election = false;
+        self.election.is_forced = false;
         self.set_role(Role::Primary);
-        self.outstanding.clear();
+        self.proposer.outstanding.clear();
         if !self.execution_is_idle() {
-            self.execution_held = true;
+            self.proposer.execution_held = true;
             self.apply(Apply::Hold(true));
         }
         match self.reproposal(&candidate.freshest) {
@@ -276,7 +307,7 @@ impl Engine {
     /// proposed gets the current version [HARD-314].
     fn reproposal(&self, freshest: &Vote) -> Result<Vote, EncodeError> {
         let header = self.own_header(self.promised);
-        let cookie = self.cookie.clone();
+        let cookie = self.election.cookie.clone();
         if freshest.ballot() == Ballot::EMPTY {
             assert!(freshest.is_empty(), "a vote with the empty ballot has no value");
             let content = VoteContent { cookie, ..VoteContent::default() };
@@ -290,14 +321,14 @@ impl Engine {
     pub(super) fn retry_candidacy_soon(&mut self) {
         let pause = Duration::from_micros(self.prng.below(MAX_RETRY_PAUSE));
         let at = self.now + pause;
-        if let Some(candidate) = &mut self.candidate {
+        if let Some(candidate) = &mut self.election.candidate {
             candidate.retry_at.get_or_insert(at);
         }
     }
 
     /// Runs the timers of a candidate [PROTO-95].
     pub(super) fn run_candidate_timers(&mut self, resend_due: bool) {
-        let Some(candidate) = &self.candidate else { return };
+        let Some(candidate) = &self.election.candidate else { return };
         if is_due(candidate.retry_at, self.now) {
             self.prepare();
         } else if resend_due && (self.now > candidate.gives_up_at || self.objections_are_confirmed()) {
@@ -312,18 +343,18 @@ impl Engine {
             // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
             if self.now >= unheard + self.settings.receive_timeout {
                 let now = self.now;
-                self.candidate.iter_mut().for_each(|candidate| candidate.sent_at = now);
+                self.election.candidate.iter_mut().for_each(|candidate| candidate.sent_at = now);
             }
-            self.resend_at = Some(self.now + RESEND_INTERVAL);
+            self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
         }
     }
 
     /// Sets the election timer from the peers' answers, if it is not set yet [PROTO-117].
     pub(super) fn set_election_time(&mut self) {
-        if self.election_at.is_none() {
+        if self.election.at.is_none() {
             let youngest = self.learner.min_received_ago().unwrap_or(i64::MAX).max(0);
             let age = Duration::from_millis(youngest.unsigned_abs());
-            self.election_at = Some(self.now - age.min(self.now.since(Instant(0))) + self.election_delay);
+            self.election.at = Some(self.now - age.min(self.now.since(Instant(0))) + self.election.delay);
         }
     }
 }

@@ -19,7 +19,7 @@ impl Engine {
             self.note_passed(&vote);
             if let Some(members) = vote.reconfiguration() {
                 let number = self.configuration.number.saturating_add(1);
-                self.state_configurations.push_back(Configuration {
+                self.membership.state_configurations.push_back(Configuration {
                     number,
                     initial_decree: decree.next(),
                     members: members.clone(),
@@ -39,8 +39,13 @@ impl Engine {
             "only passed decrees are executed, in order"
         );
         self.executed = decree;
-        while self.state_configurations.get(1).is_some_and(|next| next.initial_decree.previous() <= decree) {
-            self.state_configurations.pop_front();
+        while self
+            .membership
+            .state_configurations
+            .get(1)
+            .is_some_and(|next| next.initial_decree.previous() <= decree)
+        {
+            self.membership.state_configurations.pop_front();
         }
         if save_state {
             self.checkpoints.request_at(decree);
@@ -54,7 +59,7 @@ impl Engine {
         if self.log_hangs() {
             return false;
         }
-        let succeeds = self.is_primary && self.quorum() == 1;
+        let succeeds = self.proposer.is_primary && self.quorum() == 1;
         self.settings.promote_while_catching_up || succeeds || self.execution_is_idle()
     }
 

@@ -23,7 +23,7 @@ impl Snapshot {
             executed: engine.executed,
             version: engine.version,
             configuration: engine.configuration.number,
-            defunct: engine.defunct,
+            defunct: engine.membership.defunct,
         }
     }
 
@@ -46,15 +46,17 @@ fn check_state(engine: &Engine) {
     assert!(engine.executed <= engine.passed, "executed decrees have passed [PROTO-25]");
     assert!(engine.passed <= accepted.decree, "passed decrees were accepted [PROTO-25]");
     assert!(
-        engine.candidate.is_none() || engine.role == Role::Preparing,
+        engine.election.candidate.is_none() || engine.role == Role::Preparing,
         "only a candidate collects promises"
     );
     assert!(
-        engine.election_question.is_none() || engine.role == Role::Initializing,
+        engine.election.question.is_none() || engine.role == Role::Initializing,
         "the application is asked only in a status round"
     );
     assert!(
-        engine.loss.is_none() || engine.return_mark().is_some() || engine.log.last() == AppendSeq(0),
+        engine.returning.loss.is_none()
+            || engine.return_mark().is_some()
+            || engine.log.last() == AppendSeq(0),
         "the directory is marked before a returning member learns"
     );
     assert!(
@@ -65,7 +67,7 @@ fn check_state(engine: &Engine) {
         Role::Primary => {
             assert_eq!(engine.promised.member, engine.settings.member, "a primary owns its ballot [PROTO-7]");
             assert_eq!(accepted.ballot, engine.promised, "a primary has proposed under its ballot");
-            if let Some(outstanding) = engine.outstanding.back() {
+            if let Some(outstanding) = engine.proposer.outstanding.back() {
                 assert_eq!(outstanding.vote.position(), accepted, "the outstanding vote is the newest");
             }
         }
@@ -75,6 +77,6 @@ fn check_state(engine: &Engine) {
         Role::Inactive => assert!(!engine.is_learning(), "an inactive replica learns nothing"),
         Role::Secondary | Role::Initializing => {}
     }
-    let queues = engine.is_primary || engine.role == Role::Primary;
-    assert!(queues || engine.queue.is_empty(), "only a primary queues votes");
+    let queues = engine.proposer.is_primary || engine.role == Role::Primary;
+    assert!(queues || engine.proposer.queue.is_empty(), "only a primary queues votes");
 }

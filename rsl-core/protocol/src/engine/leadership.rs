@@ -49,33 +49,26 @@ impl Leadership {
 }
 
 impl Engine {
-    /// Sets how long a primary waits for an answer of a majority, or for its log, before it steps down. The
-    /// default is the election delay. [`Settings::vote_max_outstanding_interval`](super::Settings) remains the
-    /// upper limit [PROTO-109].
-    pub const fn set_majority_timeout(&mut self, limit: Duration) {
-        self.leadership.limit = Some(limit);
-    }
-
     /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
     pub(super) fn note_response(&mut self, member: MemberId) {
         if self.role != Role::Primary {
             return;
         }
-        self.leadership.answered.insert(member);
-        if self.leadership.answered.len() + 1 >= self.quorum() {
-            self.leadership.majority_answered();
+        self.proposer.leadership.answered.insert(member);
+        if self.proposer.leadership.answered.len() + 1 >= self.quorum() {
+            self.proposer.leadership.majority_answered();
         }
     }
 
     /// Whether this primary waits for a majority or for its log. A sole member does not step down: no other
     /// member can take over.
     fn waits_as_primary(&self) -> bool {
-        let waits = !self.outstanding.is_empty() || !self.log.all_durable();
+        let waits = !self.proposer.outstanding.is_empty() || !self.log.all_durable();
         self.role == Role::Primary && self.quorum() > 1 && waits
     }
 
     pub(super) fn leadership_deadline(&self) -> Option<Instant> {
-        self.waits_as_primary().then(|| self.leadership.checked_at + RESEND_INTERVAL)
+        self.waits_as_primary().then(|| self.proposer.leadership.checked_at + RESEND_INTERVAL)
     }
 
     /// Steps down without a majority, or with a log that hangs. Queries the silent members before that
@@ -84,21 +77,21 @@ impl Engine {
         if self.leadership_deadline().is_none_or(|at| self.now < at) {
             return;
         }
-        let passed = self.now.since(self.leadership.checked_at).min(2 * RESEND_INTERVAL);
+        let passed = self.now.since(self.proposer.leadership.checked_at).min(2 * RESEND_INTERVAL);
         let hangs_at = self.log.first_pending().map(|(seq, _)| seq);
-        let leadership = &mut self.leadership;
+        let leadership = &mut self.proposer.leadership;
         leadership.checked_at = self.now;
         let same = hangs_at.is_some() && hangs_at == leadership.hangs_at;
         leadership.hanging = if same { leadership.hanging + passed } else { Duration::ZERO };
         leadership.hangs_at = hangs_at;
-        if !self.outstanding.is_empty() {
+        if !self.proposer.outstanding.is_empty() {
             leadership.unanswered += passed;
         } else {
             leadership.majority_answered();
         }
         // At least two checks: one lost packet is no reason to step down.
         let (unanswered, hanging) = (leadership.unanswered, leadership.hanging);
-        let limit = leadership.limit.unwrap_or(self.election_delay);
+        let limit = leadership.limit.unwrap_or(self.election.delay);
         let limit = limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL);
         if unanswered >= limit {
             self.report(Report::MajorityLost(unanswered));
@@ -115,7 +108,7 @@ impl Engine {
     /// [PROTO-48]. The query does not wait for this replica's log, which may be what hangs.
     fn query_silent_peers(&mut self) {
         let query = Message::StatusQuery(self.own_header(self.accepted.ballot()));
-        let silent = self.peers.keys().filter(|member| !self.leadership.answered.contains(member));
+        let silent = self.peers.keys().filter(|member| !self.proposer.leadership.answered.contains(member));
         for to in silent.map(|member| Destination::Peer(*member)) {
             self.out.push(Effect::Send { to, message: query.clone(), after: None });
         }

@@ -130,7 +130,7 @@ impl Engine {
             Role::Secondary | Role::Preparing => {
                 let next = header.decree.follows(current.decree) && header.ballot >= current.ballot;
                 let believed = self.may_act_on(header.member, Subject::Position);
-                if next && believed && self.vote_cache.is_empty() && !self.learner.is_busy() {
+                if next && believed && self.acceptor.cache.is_empty() && !self.learner.is_busy() {
                     self.back_off(answer.member, Subject::Position, Claim::Position(answer.newest.position));
                     self.start_learning(answer.member, answer.learn, &answer.log);
                 }
@@ -153,7 +153,7 @@ impl Engine {
         if self.learner.is_busy() || answers.len() + 1 < self.quorum() {
             return;
         }
-        let live = self.vote_cache.first_decree().filter(|first| *first > current.decree);
+        let live = self.acceptor.cache.first_decree().filter(|first| *first > current.decree);
         let serves_log = |answer: &&Answer| {
             answer.log.min_decree_in_log <= self.asks_from(answer) && self.learner.has_log(answer.member)
         };
@@ -193,7 +193,7 @@ impl Engine {
         if !ahead.is_empty() {
             return self.copy_state_from(&ahead, &answers);
         }
-        if self.must_relearn() || self.election_question.is_some() {
+        if self.must_relearn() || self.election.question.is_some() {
             return;
         }
         if !ignored.is_empty() && live.is_some() && !self.election_is_due() {
@@ -246,8 +246,8 @@ impl Engine {
         let fetch = self.fetch_checkpoint(learn, log);
         self.learner.copying = Some((fetch, source, log.checkpointed_decree));
         if self.role == Role::Initializing {
-            self.election_question = None;
-            self.status_round_at = None;
+            self.election.question = None;
+            self.election.status_round_at = None;
         }
     }
 
@@ -285,7 +285,7 @@ impl Engine {
             checkpoint: log.checkpointed_decree,
             base: None,
             reached: None,
-            need: self.vote_cache.first_decree(),
+            need: self.acceptor.cache.first_decree(),
             last: None,
             started_at: self.accepted.position(),
             same_value: None,
@@ -293,8 +293,8 @@ impl Engine {
             pending: VecDeque::new(),
             pending_len: 0,
         });
-        self.election_question = None;
-        self.status_round_at = None;
+        self.election.question = None;
+        self.election.status_round_at = None;
         tracing::info!(%source, %from, decree = %header.decree, "learning");
         self.out.push(Effect::Fetch {
             fetch,
@@ -375,7 +375,7 @@ impl Engine {
         if self.role != Role::Initializing {
             return;
         }
-        self.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
+        self.election.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
         self.decide_round();
     }
 

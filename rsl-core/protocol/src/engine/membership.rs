@@ -1,19 +1,59 @@
 //! Configurations: the change to another member set, invitations to it, and defunct configurations.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 
 use super::claims::{Claim, Subject};
 use super::core::{Engine, Peer, Role};
 use super::effect::{AppendSeq, Destination, Effect};
 use super::input::Origin;
+use super::input::PeerLink;
+use super::newcomers::Newcomers;
 use super::proposer::Proposal;
+use super::recovered::Recovered;
 use super::report::Report;
 use crate::format::Record;
-use crate::types::{Ballot, Configuration, Decree, MemberId};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
 use crate::wire::{Header, Join, Message, Vote, VoteContent, message_checksum};
 
 /// The most reports of defunct configurations that wait for a second member to confirm them.
 const MAX_DEFUNCT_REPORTS: usize = 16;
+
+/// What this replica knows about other configurations than the voting one, and about the members.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    /// The configuration of the executed state, followed by those that have passed but are not executed. Never empty.
+    pub(super) state_configurations: VecDeque<Configuration>,
+    /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones are refused.
+    pub(super) defunct: u32,
+    /// The last `Input::Links`, kept for the peers of a later configuration.
+    pub(super) links: Vec<PeerLink>,
+    /// The addresses of the members of earlier configurations, since this process started.
+    former_members: BTreeSet<std::net::Ipv4Addr>,
+    /// Counts configuration changes. A change in the middle of a turn drops the messages that the turn has not handled
+    /// yet [PROTO-52].
+    pub(super) changes: u64,
+    /// Who reported each configuration as defunct, until a second member confirms it [HARD-307].
+    defunct_reports: BTreeMap<u32, MemberId>,
+    /// When to invite the members of a new configuration again.
+    pub(super) invite_at: Instant,
+    /// When a member first answered the status rounds of this replica from a defunct configuration. A change of role resets it.
+    pub(super) lacks_members_since: Option<Instant>,
+    pub(super) newcomers: Newcomers,
+}
+
+impl Membership {
+    pub(super) fn recover(disk: &Recovered, now: Instant) -> Membership {
+        let mut state_configurations = VecDeque::from([disk.state_configuration.clone()]);
+        if disk.voting_configuration.number > disk.state_configuration.number {
+            state_configurations.push_back(disk.voting_configuration.clone());
+        }
+        // The file `defunct.txt` is only a hint. If it names this replica's own configuration, it is wrong, and the
+        // engine would refuse every message [HARD-343].
+        let defunct = disk.defunct.min(disk.voting_configuration.number.saturating_sub(1));
+        Membership { state_configurations, defunct, invite_at: now, ..Membership::default() }
+    }
+}
 
 impl Engine {
     /// DECIDE: a vote for another member set is chosen. Tells the other members and changes the configuration
@@ -67,7 +107,7 @@ impl Engine {
             initial_decree: vote.decree().next(),
             members,
         };
-        self.newcomers.change(vote.decree(), proposal.change.is_some());
+        self.membership.newcomers.change(vote.decree(), proposal.change.is_some());
         self.pass(vote, proposal.tokens, proposal.change);
         self.change_configuration(next);
     }
@@ -75,18 +115,18 @@ impl Engine {
     /// NEWCFG: starts to work in another configuration [PROTO-73].
     fn change_configuration(&mut self, next: Configuration) {
         tracing::info!(number = next.number, members = next.members.nodes.len(), "configuration changes");
-        self.former_members.extend(self.peers.values().map(Peer::ip));
+        self.membership.former_members.extend(self.peers.values().map(Peer::ip));
         self.configuration = next;
-        self.configuration_changes += 1;
+        self.membership.changes += 1;
         self.claims.configuration_changed();
-        self.highest_seen = Ballot::EMPTY;
+        self.acceptor.highest_seen = Ballot::EMPTY;
         self.promised = Ballot::new(self.promised.id.saturating_add(1), MemberId::EMPTY);
         self.accepted = self.placeholder();
-        self.received_at = None;
-        self.invite_at = self.now;
-        self.vote_cache.clear();
-        self.questions.clear();
-        self.links.clear();
+        self.acceptor.received_at = None;
+        self.membership.invite_at = self.now;
+        self.acceptor.cache.clear();
+        self.acceptor.questions.clear();
+        self.membership.links.clear();
         self.rebuild_peers();
         if self.is_learning() {
             // The transfer continues. Its end decides the next role [HARD-340] [HARD-341].
@@ -116,8 +156,8 @@ impl Engine {
     pub(super) fn deactivate(&mut self) {
         self.set_role(Role::Inactive);
         self.learner.start_round();
-        self.vote_cache.clear();
-        self.election_at = None;
+        self.acceptor.cache.clear();
+        self.election.at = None;
     }
 
     pub(super) fn rebuild_peers(&mut self) {
@@ -131,9 +171,11 @@ impl Engine {
 
     /// DEFUNCT: a vote of the next configuration proves that this one is defunct [PROTO-75].
     pub(super) fn note_defunct(&mut self, number: u32, after: Option<AppendSeq>) {
-        if number > self.defunct && (number < self.configuration.number || self.role == Role::Inactive) {
-            self.defunct = number;
-            self.defunct_reports.clear();
+        if number > self.membership.defunct
+            && (number < self.configuration.number || self.role == Role::Inactive)
+        {
+            self.membership.defunct = number;
+            self.membership.defunct_reports.clear();
             self.out.push(Effect::PersistDefunct { through: number, after });
         }
     }
@@ -143,7 +185,7 @@ impl Engine {
     /// next to become defunct, or if a second member confirms it [HARD-307] [HARD-21].
     pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
         let number = header.configuration;
-        if number <= self.defunct || number == u32::MAX || !self.is_known_address(from) {
+        if number <= self.membership.defunct || number == u32::MAX || !self.is_known_address(from) {
             return;
         }
         if self.configuration.number <= number && self.role != Role::Inactive {
@@ -156,14 +198,14 @@ impl Engine {
             }
             return;
         }
-        let confirmed = number == self.defunct.saturating_add(1)
-            || self.defunct_reports.get(&number).is_some_and(|first| *first != header.member);
+        let confirmed = number == self.membership.defunct.saturating_add(1)
+            || self.membership.defunct_reports.get(&number).is_some_and(|first| *first != header.member);
         if confirmed {
             self.note_defunct(number, None);
         } else {
-            self.defunct_reports.entry(number).or_insert(header.member);
-            if self.defunct_reports.len() > MAX_DEFUNCT_REPORTS {
-                self.defunct_reports.pop_last();
+            self.membership.defunct_reports.entry(number).or_insert(header.member);
+            if self.membership.defunct_reports.len() > MAX_DEFUNCT_REPORTS {
+                self.membership.defunct_reports.pop_last();
             }
         }
     }
@@ -173,12 +215,17 @@ impl Engine {
         let ip = from.address.ip();
         self.peers.values().any(|peer| peer.ip() == *ip)
             || self.configuration.members.nodes.iter().any(|node| node.ip == *ip)
-            || self.former_members.contains(ip)
+            || self.membership.former_members.contains(ip)
     }
 
     pub(super) fn answer_defunct(&mut self, from: &Origin) {
-        let header =
-            Header::new(self.version, self.settings.member, Decree::ZERO, self.defunct, Ballot::EMPTY);
+        let header = Header::new(
+            self.version,
+            self.settings.member,
+            Decree::ZERO,
+            self.membership.defunct,
+            Ballot::EMPTY,
+        );
         self.answer(from, Message::DefunctConfiguration(header));
     }
 
@@ -201,7 +248,7 @@ impl Engine {
     fn invitation(&self, to: MemberId) -> Join {
         let decree = Decree(self.configuration.initial_decree.0.wrapping_sub(1));
         let header = Header {
-            checksum: self.newcomers.run_of(to),
+            checksum: self.membership.newcomers.run_of(to),
             ..Header::new(
                 self.version,
                 self.settings.member,
@@ -215,15 +262,19 @@ impl Engine {
 
     /// Whether to invite members: nothing proves yet that the previous configuration is defunct [PROTO-150].
     pub(super) fn invites_members(&self) -> bool {
-        self.configuration.number > self.defunct.saturating_add(1)
+        self.configuration.number > self.membership.defunct.saturating_add(1)
     }
 
     /// Sends invitations to the members of a new configuration [PROTO-150] [WIRE-105].
     pub(super) fn invite_members(&mut self) {
-        if !self.stopped && self.invites_members() && self.now >= self.invite_at {
-            self.invite_at = self.now + self.settings.join_messages_interval;
-            let known: Vec<_> =
-                self.peers.keys().copied().filter(|peer| self.newcomers.run_of(*peer) != 0).collect();
+        if !self.stopped && self.invites_members() && self.now >= self.membership.invite_at {
+            self.membership.invite_at = self.now + self.settings.join_messages_interval;
+            let known: Vec<_> = self
+                .peers
+                .keys()
+                .copied()
+                .filter(|peer| self.membership.newcomers.run_of(*peer) != 0)
+                .collect();
             for member in known {
                 self.send(Destination::Peer(member), Message::Join(self.invitation(member)));
             }
@@ -237,8 +288,8 @@ impl Engine {
         if self.role != Role::Initializing {
             return;
         }
-        let since = *self.lacks_members_since.get_or_insert(self.now);
-        if self.now.since(since) >= 2 * self.election_delay {
+        let since = *self.membership.lacks_members_since.get_or_insert(self.now);
+        if self.now.since(since) >= 2 * self.election.delay {
             self.send(Destination::Peer(member), Message::Join(self.invitation(member)));
         }
     }
@@ -252,7 +303,7 @@ impl Engine {
         let number = join.header.configuration;
         let own = self.configuration.number;
         if number <= own {
-            if number <= self.defunct.saturating_add(1) {
+            if number <= self.membership.defunct.saturating_add(1) {
                 self.answer_defunct(from);
             }
             return;
@@ -303,8 +354,8 @@ impl Engine {
 
     /// This replica has accepted a vote of a primary within the last election delay.
     fn hears_a_primary(&self) -> bool {
-        let recent = |at| self.now.since(at) < self.election_delay;
-        self.role == Role::Secondary && self.received_at.is_some_and(recent)
+        let recent = |at| self.now.since(at) < self.election.delay;
+        self.role == Role::Secondary && self.acceptor.received_at.is_some_and(recent)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The consensus core: one replica's multi-Paxos as a deterministic state machine.
 //!
-//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::turn`] with the time and the
+//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::step`] with the time and the
 //! inputs (messages, commands, completions), and performs the effects that the turn returns. Both drivers, the replica
 //! and the simulator, run this same code.
 //!
@@ -42,6 +42,7 @@
 //! | file | job |
 //! |---|---|
 //! | `core.rs` | the state of the engine |
+//! | `step.rs` | the three methods that change it; `earlier.rs` keeps those of earlier releases |
 //! | `turn.rs`, `timers.rs` | the order of a turn; when the next one is due |
 //! | `input.rs`, `effect.rs`, `report.rs` | what enters and what leaves a turn |
 //! | `commands.rs` | the commands of the application |
@@ -138,6 +139,7 @@ mod claims;
 mod commands;
 mod consensus;
 mod core;
+mod earlier;
 mod effect;
 mod election;
 mod execution;
@@ -161,6 +163,7 @@ mod returning;
 mod settings;
 mod status;
 mod status_answer;
+mod step;
 mod timers;
 mod turn;
 mod vote_cache;
@@ -188,4 +191,5 @@ pub use report::Report;
 pub use returning::Wait;
 pub use settings::Settings;
 pub use status::{PeerVote, Status};
+pub use step::{Notice, Options, Output};
 pub use window::Window;

@@ -32,16 +32,16 @@ impl Newcomers {
 }
 
 impl Engine {
-    /// The message for the learn port of each member that a change adds. Its answer goes to [`introduce`](Self::introduce).
+    /// The message for the learn port of each member that a change adds. Its answer is a [`Notice`](super::Notice).
     #[must_use]
     pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
         Message::StatusQuery(Numbered::Inquiry(0).query(version))
     }
 
     /// Takes the answer of a member of the set of the next [`ChangeConfiguration`](super::Command::ChangeConfiguration).
-    pub fn introduce(&mut self, answer: &StatusResponse) {
+    pub(super) fn on_newcomer(&mut self, answer: &StatusResponse) {
         if let Some(doubt) = answer.doubt() {
-            self.newcomers.heard.insert(answer.header.member, (doubt.run, self.accepted.decree()));
+            self.membership.newcomers.heard.insert(answer.header.member, (doubt.run, self.accepted.decree()));
         }
     }
 }

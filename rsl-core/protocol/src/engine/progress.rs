@@ -13,23 +13,22 @@ const INTERVAL: Duration = Duration::from_millis(250);
 pub(super) type Noted = Option<(Progress, Instant)>;
 
 impl Engine {
-    /// What the driver writes to the progress file once all appends so far are durable. It asks after each turn that
-    /// has appended a record. The file is never synced, so no request waits for it.
-    pub fn take_progress(&mut self) -> Option<Progress> {
+    /// What the driver writes to the progress file once all appends so far are durable.
+    pub(super) fn progress_to_note(&mut self) -> Option<Progress> {
         let log = self.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
         let is_recent = |(last, at): (Progress, Instant)| {
             (last.log, last.configuration) == (log, self.configuration.number)
                 && self.now.since(at) < INTERVAL
         };
         // While something is missing, the file says how much.
-        if self.must_relearn() || self.noted.is_some_and(is_recent) {
+        if self.must_relearn() || self.returning.noted.is_some_and(is_recent) {
             return None;
         }
         // The newest record does not count: a start drops a torn one, and cannot always tell it from a damaged one.
         let chosen = self.passed.min(self.accepted.decree().previous());
         let configuration = self.configuration.number;
         let progress = Progress { configuration, chosen, log, ..Progress::default() };
-        self.noted = Some((progress, self.now));
+        self.returning.noted = Some((progress, self.now));
         Some(progress)
     }
 }

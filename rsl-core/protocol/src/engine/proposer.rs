@@ -1,7 +1,7 @@
 //! The primary: its queue, the outstanding vote, the majority, resending, heartbeats, and the end of
 //! leadership.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +9,12 @@ use bytes::Bytes;
 
 use super::core::{Engine, Role};
 use super::effect::{AppendSeq, Apply, ChangeToken, Destination, Effect, RequestToken};
+use super::leadership::Leadership;
 use super::report::Report;
 use super::status::PeerVote;
 use super::timers::RESEND_INTERVAL;
 use super::{AbortReason, Request, StopReason};
+use crate::types::{Decree, MemberId};
 use crate::types::{Instant, MemberSet, ProtocolVersion};
 use crate::wire::{Header, Message, Prepare, Vote, VoteContent};
 
@@ -104,40 +106,72 @@ impl Queue {
     }
 }
 
+/// What a primary keeps. A candidate uses `acks` and `resend_at` too.
+#[derive(Debug, Default)]
+pub(super) struct Proposer {
+    /// The application knows that this replica is the primary. Trails `role`: it is set when the first vote of a new
+    /// primary is chosen, and cleared after the role is lost [PROTO-128].
+    pub(super) is_primary: bool,
+    /// The members that have answered the current Prepare or vote, with its decree. An acknowledgement of a linked vote also
+    /// counts for those before it.
+    pub(super) acks: BTreeMap<MemberId, Decree>,
+    /// When a candidate or primary checks whether to resend its Prepare or its outstanding vote.
+    pub(super) resend_at: Option<Instant>,
+    /// The proposed votes that have no majority yet, oldest first. By the rules of versions 1 to 6 there is one at most.
+    pub(super) outstanding: VecDeque<Outstanding>,
+    /// The votes that this primary has not proposed yet.
+    pub(super) queue: Queue,
+    /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
+    pub(super) relinquishing: bool,
+    /// When that vote is chosen, the replica continues as a secondary instead of ending [HARD-321].
+    pub(super) steps_down_in_place: bool,
+    /// A request with `last_decree` was queued: this primary takes no further request [PROTO-99].
+    pub(super) draining: bool,
+    /// How long the primary has waited for its majority and its log.
+    pub(super) leadership: Leadership,
+    /// This replica has won an election, and the application may start no decree before the first vote is chosen
+    /// [PROTO-129].
+    pub(super) execution_held: bool,
+    /// When this primary proposed its last vote.
+    proposed_at: Instant,
+}
+
+impl Proposer {
+    pub(super) fn new(now: Instant) -> Proposer {
+        Proposer { proposed_at: now, ..Proposer::default() }
+    }
+}
+
 impl Engine {
     /// Queues a request, or aborts it if this replica takes none.
     pub(super) fn on_request(&mut self, request: Request) {
-        if !self.is_primary || self.draining {
-            let reason = if self.is_primary { AbortReason::ShuttingDown } else { AbortReason::NotPrimary };
+        if !self.proposer.is_primary || self.proposer.draining {
+            let reason =
+                if self.proposer.is_primary { AbortReason::ShuttingDown } else { AbortReason::NotPrimary };
             return self.apply(Apply::Abort { token: request.token, reason });
         }
         assert!(!request.payload.is_empty(), "the admission refuses empty requests [HARD-312]");
-        self.draining = request.last_decree;
-        let envelope = envelope_len(self.version, &self.cookie);
+        self.proposer.draining = request.last_decree;
+        let envelope = envelope_len(self.version, &self.election.cookie);
         let max_len = MAX_BATCH.min(self.settings.max_vote_len);
-        self.queue.push(request, envelope, max_len);
+        self.proposer.queue.push(request, envelope, max_len);
     }
 
     /// Queues a vote for another member set [PROTO-101].
     pub(super) fn on_change_configuration(&mut self, members: Arc<MemberSet>, token: ChangeToken) {
-        if !self.is_primary || self.draining {
-            let reason = if self.is_primary { AbortReason::ShuttingDown } else { AbortReason::NotPrimary };
+        if !self.proposer.is_primary || self.proposer.draining {
+            let reason =
+                if self.proposer.is_primary { AbortReason::ShuttingDown } else { AbortReason::NotPrimary };
             return self.apply(Apply::AbortChange { token, reason });
         }
         assert!(self.version.has_configuration(), "the admission refuses changes below version 3 [HARD-313]");
         let proposal = Proposal { tokens: Vec::new(), change: Some(token) };
-        self.queue.0.push_back(QueuedVote {
+        self.proposer.queue.0.push_back(QueuedVote {
             proposal,
             members: Some(members),
             closed: true,
             ..QueuedVote::default()
         });
-    }
-
-    /// Whether a primary that has given up leadership continues as a secondary. By default it stops with
-    /// [`StopReason::Relinquished`], as a legacy replica does [HARD-321].
-    pub const fn step_down_in_place(&mut self, yes: bool) {
-        self.steps_down_in_place = yes;
     }
 
     /// Queues a vote that gives up leadership [PROTO-113]. Ignored if no other member can take over [HARD-564],
@@ -149,8 +183,12 @@ impl Engine {
         if self.quorum() == 1 {
             return self.report(Report::NoSuccessor);
         }
-        if !self.queue.0.iter().any(|vote| vote.relinquish) {
-            self.queue.0.push_back(QueuedVote { relinquish: true, closed: true, ..QueuedVote::default() });
+        if !self.proposer.queue.0.iter().any(|vote| vote.relinquish) {
+            self.proposer.queue.0.push_back(QueuedVote {
+                relinquish: true,
+                closed: true,
+                ..QueuedVote::default()
+            });
         }
     }
 
@@ -162,16 +200,16 @@ impl Engine {
         }
         if self.role != Role::Primary {
             // The next term as primary counts its waiting time from zero.
-            self.leadership.majority_answered();
+            self.proposer.leadership.majority_answered();
             if !self.remains_primary() {
                 self.demote();
             }
             return;
         }
-        if !self.has_room() || !self.is_primary || self.has_log_backlog() {
+        if !self.has_room() || !self.proposer.is_primary || self.has_log_backlog() {
             return;
         }
-        let next = match self.queue.0.pop_front() {
+        let next = match self.proposer.queue.0.pop_front() {
             Some(next) => next,
             None if self.heartbeat_at().is_some_and(|at| self.now >= at) => QueuedVote::default(),
             None => return,
@@ -181,7 +219,7 @@ impl Engine {
             header.decree = header.decree.next();
         }
         let content = VoteContent {
-            cookie: self.cookie.clone(),
+            cookie: self.election.cookie.clone(),
             reconfiguration: next.members,
             relinquish: next.relinquish,
             requests: next.requests,
@@ -202,14 +240,15 @@ impl Engine {
     /// A sole member remains primary while it changes to another set with itself as the sole member. The
     /// application notices nothing [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self) -> bool {
-        let succeeds = self.election_question.is_some() || self.candidate.is_some();
-        self.is_primary && self.quorum() == 1 && succeeds
+        let succeeds = self.election.question.is_some() || self.election.candidate.is_some();
+        self.proposer.is_primary && self.quorum() == 1 && succeeds
     }
 
     /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
     pub(super) fn heartbeat_at(&self) -> Option<Instant> {
-        let idle = self.is_primary && self.outstanding.is_empty() && !self.draining;
-        idle.then(|| self.proposed_at + self.settings.heartbeat_interval)
+        let idle =
+            self.proposer.is_primary && self.proposer.outstanding.is_empty() && !self.proposer.draining;
+        idle.then(|| self.proposer.proposed_at + self.settings.heartbeat_interval)
     }
 
     /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a
@@ -218,27 +257,34 @@ impl Engine {
         assert_eq!(self.role, Role::Primary, "only a primary proposes");
         assert_eq!(self.promised.member, self.settings.member, "a primary owns its ballot [PROTO-7]");
         assert_eq!(vote.ballot(), self.promised, "votes carry the promised ballot");
-        assert!(self.outstanding.is_empty() || vote.is_linked(), "one decree in flight [PROTO-5]");
-        assert!(!self.relinquishing, "nothing follows a relinquish vote [PROTO-113]");
-        self.relinquishing = vote.relinquish();
-        self.proposed_at = self.now;
+        assert!(self.proposer.outstanding.is_empty() || vote.is_linked(), "one decree in flight [PROTO-5]");
+        assert!(!self.proposer.relinquishing, "nothing follows a relinquish vote [PROTO-113]");
+        self.proposer.relinquishing = vote.relinquish();
+        self.proposer.proposed_at = self.now;
         if self.log.all_durable() {
-            self.leadership.begin(self.now);
+            self.proposer.leadership.begin(self.now);
         }
         // The vote leaves while this replica logs it [DEC-11]. The promise for its ballot has been durable
         // since the election [PROTO-7].
         if self.quorum() > 1 {
-            self.resend_at = Some(self.now + RESEND_INTERVAL);
+            self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
             self.send(Destination::AllPeers, Message::Vote(vote.clone()));
         } else {
-            self.resend_at = None;
+            self.proposer.resend_at = None;
         }
         if vote.is_linked() {
             self.make_room(vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.now));
-        let total = self.outstanding.back().map_or(0, |last| last.total) + vote.encoded().len() as u64;
-        self.outstanding.push_back(Outstanding { vote, proposal, seq, proposed_at: self.now, total });
+        let total =
+            self.proposer.outstanding.back().map_or(0, |last| last.total) + vote.encoded().len() as u64;
+        self.proposer.outstanding.push_back(Outstanding {
+            vote,
+            proposal,
+            seq,
+            proposed_at: self.now,
+            total,
+        });
     }
 
     /// Handles the acknowledgement of a vote (phase 2b) [PROTO-103].
@@ -253,8 +299,8 @@ impl Engine {
             peer.vote = Some(PeerVote { at: self.now, decree, payload: header.payload });
         }
         let position = header.position();
-        if self.outstanding.iter().any(|outstanding| outstanding.vote.position() == position) {
-            let known = self.acks.entry(header.member).or_default();
+        if self.proposer.outstanding.iter().any(|outstanding| outstanding.vote.position() == position) {
+            let known = self.proposer.acks.entry(header.member).or_default();
             *known = position.decree.max(*known);
             self.check_majority();
         }
@@ -273,13 +319,13 @@ impl Engine {
     }
 
     fn take_chosen(&mut self) -> Option<Outstanding> {
-        let decree = self.outstanding.front()?.vote.decree();
-        let acks = self.acks.values().filter(|acknowledged| **acknowledged >= decree).count();
+        let decree = self.proposer.outstanding.front()?.vote.decree();
+        let acks = self.proposer.acks.values().filter(|acknowledged| **acknowledged >= decree).count();
         if acks + 1 < self.quorum() {
             return None;
         }
         let others_suffice = acks >= self.quorum() && !self.save_is_due();
-        self.outstanding.pop_front_if(|outstanding| {
+        self.proposer.outstanding.pop_front_if(|outstanding| {
             // A vote that ends this configuration or this leadership has to be durable in this log too.
             let ends = outstanding.vote.reconfiguration().is_some() || outstanding.vote.relinquish();
             self.log.is_durable(outstanding.seq) || (others_suffice && !ends)
@@ -291,19 +337,19 @@ impl Engine {
             self.vote_at(chosen.vote.decree()).is_some_and(|vote| vote.position() == chosen.vote.position()),
             "a primary has accepted its own proposal"
         );
-        if self.outstanding.is_empty() {
-            self.resend_at = None;
+        if self.proposer.outstanding.is_empty() {
+            self.proposer.resend_at = None;
         }
         self.refute_objections(chosen.proposed_at);
         let took = self.now.since(chosen.proposed_at);
         self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
         if chosen.vote.reconfiguration().is_some() {
             self.decide(&chosen.vote, chosen.proposal);
-        } else if chosen.vote.relinquish() && !self.steps_down_in_place {
+        } else if chosen.vote.relinquish() && !self.proposer.steps_down_in_place {
             self.abort(chosen.proposal, AbortReason::ShuttingDown);
             self.shut_down(StopReason::Relinquished);
         } else {
-            let recovered = !self.is_primary;
+            let recovered = !self.proposer.is_primary;
             self.promote();
             // Those that an earlier primary has proposed are chosen together with the first vote of this one [V7-14].
             self.pass_before(chosen.vote.decree());
@@ -312,9 +358,9 @@ impl Engine {
             if recovered {
                 self.apply(Apply::PrimaryRecovered);
             }
-            if self.relinquishing {
+            if self.proposer.relinquishing {
                 // The others call an election at once. This replica stands only if they elect nobody [HARD-321].
-                self.election_at = Some(self.now + self.election_delay);
+                self.election.at = Some(self.now + self.election.delay);
                 self.become_secondary();
                 self.demote();
             }
@@ -323,9 +369,9 @@ impl Engine {
 
     /// Tells the application that this replica is the primary, after its first vote is chosen [PROTO-128].
     fn promote(&mut self) {
-        let held = std::mem::take(&mut self.execution_held);
-        if !self.is_primary {
-            self.is_primary = true;
+        let held = std::mem::take(&mut self.proposer.execution_held);
+        if !self.proposer.is_primary {
+            self.proposer.is_primary = true;
             self.apply(Apply::Status { is_primary: true });
         } else if held {
             self.apply(Apply::Hold(false));
@@ -335,20 +381,20 @@ impl Engine {
     /// Aborts all waiting requests in order, then tells the application that the replica is no longer primary
     /// [PROTO-131]. The application hears that after it has executed every passed decree [HARD-328].
     fn demote(&mut self) {
-        if std::mem::take(&mut self.execution_held) {
+        if std::mem::take(&mut self.proposer.execution_held) {
             self.apply(Apply::Hold(false));
         }
         self.abort_proposals(AbortReason::NotPrimary);
-        if std::mem::take(&mut self.is_primary) {
+        if std::mem::take(&mut self.proposer.is_primary) {
             self.apply(Apply::Status { is_primary: false });
         }
     }
 
     pub(super) fn abort_proposals(&mut self, reason: AbortReason) {
-        for outstanding in std::mem::take(&mut self.outstanding) {
+        for outstanding in std::mem::take(&mut self.proposer.outstanding) {
             self.abort(outstanding.proposal, reason);
         }
-        for queued in std::mem::take(&mut self.queue.0) {
+        for queued in std::mem::take(&mut self.proposer.queue.0) {
             self.abort(queued.proposal, reason);
         }
     }
@@ -365,8 +411,10 @@ impl Engine {
     /// Resends the newest outstanding vote [PROTO-106]. A member that lacks those before it learns them. Steps down if the
     /// oldest one has waited too long [PROTO-109].
     pub(super) fn run_resend_timer(&mut self) {
-        let (Some(outstanding), Some(newest)) = (self.outstanding.front(), self.outstanding.back()) else {
-            self.resend_at = None;
+        let (Some(outstanding), Some(newest)) =
+            (self.proposer.outstanding.front(), self.proposer.outstanding.back())
+        else {
+            self.proposer.resend_at = None;
             return;
         };
         let proposed_at = outstanding.proposed_at;
@@ -380,7 +428,7 @@ impl Engine {
             return self.initialize();
         }
         self.resend(&message, self.settings.vote_retry_interval, proposed_at);
-        self.resend_at = Some(self.now + RESEND_INTERVAL);
+        self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
     }
 
     /// Resends a message to each peer that has not answered it, and to which nothing was sent for a while
@@ -390,7 +438,9 @@ impl Engine {
         let due: Vec<_> = self
             .peers
             .iter()
-            .filter(|(id, _)| self.acks.get(id).is_none_or(|decree| *decree < message.header().decree))
+            .filter(|(id, _)| {
+                self.proposer.acks.get(id).is_none_or(|decree| *decree < message.header().decree)
+            })
             .filter(|(_, peer)| {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);

@@ -64,30 +64,19 @@ pub(super) struct Reads {
     asked: u64,
     asked_at: Option<Instant>,
     /// The shortest time between two questions.
-    interval: Duration,
-    found: Option<(ReadToken, Decree)>,
-    /// The newest vote of a primary that says that it is chosen.
-    chosen: Option<Position>,
+    pub(super) interval: Duration,
+    pub(super) found: Option<(ReadToken, Decree)>,
+    /// The newest vote of a primary that says that it is chosen. This replica may get the vote later.
+    pub(super) chosen: Option<Position>,
+}
+
+impl Reads {
+    pub(super) fn begin(&mut self, read: ReadToken) {
+        self.waiting = self.waiting.max(Some(read));
+    }
 }
 
 impl Engine {
-    /// Begins a read. The next turn asks the other members. [`take_reads`](Self::take_reads) returns the read when its
-    /// decree has passed. While there is no majority, that does not happen.
-    pub fn begin_read(&mut self, read: ReadToken) {
-        self.reads.waiting = self.reads.waiting.max(Some(read));
-    }
-
-    /// The last read whose decree has passed since the last call. The same decree is late enough for all reads before it.
-    /// The application has to execute it before it answers them.
-    pub const fn take_reads(&mut self) -> Option<(ReadToken, Decree)> {
-        self.reads.found.take()
-    }
-
-    /// Sets the shortest time between two questions to the members, because legacy members log each of them.
-    pub const fn set_read_interval(&mut self, interval: Duration) {
-        self.reads.interval = interval;
-    }
-
     /// Asks for the waiting reads, ends the rounds whose decree has passed, and repeats those without result.
     pub(super) fn run_reads(&mut self) {
         if self.reads.waiting.is_none() && self.reads.rounds.is_empty() {
@@ -144,7 +133,7 @@ impl Engine {
 
     fn ask_for_reads(&mut self) {
         let Some(last) = self.reads.waiting.take() else { return };
-        let number = self.run + self.reads.asked;
+        let number = self.returning.run + self.reads.asked;
         self.reads.asked += 1;
         self.reads.asked_at = Some(self.now);
         let round = Round {
@@ -161,11 +150,6 @@ impl Engine {
             let message = Message::StatusQuery(query);
             self.out.push(Effect::Send { to: Destination::AllPeers, message, after: None });
         }
-    }
-
-    /// The primary that owns the ballot says that this vote is chosen. This replica may get the vote later.
-    pub const fn note_chosen(&mut self, chosen: Position) {
-        self.reads.chosen = Some(chosen);
     }
 
     /// Passes the newest vote of a secondary, if the primary that has proposed it says that it is chosen. Only the owner
@@ -188,7 +172,7 @@ impl Engine {
     /// Counts an answer, unless the member may have lost its history: it does not vote either.
     pub(super) fn note_read_answer(&mut self, number: u64, response: &StatusResponse) {
         if response.is_chosen() {
-            self.note_chosen(response.header.position());
+            self.reads.chosen = Some(response.header.position());
         }
         self.pass_chosen();
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);

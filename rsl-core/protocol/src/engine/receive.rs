@@ -21,7 +21,7 @@ impl Engine {
         match message {
             Message::Bootstrap(bootstrap) => self.on_bootstrap_message(&from, &bootstrap),
             Message::DefunctConfiguration(header) => self.on_defunct(&from, &header),
-            message if message.header().configuration <= self.defunct => {
+            message if message.header().configuration <= self.membership.defunct => {
                 self.answer_defunct(&from);
                 let member = message.header().member;
                 if matches!(message, Message::StatusResponse(_)) && self.is_peer(member, &from) {
@@ -83,14 +83,14 @@ impl Engine {
         }
         // An acceptor that keeps up takes all votes of this turn, so they need no limit.
         let waits = self.role == Role::Initializing || self.has_log_backlog();
-        self.vote_cache.push(CachedVote { from, at: self.now, vote }, waits);
+        self.acceptor.cache.push(CachedVote { from, at: self.now, vote }, waits);
     }
 
     /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a
     /// vote, so its ballot must be plausible. A message that only reports a position passes with any ballot, because
     /// a replica that has just started knows no ballot to compare with [HARD-306].
     fn verify(&mut self, from: &Origin, header: &Header, sets_ballot: bool) -> bool {
-        if header.configuration <= self.defunct {
+        if header.configuration <= self.membership.defunct {
             self.answer_defunct(from);
             return false;
         }
@@ -122,9 +122,9 @@ impl Engine {
             self.report(Report::CannotEncode(header.member));
             return false;
         }
-        let highest = self.promised.id.max(self.highest_seen.id);
+        let highest = self.promised.id.max(self.acceptor.highest_seen.id);
         if plausible && (sets_ballot || header.ballot.id <= highest.saturating_add(HINT_MARGIN)) {
-            self.highest_seen = self.highest_seen.max(header.ballot);
+            self.acceptor.highest_seen = self.acceptor.highest_seen.max(header.ballot);
         }
         true
     }
@@ -137,7 +137,7 @@ impl Engine {
     /// Whether an honest candidate can have chosen this ballot: it is not too far above every known one
     /// [HARD-306].
     pub(super) fn is_plausible(&self, ballot: Ballot) -> bool {
-        let highest = self.promised.id.max(self.highest_seen.id);
+        let highest = self.promised.id.max(self.acceptor.highest_seen.id);
         ballot.id <= MAX_BALLOT_ID && ballot.id <= highest.saturating_add(BALLOT_MARGIN)
     }
 

@@ -18,6 +18,8 @@ pub use wait::Wait;
 use super::core::{Engine, Role};
 use super::effect::{AppendSeq, Destination, Effect};
 use super::input::{Direction, Origin};
+use super::prng::Prng;
+use super::progress::Noted;
 use super::recovered::Recovered;
 use super::report::Report;
 use super::window::Newest;
@@ -78,7 +80,7 @@ pub(super) struct Loss {
 
 impl Loss {
     /// The loss that a restart has found. Takes its mark out of `disk.relearn`.
-    pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
+    fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set has a checkpoint 0, which contains only the members.
         let is_empty = disk.accepted.ballot() == Ballot::EMPTY
@@ -106,27 +108,49 @@ impl Loss {
     }
 }
 
+/// What the directory may lack, and how far it is known to reach.
+#[derive(Debug)]
+pub(super) struct Returning {
+    /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote
+    /// before it has learned that decree again.
+    relearn: Option<Position>,
+    /// The directory may have lost any promise or vote, so this replica does not vote yet.
+    pub(super) loss: Option<Loss>,
+    /// A random number of this run, above 0 and below 2^56. Numbered questions count from it, so that an answer to an earlier
+    /// run does not match.
+    pub(super) run: u64,
+    /// What the progress file was told last.
+    pub(super) noted: Noted,
+}
+
+impl Returning {
+    pub(super) fn recover(disk: &mut Recovered, seed: u64, now: Instant) -> Returning {
+        let run = (Prng::new(!seed).next_u64() >> 8).max(1);
+        let loss = Loss::recover(disk, run, now);
+        Returning { relearn: disk.relearn, loss, run, noted: None }
+    }
+}
+
 impl Engine {
     /// The position that the driver has to record as missing in the directory; a restart gets it as
     /// [`Recovered::relearn`]. The driver records a change before it performs the effects of the turn. `None`:
     /// nothing is missing.
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
-        let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
+        let loss = self.returning.loss.as_ref().filter(|loss| loss.is_marked)?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
     /// Takes what the progress file proves, before the first turn.
-    pub const fn restore_progress(&mut self, progress: Progress) {
-        if let Some(loss) = &mut self.loss {
+    pub(super) const fn note_proved(&mut self, progress: Progress) {
+        if let Some(loss) = &mut self.returning.loss {
             loss.proved = progress;
         }
     }
 
-    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
-    pub const fn vouch(&mut self) {
-        self.relearn = None;
-        if let Some(loss) = &mut self.loss {
+    pub(super) const fn on_vouched(&mut self) {
+        self.returning.relearn = None;
+        if let Some(loss) = &mut self.returning.loss {
             loss.is_vouched = true;
         }
     }
@@ -135,19 +159,19 @@ impl Engine {
     /// reason.
     #[must_use]
     pub const fn must_relearn(&self) -> bool {
-        self.loss.is_some() || self.relearn.is_some()
+        self.returning.loss.is_some() || self.returning.relearn.is_some()
     }
 
     /// Marks the directory before the first learned record or checkpoint is written to it.
     pub(super) const fn mark_directory(&mut self) {
-        if let Some(loss) = &mut self.loss {
+        if let Some(loss) = &mut self.returning.loss {
             loss.is_marked = true;
         }
     }
 
     /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
     pub(super) fn inquire(&mut self, to: Destination) {
-        let Some(loss) = &mut self.loss else { return };
+        let Some(loss) = &mut self.returning.loss else { return };
         loss.asked += 1;
         let message = Message::StatusQuery(Numbered::Inquiry(loss.asked).query(self.version));
         self.out.push(Effect::Send { to, message, after: None });
@@ -155,12 +179,12 @@ impl Engine {
 
     /// What this replica says about its directory in answer to an inquiry.
     pub(super) fn doubt(&self) -> Option<Doubt> {
-        let has_history = match &self.loss {
+        let has_history = match &self.returning.loss {
             Some(loss) if self.holds_all(loss) => return None,
             Some(loss) => self.has_history(loss),
-            None => self.relearn.map(|_| true)?,
+            None => self.returning.relearn.map(|_| true)?,
         };
-        Some(Doubt { run: self.run, has_history })
+        Some(Doubt { run: self.returning.run, has_history })
     }
 
     /// Notes the answer to the inquiry with this number.
@@ -169,8 +193,9 @@ impl Engine {
         let (newest, doubt) = (self.newest_in(header), response.doubt());
         let (promised, version) = (response.max_ballot, header.version);
         let answer = Answer { newest, promised, version, doubt, heard_at: self.now };
-        let first = self.run;
-        let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
+        let first = self.returning.run;
+        let Some(loss) = self.returning.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number))
+        else {
             return;
         };
         let known = loss.answers.get(&header.member).copied();
@@ -202,7 +227,8 @@ impl Engine {
     /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
     pub(super) fn note_query(&mut self, from: &Origin, query: &Header) {
         self.note_caller(from, query);
-        let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
+        let is_missing =
+            self.returning.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
         if is_missing && self.role == Role::Initializing && self.peers.contains_key(&query.member) {
             self.inquire(Destination::Peer(query.member));
         }
@@ -210,7 +236,7 @@ impl Engine {
 
     /// Remembers who sends messages to a directory that might found a set.
     pub(super) fn note_caller(&mut self, from: &Origin, header: &Header) {
-        let Some(loss) = &mut self.loss else { return };
+        let Some(loss) = &mut self.returning.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
             loss.callers.insert(header.member, self.now);
             loss.heard_of = loss.heard_of.max(header.configuration);
@@ -222,7 +248,9 @@ impl Engine {
 
     /// An invitation that names this run says that its configuration began after the loss.
     pub(super) fn note_invitation(&mut self, join: &Join) {
-        if let Some(loss) = self.loss.as_mut().filter(|_| join.header.checksum == self.run) {
+        if let Some(loss) =
+            self.returning.loss.as_mut().filter(|_| join.header.checksum == self.returning.run)
+        {
             loss.known_from.get_or_insert(join.header.configuration);
             loss.is_marked = true;
         }
@@ -231,7 +259,7 @@ impl Engine {
     /// The answers so far are about another configuration.
     pub(super) fn forget_answers(&mut self) {
         let number = self.configuration.number;
-        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
+        if let Some(loss) = self.returning.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
             loss.prepare = None;
             loss.configuration = number;
@@ -247,16 +275,17 @@ impl Engine {
         if !self.must_relearn() || self.stopped {
             return;
         }
-        self.loss.iter_mut().for_each(|loss| loss.listen(self.now));
+        self.returning.loss.iter_mut().for_each(|loss| loss.listen(self.now));
         let durable = self.durable_acceptor_state().newest;
-        self.relearn.take_if(|missing| durable.covers(*missing));
-        if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
+        self.returning.relearn.take_if(|missing| durable.covers(*missing));
+        if self.returning.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
             match self.judge_loss() {
                 Ok(reason) => self.end_loss(reason),
                 Err(wait) => self.report_wait(wait),
             }
         }
-        let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
+        let ended =
+            self.returning.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
         if self.must_relearn() || self.role != Role::Initializing || self.learner.is_busy() {
             return;
         }
@@ -272,28 +301,28 @@ impl Engine {
 
     /// Keeps a Prepare until the directory may vote.
     pub(super) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
-        if let Some(loss) = &mut self.loss {
+        if let Some(loss) = &mut self.returning.loss {
             loss.prepare = Some((*from, prepare));
         }
     }
 
     /// When [`review_loss`](Self::review_loss) may come to another result without an input.
     pub(super) fn loss_deadline(&self) -> Option<Instant> {
-        self.loss.as_ref()?.listens_at()
+        self.returning.loss.as_ref()?.listens_at()
     }
 
     fn end_loss(&mut self, reason: RareBranch) {
         reason.reached();
         self.promise_highest_reported();
         tracing::info!(?reason, accepted = %self.accepted.position(), promised = %self.promised, "this directory may vote");
-        if let Some(loss) = &mut self.loss {
+        if let Some(loss) = &mut self.returning.loss {
             loss.ends_at = Some(self.log.last());
         }
     }
 
     /// Promises the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
     fn promise_highest_reported(&mut self) {
-        let answers = self.loss.iter().flat_map(|loss| &loss.answers);
+        let answers = self.returning.loss.iter().flat_map(|loss| &loss.answers);
         // A ballot without a member comes from a change of configuration. Nobody owns it.
         let (honest, absurd): (Vec<_>, Vec<_>) = answers
             .map(|(member, answer)| (*member, *answer))
@@ -310,7 +339,7 @@ impl Engine {
     }
 
     fn report_wait(&mut self, wait: Wait) {
-        let Some(loss) = &mut self.loss else { return };
+        let Some(loss) = &mut self.returning.loss else { return };
         if wait.ends_by_itself() {
             return;
         }

@@ -72,7 +72,7 @@ impl Engine {
         let state = self.state_configuration();
         Status {
             role: self.role,
-            is_primary: self.is_primary,
+            is_primary: self.proposer.is_primary,
             version: self.version,
             accepted: self.accepted.position(),
             accepted_configuration: self.accepted.header().configuration,
@@ -83,13 +83,13 @@ impl Engine {
             configuration: self.configuration.number,
             state_configuration: state.number,
             state_members: state.members.clone(),
-            defunct: self.defunct,
+            defunct: self.membership.defunct,
             logs: self.log.files().copied().collect(),
             save_at: self.checkpoints.save_at(),
             copy_at: self.checkpoints.copy_at(),
             saving: self.checkpoints.is_saving(),
             current_primary: (known && !owner.is_empty()).then_some(owner),
-            received_at: self.received_at,
+            received_at: self.acceptor.received_at,
             votes: self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.vote?))).collect(),
         }
     }

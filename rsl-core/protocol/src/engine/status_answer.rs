@@ -9,7 +9,7 @@ use crate::wire::{Header, Message, Numbered, StatusResponse};
 impl Engine {
     /// Answers a status query in every role, except as a primary that gives up leadership [PROTO-48].
     pub(super) fn on_status_query(&mut self, from: &Origin, query: &Header) {
-        if self.relinquishing {
+        if self.proposer.relinquishing {
             return;
         }
         if !self.can_encode(query.ballot.member) {
@@ -27,7 +27,7 @@ impl Engine {
         let newest = state.newest.position;
         // The mark counts the members of the present configuration.
         let is_current = state.configuration == self.configuration.number;
-        let since = self.received_at.unwrap_or_default();
+        let since = self.acceptor.received_at.unwrap_or_default();
         let mut response = StatusResponse {
             header: Header {
                 decree: newest.decree,

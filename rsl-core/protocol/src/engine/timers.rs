@@ -16,15 +16,15 @@ impl Engine {
         if self.stopped {
             return;
         }
-        if self.role == Role::Secondary && self.vote_cache.is_empty() {
+        if self.role == Role::Secondary && self.acceptor.cache.is_empty() {
             // A learned re-proposal does not set this timer, and a higher promise may keep out all later votes [PROTO-117].
-            self.election_at.get_or_insert(self.now + self.election_delay);
+            self.election.at.get_or_insert(self.now + self.election.delay);
         }
         self.renew_promotion();
-        let resend_due = is_due(self.resend_at, self.now);
+        let resend_due = is_due(self.proposer.resend_at, self.now);
         match self.role {
-            Role::Initializing if is_due(self.status_round_at, self.now) => self.initialize(),
-            Role::Secondary if self.election_is_due() && self.vote_cache.is_empty() => self.initialize(),
+            Role::Initializing if is_due(self.election.status_round_at, self.now) => self.initialize(),
+            Role::Secondary if self.election_is_due() && self.acceptor.cache.is_empty() => self.initialize(),
             Role::Preparing => self.run_candidate_timers(resend_due),
             Role::Primary => {
                 self.check_leadership();
@@ -39,7 +39,7 @@ impl Engine {
     }
 
     pub(super) fn election_is_due(&self) -> bool {
-        self.force_election || is_due(self.election_at, self.now)
+        self.election.is_forced || is_due(self.election.at, self.now)
     }
 
     /// The latest time for the next turn, even without input.
@@ -53,21 +53,25 @@ impl Engine {
         }
         let by_role = match self.role {
             // The cached votes are handled before an election starts.
-            Role::Secondary if self.has_log_backlog() && !self.vote_cache.is_empty() => None,
+            Role::Secondary if self.has_log_backlog() && !self.acceptor.cache.is_empty() => None,
             Role::Secondary => {
-                let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
-                self.election_at.into_iter().chain(again).min()
+                let again = self.election.promotion.as_ref().map(|promotion| promotion.again_at);
+                self.election.at.into_iter().chain(again).min()
             }
-            Role::Preparing => self.candidate.as_ref().and_then(|candidate| candidate.retry_at),
+            Role::Preparing => self.election.candidate.as_ref().and_then(|candidate| candidate.retry_at),
             Role::Primary => {
                 let heartbeat = self.heartbeat_at().filter(|_| !self.has_log_backlog());
                 self.leadership_deadline().into_iter().chain(heartbeat).min()
             }
             Role::Inactive | Role::Initializing => None,
         };
-        let invite = self.invites_members().then_some(self.invite_at);
-        let timers =
-            [self.status_round_at, self.resend_at, self.checkpoints.deadline(), self.bootstrap_deadline()];
+        let invite = self.invites_members().then_some(self.membership.invite_at);
+        let timers = [
+            self.election.status_round_at,
+            self.proposer.resend_at,
+            self.checkpoints.deadline(),
+            self.bootstrap_deadline(),
+        ];
         [by_role, invite, self.reads_deadline(), self.loss_deadline()]
             .into_iter()
             .chain(timers)
@@ -78,14 +82,16 @@ impl Engine {
     /// This turn left work for another turn, which has to follow at once.
     fn has_work(&self) -> bool {
         let accepts = !self.has_log_backlog();
-        let demotion = self.role != Role::Primary && self.is_primary && !self.remains_primary();
+        let demotion = self.role != Role::Primary && self.proposer.is_primary && !self.remains_primary();
         demotion
             || match self.role {
-                Role::Primary => accepts && self.is_primary && self.has_room() && !self.queue.is_empty(),
-                Role::Secondary if self.vote_cache.is_empty() => self.force_election,
+                Role::Primary => {
+                    accepts && self.proposer.is_primary && self.has_room() && !self.proposer.queue.is_empty()
+                }
+                Role::Secondary if self.acceptor.cache.is_empty() => self.election.is_forced,
                 Role::Secondary | Role::Preparing if !accepts => false,
                 Role::Secondary => true,
-                Role::Preparing => !self.vote_cache.is_empty(),
+                Role::Preparing => !self.acceptor.cache.is_empty(),
                 Role::Inactive => self.is_member() || self.wants_members_persisted(),
                 Role::Initializing => false,
             }

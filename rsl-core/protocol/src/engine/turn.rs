@@ -87,14 +87,14 @@ impl Engine {
             Input::Fetched { fetch, records } => self.on_fetched(fetch, records),
             Input::FetchEnded { fetch, outcome } => self.on_fetch_ended(fetch, outcome),
             Input::Links(links) => {
-                self.links = links;
+                self.membership.links = links;
                 self.apply_links();
             }
         }
     }
 
     pub(super) fn apply_links(&mut self) {
-        for link in &self.links {
+        for link in &self.membership.links {
             if let Some(peer) = self.peers.get_mut(&link.member) {
                 peer.link = Some(*link);
             }
@@ -102,9 +102,9 @@ impl Engine {
     }
 
     fn on_messages(&mut self, messages: Vec<(Origin, Message)>) {
-        let changes = self.configuration_changes;
+        let changes = self.membership.changes;
         for (from, message) in messages {
-            if self.stopped || self.configuration_changes != changes {
+            if self.stopped || self.membership.changes != changes {
                 break;
             }
             self.on_message(from, message);

@@ -38,8 +38,8 @@ impl Default for Window {
 #[derive(Debug, Default)]
 pub(super) struct Flight {
     /// This replica begins to have several votes in flight when it is primary.
-    begins: bool,
-    window: Window,
+    pub(super) begins: bool,
+    pub(super) window: Window,
     /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
     unpassed: VecDeque<Vote>,
     /// The last vote that was logged for a decree that had passed already.
@@ -101,26 +101,14 @@ pub(super) enum Place {
 }
 
 impl Engine {
-    /// Whether this replica begins to have several votes in flight when it is primary. Allow it only while all members know
-    /// version 7: others cannot participate from the next vote on, and no earlier release can read the log. Once it has
-    /// begun, it continues in any case.
-    pub const fn allow_pipelining(&mut self, yes: bool) {
-        self.flight.begins = yes;
-    }
-
     /// Whether the set has begun to have several votes in flight.
     #[must_use]
     pub fn is_pipelining(&self) -> bool {
         self.accepted.link().is_some()
     }
 
-    /// Limits the votes in flight of this primary.
-    pub const fn set_window(&mut self, window: Window) {
-        self.flight.window = window;
-    }
-
     /// Takes the accepted votes between the last executed decree and the newest vote, which a restart has found.
-    pub fn restore_votes(&mut self, votes: Vec<Vote>) {
+    pub(super) fn keep_unpassed(&mut self, votes: Vec<Vote>) {
         let last = votes.last().map_or(self.passed, Vote::decree);
         let first = votes.first().map_or(self.passed.next(), Vote::decree);
         assert!(
@@ -266,16 +254,16 @@ impl Engine {
 
     /// Whether this primary may propose another vote now.
     pub(super) fn has_room(&self) -> bool {
-        let Some(last) = self.outstanding.back() else { return true };
+        let Some(last) = self.proposer.outstanding.back() else { return true };
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = self.flight.window;
-        let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
+        let bytes = last.total - self.proposer.outstanding.front().map_or(0, |first| first.total);
         // The vote after a change of role is alone: the application hears that this replica is primary when it is chosen.
-        self.is_primary
+        self.proposer.is_primary
             && self.accepted.is_linked()
             && !ends
-            && self.queue.may_follow()
-            && self.outstanding.len() < window.votes
+            && self.proposer.queue.may_follow()
+            && self.proposer.outstanding.len() < window.votes
             && bytes < window.bytes
     }
 

@@ -2,7 +2,7 @@
 
 use super::identity::IdentityState;
 use super::{Driver, Turned};
-use crate::engine::{Apply, Consensus, Destination, Effect, Input, Question, Role, StopReason};
+use crate::engine::{Apply, Consensus, Destination, Effect, Input, Output, Question, Role, StopReason};
 use crate::format::Record;
 use crate::replica::apply::CallbackTask;
 use crate::replica::commit::Batch;
@@ -26,15 +26,15 @@ struct Rest {
 
 impl<C: Consensus> Driver<C> {
     /// Performs the effects of one turn.
-    pub(super) fn perform(&mut self, now: Instant, effects: Vec<Effect>) -> Turned {
+    pub(super) fn perform(&mut self, now: Instant, output: Output) -> Turned {
         let mut rest = Rest::default();
-        for effect in effects {
+        for effect in output.effects {
             self.perform_one(now, effect, &mut rest);
         }
         self.net.flush(now, &mut self.events);
         if let Some(through) = rest.batch.through {
             self.appends.submitted(through, rest.first_vote, &self.shared.progress);
-            rest.batch.progress = self.engine.take_progress();
+            rest.batch.progress = output.progress;
         }
         if !rest.applies.is_empty()
             && let Some(last) = self.shared.execution.submit(&self.shared, rest.applies)

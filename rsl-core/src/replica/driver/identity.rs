@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Driver;
-use crate::engine::{Consensus, Destination, Origin, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Notice, Origin, SetIdentity, Step, View};
 use crate::format::Identity;
 use crate::replica::files::write_identity;
 use crate::replica::shared::LoopMessage;
@@ -100,7 +100,7 @@ impl<C: Consensus> Driver<C> {
         // In every role, because a replica proposes its first vote in the turn in which it becomes primary.
         if self.shared.config.pipelining && !self.engine.is_pipelining() {
             let is_ready = |identity: &IdentityState| identity.machine.may_pipeline(&self.net.links());
-            self.engine.allow_pipelining(self.identity.as_ref().is_some_and(is_ready));
+            self.engine.notice(Notice::MayPipeline(self.identity.as_ref().is_some_and(is_ready)));
         }
     }
 

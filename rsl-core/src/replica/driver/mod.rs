@@ -24,7 +24,8 @@ pub(crate) use self::loop_threads::LoopThreads;
 use self::reports::Reports;
 use self::returning::Marks;
 use crate::engine::{
-    Answer, Command, Consensus, Effect, FetchOutcome, Input, Question, Role, SaveOutcome, Status, StopReason,
+    Answer, Command, Consensus, Effect, FetchOutcome, Input, Notice, Output, Question, Role, SaveOutcome,
+    Status, StopReason,
 };
 use crate::net::{NetEvent, PacketService};
 use crate::replica::apply::{CallbackTask, CallbackTasks};
@@ -214,15 +215,15 @@ impl<C: Consensus> Driver<C> {
         waited.into_iter().for_each(|waited| self.shared.counters.queued(waited));
         if self.engine.deadline().is_some_and(|deadline| deadline <= now) {
             let interval = if self.net.has_legacy_peers() { LEGACY_READ_INTERVAL } else { Duration::ZERO };
-            self.engine.set_read_interval(interval);
+            self.engine.notice(Notice::ReadInterval(interval));
             self.inputs.push(Input::Links(self.net.links()));
         }
-        let mut effects = Vec::new();
-        self.engine.turn(now, std::mem::take(&mut self.inputs), &mut effects);
+        let mut output = Output::default();
+        self.engine.step(now, std::mem::take(&mut self.inputs), &mut output);
         if self.shared.config.accept_all_messages {
-            self.accept_messages(now, &mut effects);
+            self.accept_messages(now, &mut output);
         }
-        if let Some((last, decree)) = self.engine.take_reads() {
+        if let Some((last, decree)) = output.reads {
             self.shared.reads.found(last, decree);
         }
         self.shared.progress.set_version(self.engine.version());
@@ -241,17 +242,17 @@ impl<C: Consensus> Driver<C> {
         if let Err(reason) = self.keep_marks() {
             return Turned::stop(reason);
         }
-        let turned = self.perform(now, effects);
+        let turned = self.perform(now, output);
         // A learn query is answered in the same turn or never [WIRE-34].
         self.callers.learn_queries.clear();
         turned
     }
 
     /// Answers for an application that accepts all messages. The acknowledgement is then ready when its record is durable.
-    fn accept_messages(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    fn accept_messages(&mut self, now: Instant, output: &mut Output) {
         loop {
             let mut answers = Vec::new();
-            effects.retain(|effect| {
+            output.effects.retain(|effect| {
                 let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
                     return true;
                 };
@@ -261,7 +262,7 @@ impl<C: Consensus> Driver<C> {
             if answers.is_empty() {
                 return;
             }
-            self.engine.turn(now, answers, effects);
+            self.engine.step(now, answers, output);
         }
     }
 
@@ -298,9 +299,9 @@ impl<C: Consensus> Driver<C> {
                     self.inputs.push(Input::Command(Command::Bootstrap { members, timeout, token }));
                 }
                 LoopMessage::Introduce(newcomers, done) => drop(done.send(self.introduce(&newcomers))),
-                LoopMessage::Read(read) => self.engine.begin_read(read),
-                LoopMessage::FilesDamaged => self.engine.renew_files(),
-                LoopMessage::CopyCheckpoint(decree) => self.engine.copy_checkpoint_at(decree),
+                LoopMessage::Read(read) => self.engine.notice(Notice::Read(read)),
+                LoopMessage::FilesDamaged => self.engine.notice(Notice::FilesDamaged),
+                LoopMessage::CopyCheckpoint(decree) => self.engine.notice(Notice::CopyCheckpoint(decree)),
                 LoopMessage::CopyState { cookie, caller } => {
                     let copy = self.copier.prepare(cookie, self.sources());
                     match caller {
@@ -399,9 +400,9 @@ impl<C: Consensus> Driver<C> {
         let mut inputs = std::mem::take(&mut self.inputs);
         inputs.retain(|input| matches!(input, Input::Command(_)));
         inputs.push(Input::Command(Command::Stop(reason.clone())));
-        let mut effects = Vec::new();
-        self.engine.turn(self.shared.clock.now(), inputs, &mut effects);
-        let applies = effects.into_iter().filter_map(|effect| match effect {
+        let mut output = Output::default();
+        self.engine.step(self.shared.clock.now(), inputs, &mut output);
+        let applies = output.effects.into_iter().filter_map(|effect| match effect {
             Effect::Apply(apply) => Some(apply),
             _ => None,
         });

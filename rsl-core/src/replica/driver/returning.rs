@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Driver;
-use crate::engine::{Consensus, StopReason};
+use crate::engine::{Consensus, Notice, StopReason};
 use crate::replica::shared::{Newcomer, Refused};
 use crate::types::{Instant, Position};
 
@@ -41,7 +41,7 @@ impl<C: Consensus> Driver<C> {
             tracing::warn!(
                 "an operator has vouched for this directory: it votes although it may lack something"
             );
-            self.engine.vouch();
+            self.engine.notice(Notice::Vouched);
         }
     }
 
@@ -74,7 +74,7 @@ impl<C: Consensus> Driver<C> {
             tracing::error!(%member, "configuration change refused: a legacy member cannot join a set that has several votes in flight");
             return Err(Refused::InvalidParameter);
         }
-        newcomers.iter().for_each(|newcomer| self.engine.introduce(&newcomer.answer));
+        newcomers.iter().for_each(|newcomer| self.engine.notice(Notice::Newcomer(&newcomer.answer)));
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use super::directory::{choose_device, open_directory, open_identity, open_journa
 use super::errors::StartError;
 use super::target::Target;
 use super::threads::{Home, spawn};
-use crate::engine::{Command, Consensus, Engine, Input, StopReason};
+use crate::engine::{Command, Consensus, Engine, Input, Options, StopReason};
 use crate::limits;
 use crate::net::learn::{LearnServer, LearnSettings};
 use crate::net::{BindRetry, NetSettings, PacketService};
@@ -162,18 +162,20 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     let learn_server = serve_learners(setup, shared, &files, learn_place)?;
 
     let failed = |error: &dyn std::fmt::Display| StartError::Restore(error.to_string());
-    let votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
-    let progress = files.directory().progress().map_err(|error| failed(&error))?;
+    let mut options = Options::default();
+    options.votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
+    options.progress = files.directory().progress().map_err(|error| failed(&error))?;
+    (options.majority_timeout, options.steps_down_in_place) =
+        (config.majority_timeout, config.step_down_in_place);
     let Restored { recovered, log, saving_refused, .. } = restored;
     let configuration = recovered.voting_configuration.clone();
-    let mut engine =
-        C::recover(config.settings(&setup.node, setup.version), recovered, random(), shared.clock.now());
-    engine.restore_votes(votes);
-    engine.restore_progress(progress);
-    if let Some(limit) = config.majority_timeout {
-        engine.set_majority_timeout(limit);
-    }
-    engine.step_down_in_place(config.step_down_in_place);
+    let engine = C::start(
+        config.settings(&setup.node, setup.version),
+        recovered,
+        options,
+        random(),
+        shared.clock.now(),
+    );
     // If the application declined to save during the replay, saving stays off until the application allows it again
     // [XFER-46].
     let inputs =

@@ -151,7 +151,7 @@ impl Engine {
         if self.must_relearn() {
             return Learned::Continue; // Live votes have to wait.
         }
-        let first = self.vote_cache.first_decree();
+        let first = self.acceptor.cache.first_decree();
         let Some(learning) = &mut self.learner.learning else { return Learned::Continue };
         if learning.need.is_none_or(|need| need <= decree) {
             learning.need = first;

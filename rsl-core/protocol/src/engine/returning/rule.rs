@@ -39,15 +39,15 @@ impl Engine {
     /// Why this replica does not vote although it is a member. `None` if its directory is sound.
     #[must_use]
     pub fn waits_for(&self) -> Option<Wait> {
-        match &self.loss {
+        match &self.returning.loss {
             Some(_) => Some(self.judge_loss().err().unwrap_or(Wait::Learning)),
-            None => self.relearn.map(|missing| Wait::History { decree: missing.decree }),
+            None => self.returning.relearn.map(|missing| Wait::History { decree: missing.decree }),
         }
     }
 
     /// The evidence that nothing is missing, or what this replica waits for.
     pub(super) fn judge_loss(&self) -> Result<RareBranch, Wait> {
-        let Some(loss) = self.loss.as_ref().filter(|_| self.is_member()) else {
+        let Some(loss) = self.returning.loss.as_ref().filter(|_| self.is_member()) else {
             return Err(Wait::Membership);
         };
         if loss.known_from.is_some_and(|first| first <= self.configuration.number) {
@@ -60,7 +60,7 @@ impl Engine {
         let has_all = silent.is_empty() && !loss.answers.is_empty();
         // With an operator's word, nobody waits for what only a silent member holds.
         let counts =
-            |answer: &&Answer| !loss.is_vouched || self.now.since(answer.heard_at) < self.election_delay;
+            |answer: &&Answer| !loss.is_vouched || self.now.since(answer.heard_at) < self.election.delay;
         if loss.answers.values().filter(counts).any(|answer| self.is_ahead(&answer.newest)) {
             return Err(if has_all || loss.is_vouched { Wait::Learning } else { Wait::Answers { silent } });
         }
@@ -142,14 +142,14 @@ impl Engine {
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
         self.configuration.number <= 1
             && self.accepted.ballot() == Ballot::EMPTY
-            && self.vote_cache.is_empty()
+            && self.acceptor.cache.is_empty()
             && loss.answers.len() + 1 >= self.majority()
             && loss.answers.values().all(|answer| is_harmless(answer.promised))
     }
 
     /// Whether a replica that is no founder has called lately. In a later configuration, those who have left call too.
     fn is_called_by_stranger(&self, loss: &Loss) -> bool {
-        let is_recent = |at: Instant| self.now.since(at) < 2 * self.election_delay;
+        let is_recent = |at: Instant| self.now.since(at) < 2 * self.election.delay;
         let is_stranger = |member: MemberId| !self.configuration.members.contains(member);
         self.configuration.number <= 1
             && loss.callers.iter().any(|(member, at)| is_recent(*at) && is_stranger(*member))

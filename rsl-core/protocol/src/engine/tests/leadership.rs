@@ -76,7 +76,7 @@ fn a_primary_that_nobody_answers_steps_down() {
     for (limit, earliest, latest) in [(None, 9, 12), (Some(3), 3, 4), (Some(100), 99, 101)] {
         let mut replica = TestReplica::primary(|_| {});
         if let Some(limit) = limit {
-            replica.engine.set_majority_timeout(SECOND * limit);
+            replica.engine.proposer.leadership.limit = Some(SECOND * limit);
         }
         replica.replicate(1, "a");
         replica.wait(SECOND * earliest - Duration::from_millis(100));

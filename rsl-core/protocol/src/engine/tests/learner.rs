@@ -466,6 +466,6 @@ fn a_secondary_that_accepts_no_vote_starts_another_round() {
     let (fetch, ..) = fetch(&mut replica).unwrap();
     replica.give(vec![Input::Fetched { fetch, records: vec![Record::Vote(vote(at(5, 3, 2), 2, "a"))] }]);
     assert_eq!((replica.engine.role(), replica.engine.accepted.position()), (Role::Secondary, at(5, 3, 2)));
-    replica.wait(replica.engine.election_delay);
+    replica.wait(replica.engine.election.delay);
     assert_eq!(replica.engine.role(), Role::Initializing);
 }

@@ -7,7 +7,7 @@ use super::harness::{
     status_response, vote,
 };
 use crate::engine::{
-    ChangeToken, Command, Effect, Engine, FetchOutcome, Input, LogFileInfo, Recovered, Role, Wait,
+    ChangeToken, Command, Effect, Engine, FetchOutcome, Input, LogFileInfo, Notice, Recovered, Role, Wait,
 };
 use crate::format::{Progress, Promise, Record};
 use crate::types::{Ballot, Configuration, Decree, Position, ProtocolVersion};
@@ -207,12 +207,12 @@ fn every_majority_needs_a_sound_member() {
         (proved(2, Some(held)), None),
     ] {
         let mut member = marked(&set, held);
-        member.engine.restore_progress(progress);
+        member.engine.note_proved(progress);
         answer(&mut member, 2, held, WIPED);
         member.wait(SECOND);
         answer(&mut member, 3, held, None);
         assert_eq!(member.engine.waits_for(), wait, "{progress:?}");
-        member.engine.vouch();
+        member.engine.notice(Notice::Vouched);
         member.wait(SECOND);
         assert_eq!(member.engine.waits_for(), None);
     }
@@ -296,7 +296,7 @@ fn a_founder_that_was_promised_has_a_history() {
 #[test]
 fn a_sole_member_waits_for_what_it_has_held() {
     let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
-    member.engine.restore_progress(Progress { chosen: Decree(20), ..Progress::default() });
+    member.engine.note_proved(Progress { chosen: Decree(20), ..Progress::default() });
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
 }
@@ -308,9 +308,7 @@ fn a_used_directory_does_not_begin_again() {
         let checkpoint = Some(crate::engine::CheckpointInfo { decree: Decree(4), size: 512 });
         let disk = recovered(&configuration([1]), at(5, 2, 1), ballot(2, 1));
         let mut member = replica(1, Recovered { checkpoint, relearn: Some(Promise::all_lost(1)), ..disk });
-        member
-            .engine
-            .restore_progress(Progress { configuration: configuration_noted, ..Progress::default() });
+        member.engine.note_proved(Progress { configuration: configuration_noted, ..Progress::default() });
         member.wait(LONG);
         assert_eq!(member.engine.is_primary(), begins);
     }
@@ -326,11 +324,11 @@ fn a_known_directory_votes_at_once() {
         let Some((_, Message::StatusResponse(said))) = new.sent.pop() else { panic!("no answer") };
         let mut primary = TestReplica::primary(|_| {});
         if is_early {
-            primary.engine.introduce(&said);
+            primary.engine.notice(Notice::Newcomer(&said));
         }
         primary.command(Command::ChangeConfiguration { members: members([1, 2, 4]), token: ChangeToken(1) });
         if !is_early {
-            primary.engine.introduce(&said);
+            primary.engine.notice(Notice::Newcomer(&said));
         }
         primary.receive(2, Message::VoteAccepted(header(at(6, 4, 1), 2)));
         let joins = primary.sent.iter().filter(|(_, message)| matches!(message, Message::Join(_)));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::harness::{Cluster, TestReplica, at, ballot, header, id, status_response, vote};
 use crate::engine::window::{Newest, Place};
-use crate::engine::{AbortReason, Apply, Effect, Input, ReadToken, Role, Window};
+use crate::engine::{AbortReason, Apply, Effect, Input, Notice, ReadToken, Role, Window};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Join, Link, LogRange, Message, Prepare, Vote, VoteContent};
@@ -29,7 +29,7 @@ fn linked(position: Position, before: &Vote, chosen: u64) -> Vote {
 #[test]
 fn votes_do_not_wait_for_each_other() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.allow_pipelining(true);
+    replica.engine.notice(Notice::MayPipeline(true));
     for token in 1..=3 {
         replica.replicate(token, "request");
     }
@@ -45,7 +45,7 @@ fn votes_do_not_wait_for_each_other() {
     replica.receive(2, accepted(7));
     assert_eq!(replica.engine.status().passed, Decree(8));
     // Without the setting, the set continues in the same way.
-    replica.engine.allow_pipelining(false);
+    replica.engine.notice(Notice::MayPipeline(false));
     replica.replicate(6, "request");
     assert_eq!(replica.sent_messages(), ["all: Vote 10@4.1"]);
 }
@@ -54,7 +54,7 @@ fn votes_do_not_wait_for_each_other() {
 #[test]
 fn a_refusal_of_any_vote_in_flight_counts() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.allow_pipelining(true);
+    replica.engine.notice(Notice::MayPipeline(true));
     replica.replicate(1, "request");
     replica.receive(2, accepted(6));
     replica.replicate(2, "request");
@@ -72,8 +72,8 @@ fn a_refusal_of_any_vote_in_flight_counts() {
 #[test]
 fn the_window_is_limited() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.allow_pipelining(true);
-    replica.engine.set_window(Window { votes: 2, bytes: 1 << 20 });
+    replica.engine.notice(Notice::MayPipeline(true));
+    replica.engine.flight.window = Window { votes: 2, bytes: 1 << 20 };
     replica.replicate(1, "request");
     replica.receive(2, accepted(6));
     replica.sent.clear();
@@ -172,7 +172,7 @@ fn an_older_log_gets_no_promise() {
 
 fn elected(count: u64) -> (Cluster, u64) {
     let mut cluster = Cluster::new(count, |_, _| {});
-    cluster.replicas.values_mut().for_each(|replica| replica.engine.allow_pipelining(true));
+    cluster.replicas.values_mut().for_each(|replica| replica.engine.notice(Notice::MayPipeline(true)));
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
     cluster.run(Duration::from_secs(5));
     let primary = cluster.primary().unwrap();
@@ -222,10 +222,10 @@ fn reads_see_what_was_answered() {
     cluster.run(Duration::from_millis(100));
     let passed = cluster.replicas[&primary].engine.status().passed;
     let reader = cluster.replicas.get_mut(&other).unwrap();
-    reader.engine.begin_read(ReadToken(1));
+    reader.engine.notice(Notice::Read(ReadToken(1)));
     reader.give(vec![]);
     cluster.run(Duration::from_secs(5));
-    let (read, decree) = cluster.replicas.get_mut(&other).unwrap().engine.take_reads().unwrap();
+    let (read, decree) = cluster.replicas.get_mut(&other).unwrap().engine.reads.found.take().unwrap();
     assert!(read == ReadToken(1) && decree >= passed, "{decree} {passed}");
 }
 
@@ -257,7 +257,7 @@ fn a_checkpoint_has_the_next_vote() {
         last = linked(at(decree, 3, 2), &last, 5);
         replica.receive(2, Message::Vote(last.clone()));
     }
-    replica.engine.copy_checkpoint_at(Decree(5));
+    replica.engine.notice(Notice::CopyCheckpoint(Decree(5)));
     replica.give(vec![]);
     let saved = replica.applied.iter().find_map(|apply| match apply {
         Apply::Save(request) => Some((request.at, request.next_vote.as_ref().map(Vote::decree))),
@@ -270,7 +270,7 @@ fn a_checkpoint_has_the_next_vote() {
 #[test]
 fn old_votes_of_a_source_are_limited() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
-    replica.engine.set_window(Window { votes: 2, bytes: 1_000_000 });
+    replica.engine.flight.window = Window { votes: 2, bytes: 1_000_000 };
     replica.engine.settings.max_vote_len = 1_000_000;
     let first = vote(at(5, 3, 2), 9, "held");
     let own = linked(at(6, 5, 2), &first, 5);

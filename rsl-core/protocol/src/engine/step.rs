@@ -1,0 +1,98 @@
+//! The whole interface that changes the engine: it [starts](Engine::start), takes [notices](Engine::notice), and makes
+//! [steps](Engine::step).
+
+use std::time::Duration;
+
+use super::{Effect, Engine, Input, ReadToken, Recovered, Settings, Window};
+use crate::format::Progress;
+use crate::types::{Decree, Instant};
+use crate::wire::{StatusResponse, Vote};
+
+/// What an engine starts with beside [`Settings`] and [`Recovered`], which programs build field by field.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The accepted votes between the last executed decree and the newest vote.
+    pub votes: Vec<Vote>,
+    /// What the progress file proves.
+    pub progress: Progress,
+    /// How long a primary waits for an answer of a majority, or for its log, before it steps down. By default the election
+    /// delay. [`Settings::vote_max_outstanding_interval`] remains the upper limit [PROTO-109] [HARD-323].
+    pub majority_timeout: Option<Duration>,
+    /// A primary that has given up leadership continues as a secondary. By default it stops, as in legacy [HARD-321].
+    pub steps_down_in_place: bool,
+    /// Limits the votes in flight.
+    pub window: Window,
+}
+
+/// An input that has no effect of its own, and so needs no place in the order of a step. The next step acts on it, and
+/// [`Engine::deadline`] says when that is due.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    /// A consistent read begins. [`Output::reads`] returns it when its decree has passed, which needs a majority.
+    Read(ReadToken),
+    /// The shortest time between two questions for reads, because legacy members log each of them.
+    ReadInterval(Duration),
+    /// The other members save a checkpoint after this decree, and this primary copies it.
+    CopyCheckpoint(Decree),
+    /// Files are damaged. Another log and a checkpoint replace them.
+    FilesDamaged,
+    /// Whether this replica begins to have several votes in flight when it is primary. Allow it only while all members know
+    /// version 7: others cannot participate from the next vote on. Once it has begun, it continues in any case.
+    MayPipeline(bool),
+    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
+    Vouched,
+    /// A member of the set of the next change has answered [`Engine::question_for_newcomers`].
+    Newcomer(&'a StatusResponse),
+}
+
+/// What steps leave for the driver.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Output {
+    /// To be performed in order.
+    pub effects: Vec<Effect>,
+    /// The last read whose decree has passed. The same decree is late enough for all reads before it. The application has to
+    /// execute it before it answers them.
+    pub reads: Option<(ReadToken, Decree)>,
+    /// For the progress file, once the appends among the effects are durable. The file is never synced.
+    pub progress: Option<Progress>,
+}
+
+impl Engine {
+    /// Starts from the state that a restart found on disk. `seed` determines every random choice.
+    #[must_use]
+    pub fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Engine {
+        let mut engine = Engine::recover(settings, disk, seed, now);
+        engine.keep_unpassed(options.votes);
+        engine.note_proved(options.progress);
+        engine.proposer.leadership.limit = options.majority_timeout;
+        engine.proposer.steps_down_in_place = options.steps_down_in_place;
+        engine.flight.window = options.window;
+        engine
+    }
+
+    /// Takes a notice.
+    pub fn notice(&mut self, notice: Notice<'_>) {
+        match notice {
+            Notice::Read(read) => self.reads.begin(read),
+            Notice::ReadInterval(interval) => self.reads.interval = interval,
+            Notice::CopyCheckpoint(decree) => self.want_copy(decree),
+            Notice::FilesDamaged => self.want_new_files(),
+            Notice::MayPipeline(yes) => self.flight.begins = yes,
+            Notice::Vouched => self.on_vouched(),
+            Notice::Newcomer(answer) => self.on_newcomer(answer),
+        }
+    }
+
+    /// Runs one [turn](Self::turn), and adds all its results to `output`. `now` never goes backwards.
+    pub fn step(&mut self, now: Instant, inputs: Vec<Input>, output: &mut Output) {
+        let last = self.log.last();
+        self.turn(now, inputs, &mut output.effects);
+        output.reads = self.reads.found.take().max(output.reads);
+        if self.log.last() > last {
+            output.progress = self.progress_to_note().or(output.progress);
+        }
+    }
+}
