@@ -195,6 +195,9 @@ impl OpenJournal {
             let members = std::mem::take(&mut self.queue.lock().members);
             members.values().filter_map(Weak::upgrade).for_each(|member| member.failed(error));
         }
+        if let Some(files) = files.as_mut().filter(|files| self.is_shared() && files.journal.is_full()) {
+            self.switch(files);
+        }
         true
     }
 
@@ -207,7 +210,8 @@ impl OpenJournal {
         waiting.iter().for_each(|(key, member)| member.add_to(&mut files.journal, *key));
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
-        if files.journal.is_full() {
+        // This may be the loop's thread, which the other thread replaces only while the write lasts.
+        if !self.is_shared() && files.journal.is_full() {
             self.switch(files);
         }
         Ok(())

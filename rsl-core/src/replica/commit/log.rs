@@ -1,6 +1,7 @@
 //! The log of a running replica: takes batches, has its device make them durable, and tells the loop.
 
 use std::sync::Arc;
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -62,8 +63,8 @@ struct State {
     writing: Option<Instant>,
     /// Whether the loop's thread does this write, so that the turns wait for it.
     turns_wait: bool,
-    /// The result of such a write.
-    result: Option<Result<Written, LogWriteError>>,
+    /// The result of such a write, for the thread that did it.
+    result: Option<(ThreadId, Result<Written, LogWriteError>)>,
     /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
     slow: u8,
     /// Whether the second thread monitors the duration of the write.
@@ -152,7 +153,11 @@ impl Log {
     /// Writes on the loop's thread, and returns the result. `None`: that took so long that the other thread runs the turns now.
     pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
         self.write();
-        self.state.lock().result.take()
+        self.state
+            .lock()
+            .result
+            .take_if(|(writer, _)| *writer == thread::current().id())
+            .map(|(_, result)| result)
     }
 
     /// Hands the waiting batches to the device.
@@ -214,6 +219,7 @@ impl Log {
     /// For the device: what was appended is durable, or has failed. After a failure the replica must not promise anything [PROTO-30].
     pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
+        let has_appended = writer.appended.is_some();
         let appended = match (writer.appended.take(), durable) {
             (Some(Err(error)), _) | (_, Err(error)) => Err(error),
             (appended, Ok(())) => appended.expect("a device appends before it tells"),
@@ -224,10 +230,14 @@ impl Log {
         drop(writer);
         let result = appended.map(|appended| self.finish(appended));
         let mut state = self.state.lock();
+        if !has_appended {
+            // A device that has failed takes no batch, and the end of the replica must not wait for that.
+            state.queue.clear();
+        }
         state.end(self.shared.clock.now());
         self.shared.progress.set_writing(None);
         if std::mem::take(&mut state.turns_wait) {
-            state.result = Some(result);
+            state.result = Some((thread::current().id(), result));
             return;
         }
         self.shared.mailbox.post(LoopMessage::Logged(result));

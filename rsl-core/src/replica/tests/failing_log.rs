@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
+use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
 use super::lifecycle::setup;
 use super::three::TestCluster;
 use crate::engine::StopReason;
@@ -193,6 +193,36 @@ fn a_replica_ends_when_its_disk_hangs_for_too_long() {
     wait_for(&recorder, |events| events.contains(&Event::ShutDown));
     HANGS.store(false, Ordering::SeqCst);
     assert!(matches!(replica.wait(), Some(StopReason::LogFailed(why)) if why.contains("hangs")));
+}
+
+/// The replica ends although batches wait behind the commit that fails.
+#[test]
+fn a_replica_ends_when_its_own_journal_fails() {
+    static FAILING: AtomicU32 = AtomicU32::new(u32::MAX);
+    let cluster = TestCluster::set_up(
+        ProtocolVersion::V6,
+        |config| config,
+        |setup| {
+            let disk = TestDisk(|member| {
+                if FAILING.load(Ordering::SeqCst) != member {
+                    return Ok(());
+                }
+                // The others are a majority, so more votes follow during this pause.
+                std::thread::sleep(Duration::from_millis(500));
+                Err(io::Error::other("no sync any more"))
+            });
+            let journal = setup.config.working_dir().join("journals");
+            std::fs::create_dir_all(&journal).unwrap();
+            let journal = journal.join(setup.node.id.to_string());
+            setup.journal_on(Arc::new(disk), journal)
+        },
+    );
+    let primary = cluster.settle(b"before", 1);
+    let (replica, _) = &cluster.replicas[primary];
+    FAILING.store(number(primary), Ordering::SeqCst);
+    until(|| replica.replicate("more", Cookie(2), Grouping::Exclusive).is_err());
+    assert!(matches!(replica.wait(), Some(StopReason::LogFailed(_))));
+    cluster.replicas.iter().for_each(|(replica, _)| replica.unload());
 }
 
 /// Each sync of the primary takes 300 ms, and no request waits for one [PROTO-27].

@@ -10,8 +10,7 @@ use crate::settings::{ByteSize, ConfigBuilder, Setup};
 use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 const PATIENCE: Duration = Duration::from_secs(120);
-/// This is long, so that no member replaces a primary that a busy machine delays. The first election starts without
-/// this delay.
+/// Long, so that no member replaces a primary that a busy machine delays. The first election does not wait for it.
 const ELECTION_DELAY: Duration = Duration::from_secs(40);
 
 pub(super) struct TestCluster {
