@@ -15,14 +15,14 @@ use rsl_core_protocol::engine::{
     Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, FetchId, FetchOutcome, Input,
     LogFileInfo, Origin, PeerLink, Question, Recovered, Request, RequestToken, Settings, Status, StopReason,
 };
-use rsl_core_protocol::format::Record;
+use rsl_core_protocol::format::{Promise, Record};
 use rsl_core_protocol::types::{
-    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion,
+    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion,
 };
 use rsl_core_protocol::wire::{Header, Message, Vote, VoteContent};
 
 pub(super) struct Member {
-    core: Core,
+    pub(super) core: Core,
     settings: Settings,
     pub(super) is_model: bool,
     pub(super) inbox: Vec<Input>,
@@ -182,12 +182,23 @@ impl Cluster {
 
     /// Simulates a crash and a restart from the member's log.
     pub(super) fn restart(&mut self, index: usize) {
+        self.restart_with(index, None);
+    }
+
+    /// A restart of a member that has lost its log from this decree on, and knows that it lacks something.
+    pub(super) fn restart_without(&mut self, index: usize, lost: Decree) {
+        self.note(index, || format!("loses its log from decree {lost} on"));
+        self.members[index].records.retain(|record| record.position().decree < lost);
+        self.restart_with(index, Some(Promise::all_lost(self.configuration.number)));
+    }
+
+    fn restart_with(&mut self, index: usize, relearn: Option<Position>) {
         self.wire.retain(|(from, to, ..)| *from != index && *to != index);
         self.fetches.retain(|(learner, ..)| *learner != index);
         self.next_seed += 1;
         let (now, seed) = (self.now, self.next_seed);
         let member = &mut self.members[index];
-        let disk = restored(&member.settings, &self.configuration, &member.records);
+        let disk = Recovered { relearn, ..restored(&member.settings, &self.configuration, &member.records) };
         // Decrees that the log does not prove to be chosen are executed again.
         member.executed.retain(|decree, _| *decree <= disk.executed);
         member.core = Core::recover(member.is_model, member.settings.clone(), disk, seed, now);

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, member_set};
-use rsl_core_protocol::engine::{BootstrapToken, ChangeToken, Command};
-use rsl_core_protocol::types::{Configuration, ProtocolVersion};
+use rsl_core_protocol::engine::{BootstrapToken, ChangeToken, Command, Notice, Role};
+use rsl_core_protocol::types::{Configuration, Decree, ProtocolVersion};
 
 /// Compares the recorded conversation with its snapshot.
 fn check(name: &str, about: &str, cluster: &mut Cluster) {
@@ -172,8 +172,7 @@ fn bootstrap() {
 fn version_rises() {
     let versions = [ProtocolVersion::V6, ProtocolVersion::V4, ProtocolVersion::V4];
     let members = member_set(3);
-    let configuration =
-        Configuration { number: 1, initial_decree: rsl_core_protocol::types::Decree::ZERO, members };
+    let configuration = Configuration { number: 1, initial_decree: Decree::ZERO, members };
     let mut cluster = Cluster::of(&versions.map(|version| (false, version)), configuration);
     cluster.until("a primary", 120, |cluster| cluster.primary().is_some());
     cluster.command(0, Command::AttemptPromotion);
@@ -183,6 +182,50 @@ fn version_rises() {
     });
     let about = "The operator has set version 6 at member 1 alone. As primary it raises the others.";
     check("version_rises", about, &mut cluster);
+}
+
+#[test]
+fn version_7() {
+    let mut cluster = led_by_first(0);
+    cluster.record();
+    cluster.members[0].core.notice(Notice::MayPipeline(true));
+    cluster.replicate("a");
+    for text in ["b", "c", "d"] {
+        cluster.submit(text.to_owned());
+        cluster.step();
+    }
+    cluster.until("all executed", 10, |cluster| (0..3).all(|member| cluster.has(member, "d")));
+    let about = "The primary begins version 7. From then on a vote does not wait for the one before it.";
+    check("version_7", about, &mut cluster);
+}
+
+/// Member 3 restarts without its log from decree `lost` on, while member 2 is cut off for two seconds.
+fn after_a_loss(lost: fn(Decree) -> Decree) -> Cluster {
+    let mut cluster = led_by_first(0);
+    cluster.record();
+    cluster.cut = Some(1);
+    cluster.restart_without(2, lost(cluster.status(2).accepted.decree));
+    cluster.submit("a".to_owned());
+    cluster.run(Duration::from_secs(2));
+    assert!(!cluster.has(0, "a"), "member 3 has voted");
+    cluster.cut = None;
+    cluster.until("member 3 votes", 30, |cluster| {
+        cluster.has(2, "a") && cluster.status(2).role == Role::Secondary
+    });
+    cluster
+}
+
+#[test]
+fn returning_member() {
+    let about = "Member 3 returns with an empty directory. It votes when it has heard from both others, and learned what they hold.";
+    check("returning_member", about, &mut after_a_loss(|_| Decree::ZERO));
+}
+
+/// [HARD-375]
+#[test]
+fn repair() {
+    let about = "Member 3 has set the damaged end of its log aside. It learns that part again, and votes when both others have answered.";
+    check("repair", about, &mut after_a_loss(Decree::previous));
 }
 
 /// [SCN-51]

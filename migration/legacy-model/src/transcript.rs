@@ -107,6 +107,9 @@ pub(super) fn describe_vote(vote: &Vote) -> String {
     } else if vote.is_empty() {
         text.push_str(" (empty)");
     }
+    if vote.is_linked() {
+        text.push_str(" (linked)");
+    }
     for request in vote.requests() {
         write!(text, " [{}]", String::from_utf8_lossy(&request)).unwrap();
     }
