@@ -1300,6 +1300,10 @@ public:
     // Call it before Initialize.
     void SetOptions(const Extensions::Options& options) { m_rsl_.options = options; }
 
+    // Sets any setting of docs/SETTINGS.md for this object's later calls of Initialize, such as "election_delay" to "3 s". After
+    // false, rsl_last_error says why.
+    bool SetRSLSetting(const char* name, const char* value) { return rsl_machine_set(m_rsl_.Handle(this), name, value) == RSL_OK; }
+
     // A read that needs everything that was answered before this call, on any replica and without a log record. After
     // RSLSuccess the cookie comes back in ExecuteFastReadRequest or, after the timeout in milliseconds, in AbortRequest.
     RSLResponseCode ConsistentReadRequest(void* request, size_t len, void* cookie, unsigned int timeout) {

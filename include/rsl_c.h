@@ -96,7 +96,7 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 8
+#define RSL_ABI_MINOR 9
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1
@@ -762,6 +762,14 @@ rsl_status RSL_CALL rsl_machine_pause(struct rsl_machine *machine);
 
 // Ends a pause; without effect when there is none.
 rsl_status RSL_CALL rsl_machine_resume(struct rsl_machine *machine);
+
+// Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
+// of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
+//
+// RSL_E_CONFIG when no setting has the name, or the value does not suit it.
+rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
+                                    const char *name,
+                                    const char *value);
 
 // Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
 // end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,

@@ -142,6 +142,8 @@
 #undef ServeMetrics
 #pragma push_macro("SetOptions")
 #undef SetOptions
+#pragma push_macro("SetRSLSetting")
+#undef SetRSLSetting
 #pragma push_macro("Spawn")
 #undef Spawn
 #pragma push_macro("Start")
@@ -880,6 +882,8 @@
 #undef rsl_machine_replicate
 #pragma push_macro("rsl_machine_resume")
 #undef rsl_machine_resume
+#pragma push_macro("rsl_machine_set")
+#undef rsl_machine_set
 #pragma push_macro("rsl_machine_set_accept_messages")
 #undef rsl_machine_set_accept_messages
 #pragma push_macro("rsl_machine_set_exit_policy")
@@ -1211,7 +1215,7 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 8
+#define RSL_ABI_MINOR 9
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1
@@ -1424,6 +1428,7 @@
 #pragma pop_macro("Self")
 #pragma pop_macro("ServeMetrics")
 #pragma pop_macro("SetOptions")
+#pragma pop_macro("SetRSLSetting")
 #pragma pop_macro("Spawn")
 #pragma pop_macro("Start")
 #pragma pop_macro("T")
@@ -1793,6 +1798,7 @@
 #pragma pop_macro("rsl_machine_replicas_health")
 #pragma pop_macro("rsl_machine_replicate")
 #pragma pop_macro("rsl_machine_resume")
+#pragma pop_macro("rsl_machine_set")
 #pragma pop_macro("rsl_machine_set_accept_messages")
 #pragma pop_macro("rsl_machine_set_exit_policy")
 #pragma pop_macro("rsl_machine_set_vote_payload")

@@ -43,6 +43,11 @@ static void null_pointers(rsl_machine *machine)
     threads.spawn = NULL;
     SAME(rsl_machine_initialize(machine, &config, &view, &node, 6, 0, &threads, 0), RSL_E_ARGUMENT);
     SAME(rsl_machine_unload(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set(NULL, "trunks", "on"), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set(machine, "trunks", NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set(machine, "no such setting", "on"), RSL_E_CONFIG);
+    SAME(rsl_machine_set(machine, "election_delay", "0 s"), RSL_E_CONFIG);
+    SAME(rsl_machine_set(machine, "Trunks", "on"), RSL_OK);
     SAME(rsl_machine_pause(NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_pause(machine), RSL_E_STATE);
     SAME(rsl_machine_resume(NULL), RSL_E_ARGUMENT);

@@ -77,6 +77,7 @@ pub fn generate() -> Result<String> {
         "callbacks",
         "process",
         "lifecycle",
+        "settings",
         "ends",
         "cancel",
         "domains",

@@ -72,29 +72,13 @@ fn exported_symbols() {
 /// Neither the simulator nor the model of the legacy library is in the libraries.
 #[test]
 fn the_libraries_hold_no_simulator_and_no_model() {
-    let directory = debug_library().unwrap();
-    for library in ["librsl.so", "librsl.a"] {
-        let bytes = std::fs::read(directory.join(library)).unwrap();
-        let holds = |text: &str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
-        // As parts of symbols, mangled in whatever way.
-        assert!(holds("rsl_core6engine"), "{library}: the search finds nothing");
-        for word in ["7rsl_sim", "12legacy_model", "LegacyModel", "legacy crash"] {
-            assert!(!holds(word), "{library} holds {word}");
-        }
-    }
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let tree = |package: &str, edges: &str| {
-        let mut command = Command::new(&cargo);
-        command.current_dir(root()).args(["tree", "--workspace", "--edges", edges, "--invert", package]);
-        let output = command.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap()
-    };
-    let users = tree("legacy-model", "normal");
-    assert!(
-        users.contains("migration") && users.contains("rsl-sim") && !users.contains("rsl-ffi"),
-        "{users}"
-    );
+    // The tests are built with all features of the workspace, so ask what the libraries alone are built from.
+    let mut tree = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    tree.current_dir(root()).args(["tree", "--package", "rsl-ffi", "--all-features", "--edges", "normal"]);
+    let output = tree.output().unwrap();
+    let packages = String::from_utf8_lossy(&output.stdout);
+    assert!(packages.contains("rsl-core-protocol"), "{output:?}");
+    assert!(!packages.contains("legacy-model") && !packages.contains("rsl-sim"), "{packages}");
 }
 
 /// [CABI-7] [CABI-9] [API-8] Sizes and offsets, as the C compiler sees them, are frozen; the library has the same sizes.

@@ -114,6 +114,19 @@ namespace ManagedRSLib
             return port;
         }
 
+        /// <summary>
+        /// Sets any setting of docs/SETTINGS.md for the later calls of Initialize, such as "election_delay" to "3 s". Initialize
+        /// throws an InvalidOperationException when no setting has the name, or the value does not suit it.
+        /// </summary>
+        public static void SetRSLSetting(this ManagedRSLStateMachine machine, string name, string value)
+        {
+            if (machine == null || name == null || value == null)
+            {
+                throw new ArgumentNullException(machine == null ? "machine" : name == null ? "name" : "value");
+            }
+            machine.KeepSetting(name, value);
+        }
+
         /// <summary>Whether the machine is a primary or a secondary in touch with one. Waits for nothing.</summary>
         public static bool IsInStableState(this ManagedRSLStateMachine machine)
         {

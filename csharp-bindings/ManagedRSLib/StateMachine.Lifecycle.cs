@@ -1,5 +1,6 @@
 // The life of a machine: created with Initialize, ended with UnloadThisOne, possibly more than once.
 using System;
+using System.Collections.Generic;
 using System.Runtime.CompilerServices;
 using System.Threading;
 using ManagedRSLib.ManagedRSLInterop;
@@ -15,6 +16,9 @@ namespace ManagedRSLib
 
         // That of the last Initialize or Replay; null before the first, and after Dispose.
         private volatile Life life;
+
+        // Names and values for the next Initialize, oldest first.
+        private readonly List<KeyValuePair<string, string>> namedSettings = new List<KeyValuePair<string, string>>();
 
         /// <summary>A machine that does nothing yet.</summary>
         public ManagedRSLStateMachine()
@@ -144,6 +148,30 @@ namespace ManagedRSLib
             return current.Handle;
         }
 
+        internal void KeepSetting(string name, string value)
+        {
+            lock (namedSettings)
+            {
+                namedSettings.RemoveAll(setting => setting.Key == name);
+                namedSettings.Add(new KeyValuePair<string, string>(name, value));
+            }
+        }
+
+        private void ApplySettings(MachineHandle machine)
+        {
+            lock (namedSettings)
+            {
+                foreach (var setting in namedSettings)
+                {
+                    fixed (byte* name = Utf8.Bytes(setting.Key))
+                    fixed (byte* value = Utf8.Bytes(setting.Value))
+                    {
+                        Status.Check(NativeMethods.rsl_machine_set(machine, name, value));
+                    }
+                }
+            }
+        }
+
         [MethodImpl(MethodImplOptions.NoInlining)]
         private bool ReplayLoaded(string directory, ulong maxSeqNo)
         {
@@ -177,6 +205,7 @@ namespace ManagedRSLib
             }
             return Begin(true, machine =>
             {
+                ApplySettings(machine);
                 fixed (byte* path = directory)
                 fixed (rsl_node* node = self)
                 {

@@ -259,8 +259,13 @@ RgzKAiEAhLoeie5dP/n9VddcIKDXq47q+49huI/essx1AV8kz6M=
 
             public static int ShareCallbackThreads()
             {
+                Ring ring = new Ring(), wrong = new Ring();
+                wrong.SetRSLSetting("shared_callbacks", "sometimes");
+                Expect.Throws<InvalidOperationException>(() => wrong.Start(), "a wrong setting");
+                ring.SetRSLSetting("SharedCallbacks", "on");
+                ring.Run();
                 ManagedRSLExtensions.SharedCallbacks = true;
-                Ring ring = new Ring().Run(), other = new Ring().Run();
+                var other = new Ring().Run();
                 Thread executing = null;
                 ring.On("Execute", name => executing = Thread.CurrentThread);
                 ring.Do("a");

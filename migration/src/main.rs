@@ -11,6 +11,7 @@ mod decode;
 mod demo;
 mod fields;
 mod monitor;
+mod settings;
 mod status;
 mod upgrade;
 
@@ -44,6 +45,7 @@ enum Command {
     /// It behaves as the specification says of the old library, with its faults; a failed assertion ends the process
     /// with code 1. It stands for an old replica where none is at hand, and is not for services.
     LegacyModel(Box<replica::Args>),
+    Settings(settings::Args),
     Upgrade(upgrade::Args),
     CheckUpgrade(check_upgrade::Args),
     Convert(convert::Args),
@@ -72,6 +74,7 @@ fn run(command: Command) -> ExitCode {
         Command::Verify(args) => args.run(),
         Command::Replica(args) => args.run(),
         Command::LegacyModel(args) => args.run_legacy_model(),
+        Command::Settings(args) => args.run(),
         Command::Upgrade(args) => args.run(),
         Command::CheckUpgrade(args) => args.run(),
         Command::Convert(args) => args.run(),

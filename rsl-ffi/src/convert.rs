@@ -158,6 +158,13 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         .use_global_accept_flag(has(RSL_CFG_GLOBAL_ACCEPT_FLAG))
         .remote_bootstrap(!has(RSL_CFG_NO_REMOTE_BOOTSTRAP))
         .build()
+        .map_err(|error| match error {
+            // These callers know the legacy names.
+            ConfigError::OutOfRange { field, value, low, high } => {
+                ConfigError::NotAllowed { name: field.to_owned(), value, allowed: format!("{low} to {high}") }
+            }
+            other => other,
+        })
 }
 
 /// The title with which legacy notifies a failed start. It names the first directory that could not be created [API-46].

@@ -14,7 +14,7 @@
 //! | `waiting.rs` | keeps two machines from waiting for each other's end |
 //! | `cancel.rs` | how a callback gives up the call that it runs in |
 //! | `system.rs` | stack size, uptime and exit, as legacy has them from the system |
-//! | `environment.rs` | settings in environment variables |
+//! | `settings.rs` | settings by name and from the environment |
 //! | `calls.rs`, `queries.rs` | requests and what a running machine is told; what it is asked |
 //! | `members.rs` | member sets handed out |
 //! | `streams.rs` | checkpoint streams |
@@ -49,7 +49,6 @@ mod codes;
 mod convert;
 mod domains;
 mod ends;
-mod environment;
 mod fatal;
 mod lasting;
 mod lifecycle;
@@ -62,6 +61,7 @@ mod paths;
 mod priority;
 mod process;
 mod queries;
+mod settings;
 mod sized;
 mod standard;
 mod streams;
@@ -82,5 +82,6 @@ pub use members::*;
 pub use metrics::*;
 pub use process::*;
 pub use queries::*;
+pub use settings::*;
 pub use streams::*;
 pub use types::*;

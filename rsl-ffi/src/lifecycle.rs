@@ -16,12 +16,12 @@ use crate::codes::{
 };
 use crate::convert;
 use crate::ends::{unload, watch};
-use crate::environment::Environment;
 use crate::fatal::is_exiting;
 use crate::guard::{Fail, born, outside_process_callback, reentrant};
 use crate::log::{LEVEL_ERROR, LOG_RSL, notify};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::process::LISTEN_ON_ALL;
+use crate::settings;
 use crate::system::stack_size;
 use crate::types::{
     RSL_CFG_ACCEPT_ALL_MESSAGES, RSL_CFG_ALL, RSL_CFG_PIPELINING, RSL_CFG_RELOAD_IN_PLACE,
@@ -99,8 +99,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             };
             failed(&error, error.title())
         }))?;
-        let (ip, id, for_title) = (node.ip, node.id, checked.clone());
-        let fail = |error| failed(&error, convert::title(&error, &for_title, id));
+        let id = node.id;
         let mut setup = Setup::new(checked, version, node)
             .serialize_fast_reads(serialize_fast_reads != 0)
             .independent_heartbeat(independent_heartbeat != 0)
@@ -111,6 +110,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             .zeroed_log(config.flags & RSL_CFG_ZEROED_LOG != 0)
             .repair_damage(config.flags & RSL_CFG_REPAIR_DAMAGE != 0)
             .pipelining(config.flags & RSL_CFG_PIPELINING != 0)
+            .shared_callbacks(config.flags & RSL_CFG_SHARED_CALLBACKS != 0)
             .accept_all_messages(
                 config.flags & RSL_CFG_ACCEPT_ALL_MESSAGES != 0
                     || machine.machine.table.accept_message.is_none(),
@@ -127,19 +127,17 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         if config.disk_hang_limit_sec != 0 {
             setup = setup.disk_hang_limit(Duration::from_secs(config.disk_hang_limit_sec.into()));
         }
-        let environment = Environment::read(std::env::var_os);
-        let shares_callbacks = config.flags & RSL_CFG_SHARED_CALLBACKS != 0 || environment.shares_callbacks();
-        setup = environment.apply(setup, ip);
         if spawn.is_some_and(|spawn| spawn.spawn.is_none()) {
             return Err(Fail::argument("spawn: its function is NULL"));
         }
         let own_threads = spawn.is_some();
         setup = match spawn {
-            _ if shares_callbacks => setup.shared_threads(true),
             Some(spawn) => setup.spawner(Arc::new(AppThreads(spawn))),
             None => setup.spawner(Arc::new(ThreadsWithStack(stack_size()))),
         };
-        start(machine, setup, own_threads, fail)
+        let setup = settings::apply(&machine.machine, setup).map_err(|error| Fail::new(RSL_E_CONFIG, error.to_string()))?;
+        let config = setup.config().clone();
+        start(machine, setup, own_threads, |error| failed(&error, convert::title(&error, &config, id)))
     })
 }
 

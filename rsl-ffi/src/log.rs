@@ -279,7 +279,7 @@ impl Subscriber for Entries {
         let target = metadata.target();
         deliver(&Entry {
             level,
-            log_id: if target.contains("::net") { LOG_NETLIB } else { LOG_RSL },
+            log_id: if target.starts_with("rsl_core_net") { LOG_NETLIB } else { LOG_RSL },
             file: metadata.file().unwrap_or(""),
             function: target.to_owned(),
             line: metadata.line().unwrap_or(0),
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn entries_reach_the_application() {
         install(&params(Some(on_log)), None).unwrap();
-        tracing::error!(target: "rsl_core::net::peer", peer = 3, name = "a\"b", "Connection lost, again");
+        tracing::error!(target: "rsl_core_net::peer", peer = 3, name = "a\"b", "Connection lost, again");
         tracing::warn!("no fields");
         tracing::warn!(id = %"a\nb", "{}", "c\x1b[2J\0");
         tracing::info!("i");
@@ -430,9 +430,9 @@ mod tests {
             tracing::info!("rsl info");
             tracing::warn!("rsl warning");
             tracing::warn!(size = 7, "to a file, at last");
-            tracing::debug!(target: "rsl_core::net::peer", "net debug");
-            tracing::info!(target: "rsl_core::net::peer", "net info");
-            tracing::warn!(target: "rsl_core::net::peer", "net warning");
+            tracing::debug!(target: "rsl_core_net::peer", "net debug");
+            tracing::info!(target: "rsl_core_net::peer", "net info");
+            tracing::warn!(target: "rsl_core_net::peer", "net warning");
             uninstall();
             let logs: Vec<_> = std::fs::read_dir(dir.path().join("Logs")).unwrap().collect();
             assert_eq!(logs.len(), 1);

@@ -31,6 +31,8 @@ unsafe impl Sync for Context {}
 pub(crate) struct Machine {
     pub(crate) table: rsl_callbacks,
     pub(crate) ctx: Context,
+    /// The names and values of `rsl_machine_set`, oldest first.
+    pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
@@ -68,6 +70,7 @@ impl Machine {
         let machine = Arc::new(Machine {
             table,
             ctx: Context(ctx),
+            settings: Mutex::default(),
             replica: ArcSwapOption::empty(),
             life: Mutex::new(Life::Idle),
             changed: Condvar::new(),

@@ -13,6 +13,7 @@ using namespace RSLib;
 
 struct Configurable {
     void SetOptions(int) {}
+    void SetRSLSetting() {}
     int GetEngineStatus() { return RSLQueueFull; }
 };
 class Service : public RSLStateMachine, public Configurable {
@@ -20,6 +21,7 @@ public:
     CALLBACKS
     int Go() {
         SetOptions(Extensions::Count());
+        SetRSLSetting();
         return GetEngineStatus();
     }
 };

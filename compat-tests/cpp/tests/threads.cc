@@ -440,7 +440,11 @@ static void SharedCallbacks() {
     options.m_sharedCallbacks = true;
     std::atomic<int> blocked(0);
     for (int i = 0; i < 3; i++) {
-        rings[i].SetOptions(options);
+        if (i == 0) {
+            CHECK(!rings[i].SetRSLSetting("shared_callbacks", "sometimes") && rings[i].SetRSLSetting("shared_callbacks", "on"));
+        } else {
+            rings[i].SetOptions(options);
+        }
         rings[i].on["execute"] = [&] {
             blocked++;
             CHECK(Eventually([&] { return rings[2].aborted == 1; }));

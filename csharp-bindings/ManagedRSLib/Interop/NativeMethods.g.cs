@@ -26,7 +26,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 8;
+        internal const int RSL_ABI_MINOR = 9;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
         internal const int RSL_OK = 0;
@@ -426,6 +426,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_resume(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_set(MachineHandle machine, byte* name, byte* value);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_unload(MachineHandle machine);

@@ -1,11 +1,13 @@
 //! `rsl legacy-model`: a host that runs the model of the legacy library. As in legacy, a failed
 //! assertion ends the process immediately.
 
+use std::sync::Arc;
+
 use crate::inspect::dir::WorkingDir;
 use crate::output;
 use legacy_model::{LegacyModel, NoStart};
 use rsl_core::engine::{Consensus, Effect, Input, Recovered, Role, Settings, Status, StopReason};
-use rsl_core::replica::{Config, StartError};
+use rsl_core::replica::{Config, Replica, Setup, StartError, StateMachine};
 use rsl_core::storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored, data_directory};
 use rsl_core::types::{Instant, MemberId, ProtocolVersion};
 
@@ -19,7 +21,7 @@ const ASSERTION: i32 = 1;
 /// and its messages are already with the network thread. The process therefore exits on the next
 /// turn, which is scheduled immediately.
 #[derive(Debug)]
-pub(super) struct MortalModel {
+struct MortalModel {
     model: LegacyModel,
     /// The time and message of the failed assertion.
     death: Option<(Instant, String)>,
@@ -67,9 +69,19 @@ impl Consensus for MortalModel {
     }
 }
 
+/// Starts the replica `member` with the model as its consensus core.
+pub(super) fn start(
+    setup: Setup,
+    member: MemberId,
+    machine: Arc<dyn StateMachine>,
+) -> Result<Replica, StartError> {
+    check_names(setup.config(), member)?;
+    Replica::start_core::<MortalModel>(setup, machine, restore)
+}
+
 /// Fails if a file name, such as the guard file's, would make legacy fail. This must run first,
 /// because opening the directory would replay the journal and remove the guard [STOR-5].
-pub(super) fn check_names(config: &Config, member: MemberId) -> Result<(), StartError> {
+fn check_names(config: &Config, member: MemberId) -> Result<(), StartError> {
     let path = data_directory(config.working_dir(), member, config.member_id_in_working_dir())?;
     // The start creates a missing directory, and reports one that cannot be read.
     let Ok(dir) = WorkingDir::open(&path) else { return Ok(()) };
@@ -79,7 +91,7 @@ pub(super) fn check_names(config: &Config, member: MemberId) -> Result<(), Start
 }
 
 /// Restores as legacy does, and exits the process where legacy would crash.
-pub(super) fn restore(
+fn restore(
     directory: &Directory,
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,

@@ -2,7 +2,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `params.rs` | the configuration parameters of the command line |
+//! | `params.rs` | a flag for each setting |
 //! | `machine.rs` | the callbacks |
 //! | `load.rs` | requests in flight |
 //! | `legacy.rs` | the legacy model as a replacement for the engine |
@@ -28,13 +28,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rsl_core::engine::{Consensus, Engine, StopReason};
-use rsl_core::net::lane::Lanes;
-use rsl_core::replica::{ByteSize, Config, Replica, Setup};
-use rsl_core::storage::{Restore, restore_or_learn, restore_or_repair};
-use rsl_core::types::{MemberSet, Node, ProtocolVersion};
-use rsl_persistent_memory::PersistentMemory;
-use rsl_rdma::Rdma;
+use rsl_core::replica::{Config, ConfigError, Replica, Setup, StartError, StateMachine, StopReason};
+use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use tracing_subscriber::EnvFilter;
 
 use crate::host::{Member, MemberList};
@@ -43,7 +38,7 @@ use crate::{output, text_input};
 use commands::Commands;
 use logs::{LogFile, TraceWriter};
 use machine::{HostMachine, Switches};
-use params::ConfigArgs;
+use params::SettingArgs;
 
 /// Exit codes of the contract.
 const USAGE: u8 = 2;
@@ -97,51 +92,12 @@ pub struct Args {
     /// Use the configuration defaults of the library instead of those for tests.
     #[arg(long)]
     original_defaults: bool,
-    /// Listen on all addresses.
+    /// Use the defaults of new services where they differ from those of ported ones. Only for sets without legacy members.
     #[arg(long)]
-    listen_all: bool,
-    /// Preallocate the log with zeroes. Only for sets without legacy members.
-    #[arg(long)]
-    zeroed_log: bool,
+    new_service: bool,
     /// For measurements: only the first 64 bytes of a request change the state. Give it to all members or to none.
     #[arg(long)]
     short_hash: bool,
-    /// Make the log durable through a journal in this directory, as processes with many replicas should.
-    #[arg(long, value_name = "DIR")]
-    journal: Option<PathBuf>,
-    /// Make the log durable in persistent memory: a directory on a file system with DAX, for this replica alone.
-    #[arg(long, value_name = "DIR", conflicts_with = "journal")]
-    memory_journal: Option<PathBuf>,
-    /// The directory of --memory-journal is in ordinary memory, such as /dev/shm: for measurements only. What is acknowledged
-    /// there is lost with the power.
-    #[arg(long, requires = "memory_journal")]
-    simulated_memory: bool,
-    /// Send packets over RDMA to the members that do so too. The network card is the one with the address of this member, or
-    /// DEVICE. Needs a build with the feature rdma.
-    #[arg(long, value_name = "DEVICE", num_args = 0..=1, default_missing_value = "auto", require_equals = true)]
-    rdma: Option<String>,
-    /// Use --rdma although TLS is on. RDMA encrypts nothing.
-    #[arg(long, requires = "rdma")]
-    trust_rdma_network: bool,
-    /// Look for work all the time instead of sleeping, on these processors: `--polling=2,3`. It takes two processors whole.
-    #[arg(long, value_name = "PROCESSORS", num_args = 0.., value_delimiter = ',', require_equals = true)]
-    polling: Option<Vec<usize>>,
-    /// As primary, begin to have several votes in flight (version 7). There is no way back: legacy members and earlier
-    /// releases then cannot participate.
-    #[arg(long)]
-    pipelining: bool,
-    /// Repair damaged files with what the other members have, at the start and once a day.
-    #[arg(long)]
-    repair_damage: bool,
-    /// The maximum rate for saving or copying checkpoints, in MiB per second; 0 means no limit.
-    #[arg(long, value_name = "MIB", default_value_t = 0)]
-    checkpoint_rate_mb: u32,
-    /// Heartbeats continue while a callback runs.
-    #[arg(long, value_name = "0/1", value_parser = switch)]
-    independent_heartbeat: Option<bool>,
-    /// Fast reads and execution exclude each other.
-    #[arg(long, value_name = "0/1", value_parser = switch)]
-    serialize_fastreads: Option<bool>,
     /// The primary cookie, in hexadecimal.
     #[arg(long, value_name = "HEX")]
     cookie: Option<String>,
@@ -157,36 +113,30 @@ pub struct Args {
     #[command(flatten)]
     tls: TlsArgs,
     #[command(flatten)]
-    config: ConfigArgs,
+    settings: SettingArgs,
 }
 
-fn switch(text: &str) -> Result<bool, &'static str> {
-    match text {
-        "0" => Ok(false),
-        "1" => Ok(true),
-        _ => Err("expected 0 or 1"),
-    }
-}
+/// Starts a replica with one of the two consensus cores.
+type Start = fn(Setup, MemberId, Arc<dyn StateMachine>) -> Result<Replica, StartError>;
 
 impl Args {
     /// Runs the replica until it stops, and returns the process's exit code.
     pub fn run(self) -> ExitCode {
-        let restore = if self.repair_damage { restore_or_repair } else { restore_or_learn };
-        self.run_core::<Engine>("rsl replica", restore)
+        self.run_core("rsl replica", |setup, _, machine| Replica::start(setup, machine))
     }
 
     /// Like `run`, but with the legacy model as the consensus core. Use it for rehearsals and
     /// comparisons, never for a service.
     pub fn run_legacy_model(self) -> ExitCode {
-        self.run_core::<legacy::MortalModel>("rsl legacy-model", legacy::restore)
+        self.run_core("rsl legacy-model", legacy::start)
     }
 
-    fn run_core<C: Consensus + 'static>(self, name: &str, restore: Restore) -> ExitCode {
+    fn run_core(self, name: &str, start: Start) -> ExitCode {
         if let Err(why) = self.tls.apply() {
             output::print_error(format_args!("{name}: {why}"));
             return ExitCode::from(TLS_FAILED);
         }
-        match self.run_until_end::<C>(restore) {
+        match self.run_until_end(start) {
             Ok(reason) => exit_code(name, reason),
             Err((code, why)) => {
                 output::print_error(format_args!("{name}: {why}"));
@@ -197,15 +147,16 @@ impl Args {
 
     /// Runs the replica and returns why it stopped. A failure before READY returns an exit code and
     /// a message.
-    fn run_until_end<C: Consensus + 'static>(
-        &self,
-        restore: Restore,
-    ) -> Result<Option<StopReason>, (u8, String)> {
+    fn run_until_end(&self, start: Start) -> Result<Option<StopReason>, (u8, String)> {
         let usage = |why: String| (USAGE, why);
         let node = self.node().map_err(usage)?;
         let nodes: Result<Vec<Node>, String> = self.members().map(to_node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
-        let lanes = self.lanes(&node).map_err(usage)?;
+        let id = node.id;
+        let setup = match self.setup(node, members.clone()) {
+            Ok(setup) => Ok(rsl_rdma::apply(setup).map_err(|error| (USAGE, format!("--rdma: {error}")))?),
+            invalid => invalid,
+        };
         let cookie = text_input::parse_hex(self.cookie.as_deref().unwrap_or_default());
         let cookie = cookie.map_err(|error| (USAGE, format!("--cookie: {error}")))?;
         let served = self.metrics.map(rsl_core::metrics::Server::start).transpose();
@@ -234,27 +185,16 @@ impl Args {
         let pid = std::process::id();
         machine.event(&format!("START id={} version={} newApi={new_api} pid={pid}", self.id, self.version));
 
-        let config = self.config.apply(self.original_defaults, Config::builder(&self.dir)).build();
         if self.print_config {
-            output::announce(format_args!("{config:?}"));
+            output::announce(format_args!("{:?}", setup.as_ref().map(Setup::config)));
         }
         let started =
-            config.map_err(|error| ("Could not load config", error.to_string())).and_then(|config| {
-                if !C::HAS_IDENTITY {
-                    legacy::check_names(&config, node.id)
-                        .map_err(|error| (error.title(), error.to_string()))?;
-                }
-                let mut setup = self.setup(config, node, members.clone());
-                if let Some(lanes) = lanes {
-                    setup = setup.lanes(lanes);
-                }
-                Replica::start_core::<C>(setup, Arc::clone(&machine) as _, restore)
-                    .map_err(|error| (error.title(), error.to_string()))
-            });
+            setup.map_err(StartError::from).and_then(|setup| start(setup, id, Arc::clone(&machine) as _));
         let replica = match started {
             Ok(replica) => replica,
-            Err((title, why)) => {
-                output::announce(format_args!("NOTIFY level=4 id=3 {title}: {why}"));
+            Err(error) => {
+                let title = error.title();
+                output::announce(format_args!("NOTIFY level=4 id=3 {title}: {error}"));
                 output::announce("INIT FAILED");
                 return Err((INIT_FAILED, title.to_owned()));
             }
@@ -305,45 +245,13 @@ impl Args {
         to_node(own)
     }
 
-    /// The RDMA lanes that --rdma asks for.
-    fn lanes(&self, node: &Node) -> Result<Option<Arc<dyn Lanes>>, String> {
-        let Some(device) = &self.rdma else { return Ok(None) };
-        let rdma = Rdma::open(node.ip, (device != "auto").then_some(device));
-        let rdma = rdma.map_err(|error| format!("--rdma: {error}"))?;
-        Ok(Some(Arc::new(rdma.trust_network(self.trust_rdma_network))))
-    }
-
-    fn setup(&self, config: Config, node: Node, members: MemberSet) -> Setup {
+    fn setup(&self, node: Node, members: MemberSet) -> Result<Setup, ConfigError> {
         // The argument parser has checked the range.
         let version = ProtocolVersion::from_number(self.version).unwrap_or(ProtocolVersion::V6);
-        let setup = Setup::new(config, version, node)
-            .serialize_fast_reads(self.serialize_fastreads.unwrap_or(false))
-            .independent_heartbeat(self.independent_heartbeat.unwrap_or(false))
-            .listen_on_all(self.listen_all)
-            .zeroed_log(self.zeroed_log)
-            .pipelining(self.pipelining)
-            .repair_damage(self.repair_damage)
-            .checkpoint_rate(ByteSize::mib(u64::from(self.checkpoint_rate_mb)));
-        let setup = match (&self.journal, &self.memory_journal) {
-            (Some(directory), _) => setup.journal(directory),
-            (None, Some(directory)) => {
-                let memory = if self.simulated_memory {
-                    PersistentMemory::simulated()
-                } else {
-                    PersistentMemory::new()
-                };
-                setup.journal_on(Arc::new(memory), directory)
-            }
-            (None, None) => setup,
-        };
-        let setup = match &self.polling {
-            Some(processors) => setup.polling(processors.iter().copied()),
-            None => setup,
-        };
-        if self.is_new_api() {
-            return setup;
-        }
-        setup.members(members)
+        let setup = Setup::new(Config::builder(&self.dir).build()?, version, node);
+        let setup = self.settings.apply(setup, !self.original_defaults, self.new_service)?;
+        let setup = rsl_persistent_memory::apply(setup);
+        Ok(if self.is_new_api() { setup } else { setup.members(members) })
     }
 
     /// Sets up logging. With `--trace`, all entries down to debug level go to that file. Otherwise
@@ -363,11 +271,12 @@ impl Args {
                 let writer = TraceWriter::start(io::stderr())?;
                 let filter = EnvFilter::builder().with_default_directive(tracing::Level::WARN.into());
                 let wanted = std::env::var("RSL_LOG").unwrap_or_default();
-                let filter = filter.parse(text_input::unquoted(&wanted)).unwrap_or_else(|error| {
-                    let why = text_input::explained(&error.to_string(), &wanted);
-                    output::print_error(format_args!("RSL_LOG is {wanted}: {why}; using warn"));
-                    filter.parse_lossy("")
-                });
+                let filter =
+                    filter.parse(log_targets(text_input::unquoted(&wanted))).unwrap_or_else(|error| {
+                        let why = text_input::explained(&error.to_string(), &wanted);
+                        output::print_error(format_args!("RSL_LOG is {wanted}: {why}; using warn"));
+                        filter.parse_lossy("")
+                    });
                 let subscriber = subscriber.with_env_filter(filter).with_writer(writer.clone());
                 (writer, tracing::subscriber::set_global_default(subscriber.finish()))
             }
@@ -375,6 +284,16 @@ impl Args {
         set.map_err(io::Error::other)?;
         Ok(writer)
     }
+}
+
+/// Lets a filter name the modules of the nested crates by their public paths, such as `rsl_core::net`.
+fn log_targets(filter: &str) -> String {
+    let protocol =
+        ["engine", "format", "types", "wire"].map(|module| (module, format!("protocol::{module}")));
+    let crates = ["net", "storage"].map(|module| (module, module.to_owned()));
+    protocol.iter().chain(&crates).fold(filter.to_owned(), |filter, (module, target)| {
+        filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_{target}"))
+    })
 }
 
 fn to_node(member: &Member) -> Result<Node, String> {

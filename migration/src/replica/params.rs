@@ -1,164 +1,154 @@
-//! `--<configParam> N`: an option for each field of the legacy RSLConfigParam, named without `m_`
-//! as in the host contract.
+//! A flag for each setting, from the table of the library. The legacy names lack their `m_`, as in the host contract.
 
-use std::time::Duration;
+use std::ffi::OsString;
 
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
-use rsl_core::replica::{ByteSize, ConfigBuilder};
+use rsl_core::settings::{self, ALL, ConfigError, Setting, Setup};
 
-/// One parameter: its name on the command line, the test default, and how it is set.
-struct Param {
-    name: &'static str,
-    /// The default for tests, or `None` to use the library's default.
-    test_default: Option<i64>,
-    set: fn(ConfigBuilder, i64) -> ConfigBuilder,
-}
-
-const fn param(name: &'static str, test_default: i64, set: fn(ConfigBuilder, i64) -> ConfigBuilder) -> Param {
-    Param { name, test_default: Some(test_default), set }
-}
-
-const fn library_default(name: &'static str, set: fn(ConfigBuilder, i64) -> ConfigBuilder) -> Param {
-    Param { name, test_default: None, set }
-}
-
-/// Converts to a duration. An out-of-range value becomes one that the library refuses.
-fn seconds(count: i64) -> Duration {
-    u64::try_from(count).map_or(Duration::MAX, Duration::from_secs)
-}
-
-fn count(value: i64) -> u32 {
-    u32::try_from(value).unwrap_or(u32::MAX)
-}
-
-fn mib(value: i64) -> ByteSize {
-    u64::try_from(value).map_or(ByteSize::bytes(u64::MAX), ByteSize::mib)
-}
-
-fn gib(value: i64) -> ByteSize {
-    u64::try_from(value).map_or(ByteSize::bytes(u64::MAX), ByteSize::gib)
-}
-
-const PARAMS: [Param; 31] = [
-    param("newLeaderGracePeriodSec", 3, |to, value| to.new_leader_grace_period(seconds(value))),
-    param("heartBeatIntervalSec", 1, |to, value| to.heartbeat_interval(seconds(value))),
-    param("electionDelaySec", 4, |to, value| to.election_delay(seconds(value))),
-    param("maxElectionRandomizeSec", 1, |to, value| to.max_election_randomize(seconds(value))),
-    param("initializeRetryIntervalSec", 1, |to, value| to.initialize_retry_interval(seconds(value))),
-    param("prepareRetryIntervalSec", 1, |to, value| to.prepare_retry_interval(seconds(value))),
-    param("voteRetryIntervalSec", 1, |to, value| to.vote_retry_interval(seconds(value))),
-    param("voteMaxOutstandingIntervalSec", 300, |to, value| to.vote_max_outstanding_interval(seconds(value))),
-    param("cPQueryRetryIntervalSec", 1, |to, value| to.checkpoint_query_interval(seconds(value))),
-    param("maxCheckpointIntervalSec", 0, |to, value| to.max_checkpoint_interval(seconds(value))),
-    param("joinMessagesIntervalSec", 1, |to, value| to.join_messages_interval(seconds(value))),
-    param("maxLogLenMB", 1, |to, value| to.max_log_len(mib(value))),
-    param("sendTimeoutSec", 5, |to, value| to.send_timeout(seconds(value))),
-    param("receiveTimeoutSec", 5, |to, value| to.receive_timeout(seconds(value))),
-    param("maxCacheLengthMB", 50, |to, value| to.max_cache_len(mib(value))),
-    param("maxVotesInLog", 10_000, |to, value| to.max_votes_in_log(count(value))),
-    param("maxOutstandingPerReplica", 10, |to, value| to.max_outstanding_per_replica(count(value))),
-    param("maxCheckpoints", 4, |to, value| to.max_checkpoints(count(value))),
-    library_default("maxCheckpointSizeGB", |to, value| to.max_checkpoint_size(gib(value))),
-    library_default("minCheckpointSpaceFileCount", |to, value| {
-        to.min_checkpoint_space_file_count(count(value))
-    }),
-    param("maxLogs", 10, |to, value| to.max_logs(count(value))),
-    param("logLenRandomize", 0, |to, value| to.log_len_randomize_percent(count(value))),
-    param("electionRandomize", 50, |to, value| to.election_randomize_percent(count(value))),
-    param("fastReadSeqThreshold", 5, |to, value| to.fast_read_threshold(count(value))),
-    param("inMemoryExecutionQueueSizeMB", 10, |to, value| to.execution_queue_size(mib(value))),
-    param("numReaderThreads", 2, |to, value| to.reader_threads(count(value))),
-    param("maxMessageSizeMB", 100, |to, value| to.max_message_size(mib(value))),
-    library_default("maxMessageAlertSizeMB", |to, value| to.max_message_alert_size(mib(value))),
-    library_default("allowPrimaryPromotionWhileCatchingUp", |to, value| {
-        to.promote_while_catching_up(value != 0)
-    }),
-    param("addMemberIdToWorkingDir", 0, |to, value| to.member_id_in_working_dir(value != 0)),
-    library_default("cancelDiskIo", |to, value| to.cancel_disk_io(value != 0)),
+/// The defaults of the host contract, where they differ from those of the library.
+const FOR_TESTS: [(&str, &str); 13] = [
+    ("new_leader_grace_period", "3 s"),
+    ("heartbeat_interval", "1 s"),
+    ("election_delay", "4 s"),
+    ("vote_retry_interval", "1 s"),
+    ("vote_max_outstanding_interval", "300 s"),
+    ("checkpoint_query_interval", "1 s"),
+    ("max_log_len", "1 MiB"),
+    ("log_len_randomize_percent", "0"),
+    ("election_randomize_percent", "50"),
+    ("fast_read_threshold", "5"),
+    ("execution_queue_size", "10 MiB"),
+    ("reader_threads", "2"),
+    ("member_id_in_working_dir", "off"),
 ];
 
-/// This flag is handled separately from the numeric parameters in `PARAMS`.
-const GLOBAL_FLAG: &str = "useGlobalAcceptMessagesFlag";
-
-/// The parameters given on the command line.
+/// The flags given on the command line, in their order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ConfigArgs(Vec<(&'static str, i64)>);
+pub(super) struct SettingArgs(Vec<(String, OsString)>);
 
-impl ConfigArgs {
-    /// Applies each given value. Other parameters get their test default, unless
-    /// `original_defaults` is set.
-    pub(super) fn apply(&self, original_defaults: bool, mut builder: ConfigBuilder) -> ConfigBuilder {
-        for param in &PARAMS {
-            let default = param.test_default.filter(|_| !original_defaults);
-            if let Some(value) = self.get(param.name).or(default) {
-                builder = (param.set)(builder, value);
-            }
-        }
-        builder.use_global_accept_flag(self.get(GLOBAL_FLAG).is_some_and(|value| value != 0))
-    }
-
-    fn get(&self, name: &str) -> Option<i64> {
-        self.0.iter().find(|(given, _)| *given == name).map(|(_, value)| *value)
-    }
-
-    fn names() -> impl Iterator<Item = &'static str> {
-        PARAMS.iter().map(|param| param.name).chain([GLOBAL_FLAG])
+impl SettingArgs {
+    /// Applies the defaults for tests, then those of new services, and then the flags.
+    pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
+        let tests = FOR_TESTS.into_iter().filter(|_| for_tests);
+        let new = ALL.iter().filter_map(|setting| Some((setting.name, setting.for_new_services?)));
+        let mut defaults = tests.chain(new.filter(|_| is_new));
+        let setup = defaults.try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
+        self.0.iter().try_fold(setup, |setup, (flag, value)| setup.set(flag, value))
     }
 }
 
-impl FromArgMatches for ConfigArgs {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<ConfigArgs, clap::Error> {
-        let given = |name| matches.get_one::<i64>(name).map(|value| (name, *value));
-        Ok(ConfigArgs(ConfigArgs::names().filter_map(given).collect()))
+/// The flag of a setting, and that of its other name. They are separate because the other name may imply a unit.
+fn flags(setting: &Setting) -> (String, Option<String>) {
+    (setting.name.replace('_', "-"), setting.other_name.map(|name| name.trim_start_matches("m_").to_owned()))
+}
+
+fn arg(setting: &Setting, flag: &str) -> Arg {
+    let spelled = format!("--{flag}");
+    // The contract makes a value outside the range a failed start, not a usage error.
+    let well_formed = move |value: OsString| match settings::check(&spelled, &value) {
+        Err(error @ ConfigError::Malformed { .. }) => Err(error),
+        _ => Ok(value),
+    };
+    let arg =
+        Arg::new(flag.to_owned()).long(flag.to_owned()).value_name("VALUE").allow_negative_numbers(true);
+    let arg = arg.value_parser(OsStringValueParser::new().try_map(well_formed));
+    match setting.alone {
+        Some(value) => arg.num_args(0..=1).default_missing_value(value),
+        None => arg,
+    }
+}
+
+impl FromArgMatches for SettingArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<SettingArgs, clap::Error> {
+        let all = ALL.iter().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
+        let mut given: Vec<String> = all.filter(|flag| matches.contains_id(flag)).collect();
+        given.sort_by_key(|flag| matches.index_of(flag));
+        let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
+        Ok(SettingArgs(given.iter().filter_map(value).collect()))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = ConfigArgs::from_arg_matches(matches)?;
+        *self = SettingArgs::from_arg_matches(matches)?;
         Ok(())
     }
 }
 
-impl clap::Args for ConfigArgs {
-    fn augment_args(command: Command) -> Command {
-        ConfigArgs::names().fold(command, |command, name| {
-            let value = clap::value_parser!(i64);
-            let arg =
-                Arg::new(name).long(name).value_name("N").value_parser(value).allow_negative_numbers(true);
-            command.arg(arg.help_heading("Configuration parameters").hide_short_help(true))
-        })
+impl clap::Args for SettingArgs {
+    fn augment_args(mut command: Command) -> Command {
+        for setting in ALL {
+            let (flag, other) = flags(setting);
+            let also = other.iter().map(|other| format!(" Also --{other}.")).collect::<String>();
+            let help = format!("{} VALUE is {}.{also}", setting.about().replace("**", ""), setting.form);
+            command =
+                command.arg(arg(setting, &flag).help(help).help_heading("Settings").hide_short_help(true));
+            command = command.args(other.map(|other| arg(setting, &other).hide(true)));
+        }
+        command
+            .mut_arg("memory-journal", |arg| arg.conflicts_with("journal"))
+            .mut_arg("simulated-memory", |arg| arg.requires("memory-journal"))
+            .mut_arg("trust-rdma-network", |arg| arg.requires("rdma"))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        ConfigArgs::augment_args(command)
+        SettingArgs::augment_args(command)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use rsl_core::replica::Config;
+    use std::time::Duration;
 
-    fn parse(arguments: &[&str]) -> Result<ConfigArgs, clap::Error> {
-        let command = <ConfigArgs as clap::Args>::augment_args(Command::new("host"));
-        let matches = command.try_get_matches_from([&["host"], arguments].concat())?;
-        ConfigArgs::from_arg_matches(&matches)
+    use rsl_core::settings::{ByteSize, Config};
+    use rsl_core::types::ProtocolVersion;
+
+    use super::*;
+
+    fn parse(arguments: &str) -> Result<SettingArgs, clap::Error> {
+        let command = <SettingArgs as clap::Args>::augment_args(Command::new("host").no_binary_name(true));
+        SettingArgs::from_arg_matches(&command.try_get_matches_from(arguments.split_whitespace())?)
+    }
+
+    fn plain() -> Setup {
+        let node = super::super::to_node(&"1@127.0.0.1:1000".parse().unwrap()).unwrap();
+        Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node)
+    }
+
+    fn config(arguments: &str, for_tests: bool, is_new: bool) -> Result<Config, String> {
+        let setup = parse(arguments).unwrap().apply(plain(), for_tests, is_new);
+        setup.map(|setup| setup.config().clone()).map_err(|error| error.to_string())
     }
 
     /// Test defaults, library defaults and given values all apply. The library refuses out-of-range
     /// values [API-23].
     #[test]
     fn parameters_reach_the_configuration() {
-        let config = |arguments: &[&str], original| {
-            parse(arguments).unwrap().apply(original, Config::builder("d")).build()
-        };
-        let test = config(&[], false).unwrap();
-        assert_eq!((test.election_delay(), test.max_log_len()), (seconds(4), mib(1)));
+        let seconds = Duration::from_secs;
+        let test = config("", true, false).unwrap();
+        assert_eq!((test.election_delay(), test.max_log_len()), (seconds(4), ByteSize::mib(1)));
         assert_eq!((test.reader_threads(), test.fast_read_threshold()), (2, 5));
-        let original = config(&["--maxLogs", "3"], true).unwrap();
+        let original = config("--maxLogs 3", false, false).unwrap();
         assert_eq!((original.election_delay(), original.max_logs()), (seconds(10), 3));
-        assert!(config(&["--electionDelaySec", "-1"], false).is_err());
-        assert!(config(&["--maxLogs", "4294967296"], false).is_err());
-        assert!(parse(&["--maxLogs", "x"]).is_err());
-        assert!(parse(&["--m_maxLogs", "1"]).is_err());
+        assert_eq!(config("--new-leader-grace-period 1m", true, true).unwrap().election_delay(), seconds(3));
+        let later = config("--election-delay 9s --electionDelaySec 7", true, true).unwrap();
+        assert_eq!(later.election_delay(), seconds(7));
+        let refused = config("--electionDelaySec -1", true, false).unwrap_err();
+        assert_eq!(refused, "--electionDelaySec is -1 s, allowed is 1 s to 3600 s");
+        assert!(config("--maxLogs 4294967296", true, false).is_err());
+        for wrong in ["--maxLogs x", "--m_maxLogs 1", "--simulated-memory", "--journal a --memory-journal b"]
+        {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_flags_of_earlier_releases_keep_their_meaning() {
+        let flags = "--listen-all --zeroed-log --journal j --polling=2,3 --pipelining --repair-damage \
+                     --checkpoint-rate-mb 5 --independent-heartbeat 1 --serialize-fastreads 0";
+        let setup =
+            plain().listen_on_all(true).zeroed_log(true).journal("j").polling([2, 3]).pipelining(true);
+        let setup = setup.repair_damage(true).checkpoint_rate(ByteSize::mib(5)).independent_heartbeat(true);
+        assert_eq!(&config(flags, false, false).unwrap(), setup.config());
+        assert_eq!(&config("--polling", false, false).unwrap(), plain().polling([]).config());
     }
 }

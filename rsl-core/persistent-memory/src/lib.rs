@@ -18,4 +18,16 @@ mod map;
 #[path = "no_map.rs"]
 mod map;
 
+use std::sync::Arc;
+
 pub use disk::PersistentMemory;
+use rsl_core::replica::Setup;
+
+/// Gives the setup the journal that the setting `memory_journal` names, if it is set.
+#[must_use]
+pub fn apply(setup: Setup) -> Setup {
+    let Some((directory, is_simulated)) = setup.wanted_memory_journal() else { return setup };
+    let memory = if is_simulated { PersistentMemory::simulated() } else { PersistentMemory::new() };
+    let directory = directory.to_owned();
+    setup.journal_on(Arc::new(memory), directory)
+}

@@ -28,10 +28,22 @@ mod device;
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use rsl_core::net::lane::{Lane, Lanes};
+use rsl_core::replica::Setup;
 
 use device::Port;
+
+/// Opens the network card that the setting `rdma` names, if it is set, and gives its lanes to the setup.
+///
+/// # Errors
+/// Like [`Rdma::open`].
+pub fn apply(setup: Setup) -> io::Result<Setup> {
+    let Some((ip, device, trusted)) = setup.wanted_rdma() else { return Ok(setup) };
+    let port = Port::open(ip, (!device.eq_ignore_ascii_case("auto")).then_some(device))?;
+    Ok(setup.lanes(Arc::new(Rdma { port, trusted })))
+}
 
 /// RDMA lanes through one port of a network card. Give it to `Setup::lanes`.
 #[derive(Debug)]
