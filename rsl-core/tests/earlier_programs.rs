@@ -14,75 +14,121 @@ use rsl_core::replica::{
 };
 use rsl_core::types::{MemberSet, Node, ProtocolVersion};
 
-/// Every name that version 0.1.0 offered when it was first released to services.
+/// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, generated from their `pub` items and re-exports.
 #[expect(unused_imports, reason = "the compiler checks that they exist")]
 #[allow(deprecated, reason = "renamed things keep an alias")]
 mod names {
+    mod top {
+        use rsl_core::checksum;
+    }
     mod engine {
         use rsl_core::engine::{
             AbortReason, Answer, AppendSeq, Apply, BootstrapResult, BootstrapToken, ChangeToken,
-            CheckpointInfo, Command, ConnectionId, Consensus, Destination, Direction, Effect, Engine,
-            FetchId, FetchKind, FetchOutcome, Input, LogFileInfo, Origin, Outbox, PeerLink, PeerVote, Prng,
-            Question, QuestionId, Recovered, Report, Request, RequestToken, Role, SaveOutcome, SaveRequest,
-            Settings, Status, StopReason,
+            CheckpointInfo, Claim, Command, ConnectionId, Consensus, Destination, Direction, Effect, Engine,
+            FetchId, FetchKind, FetchOutcome, IdentityAlert, Input, LogFileInfo, Origin, Outbox, PeerLink,
+            PeerVote, Prng, Question, QuestionId, ReadToken, Recovered, Report, Request, RequestToken, Role,
+            SaveOutcome, SaveRequest, SetIdentity, Settings, Status, Step, StopReason, View, Wait, Window,
         };
     }
     mod format {
         use rsl_core::format::{
-            BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout, CheckpointHeader, DEFUNCT_FILE,
-            FaultReason, FileName, HeaderEncodeError, HeaderError, LOCK_FILE, LegacyName, LogEnd, LogFault,
-            LogScanner, OWNER_FILE, PAGE, PROMISE_FILE, Promise, PromiseError, ReadAt, Record, RecordError,
-            RecordId, RecordStream, Step, StreamError, TEMP_DIRECTORY, Tail, TailRecord, decode_defunct,
-            encode_defunct, is_foreign, read_exact_at, record_head, round_to_page,
+            BLOCK_ALIGNMENT, BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout, CheckpointHeader,
+            DEFUNCT_FILE, FaultReason, FileName, HeaderEncodeError, HeaderError, IDENTITY_FILE, Identity,
+            IdentityError, JOURNAL_FILE, JournalBlock, JournalEntry, JournalKey, JournalMark,
+            LEGACY_GUARD_FILE, LOCK_FILE, LegacyName, LogEnd, LogFault, LogScanner, OWNER_FILE, PAGE,
+            PROGRESS_FILE, PROMISE_FILE, Progress, Promise, PromiseError, ReadAt, Record, RecordError,
+            RecordId, RecordStream, Step, StreamError, TEMP_DIRECTORY, Tail, TailRecord, VOUCH_FILE,
+            decode_defunct, encode_defunct, is_foreign, read_exact_at, record_head, round_to_page,
         };
     }
-    mod net_learn {
-        use rsl_core::net::learn::{
-            LearnCanceller, LearnError, LearnServer, LearnSettings, LearnSource, LearnStream, LearnTimeouts,
-            Segment, open, status,
-        };
+    #[cfg(feature = "sim")]
+    mod legacy_model {
+        use rsl_core::legacy_model::{LegacyModel, NoStart, restore};
+    }
+    mod metrics {
+        use rsl_core::metrics::{Health, Server, health, openmetrics_text, text};
     }
     mod net {
         use rsl_core::net::{BindRetry, NetEvent, NetSettings, NetStats, PacketService, PeerHealth, Waker};
     }
+    mod net_lane {
+        use rsl_core::net::lane::{Lane, Lanes};
+    }
+    mod net_learn {
+        use rsl_core::net::learn::{
+            LearnCanceller, LearnError, LearnServer, LearnSettings, LearnSource, LearnStream, LearnTimeouts,
+            Segment, open, open_with, status, status_announced, status_with,
+        };
+    }
+    mod net_tls {
+        use rsl_core::net::tls::{CertificateSource, Thumbprint, ThumbprintError, Tls, TlsError};
+    }
     mod replica {
         use rsl_core::replica::{
-            ByteSize, Config, ConfigBuilder, ConfigError, Cookie, CookieSink, Execution, Grouping,
-            LogFileInfo, NativeThreads, PeerHealth, Priority, Refused, ReplayError, Replica, Role, Setup,
-            Span, StartError, StateMachine, StateReader, Stats, Status, StopReason, ThreadSpawner,
-            default_resolve,
+            ByteSize, CertificateSource, Config, ConfigBuilder, ConfigError, Cookie, CookieSink, Execution,
+            Grouping, LogFileInfo, LogThread, LogWork, NativeThreads, OtherMember, PeerHealth, Priority,
+            Refused, ReplayError, Replica, Role, SaveAnswer, Setup, Span, StartError, StateMachine,
+            StateReader, Stats, Status, StopReason, ThreadSpawner, ThreadsWithStack, Tls, TlsError,
+            default_resolve, end_idle_threads,
         };
+    }
+    mod replicated {
+        use rsl_core::replicated::{
+            Application, BackupError, ChangeError, Codec, Leader, Member, Progress, ReadError,
+            ReplicaControl, Replicated, RequestId, Settings, SettingsError, StartFailure, WriteError,
+            restore_backup,
+        };
+    }
+    #[cfg(feature = "sim")]
+    mod sim {
+        use rsl_core::sim::{Counts, Outcome, Printer, Profile, Violation, shrink, simulate};
     }
     mod storage {
         use rsl_core::storage::{
-            CheckpointError, CheckpointReader, CheckpointRewrite, CheckpointWriter, CopyRequest, DeleteError,
-            DirEntry, DirLock, Directory, DirectoryError, Disk, DiskFile, IndexedLog, Listing, LockError,
-            LogIndex, LogUpdateError, LogWriteError, LogWriter, NewCheckpoint, Note, OpenMode, OsDisk, Plan,
-            PlannedStart, PublishError, ReadBackError, Replayed, RerunSaveError, Restore, RestoreError,
-            RestoreReason, RestoreSettings, RestoreTarget, Restored, Retention, RewriteError, Room,
-            SaveAnswer, Segment, change_checkpoint, changed_header, copy_checkpoint, cut_log, data_directory,
-            log_end, make_checkpoint, plan, read_defunct, read_file, read_promise, rerun, restore,
-            save_rerun, superfluous, update_log,
+            AppendLog, CheckpointError, CheckpointReader, CheckpointRewrite, CheckpointWriter, Conversion,
+            ConversionPlan, CopyRequest, DeleteError, DirEntry, DirLock, Directory, DirectoryError, Disk,
+            DiskFile, EarlierRuns, FullJournal, IdentityAtStart, IndexedLog, JOURNAL_SIZE, Journal,
+            JournaledLogs, LegacyBarrier, Listing, LockError, LogIndex, LogUpdateError, LogWriteError,
+            LogWriter, MemDisk, NewCheckpoint, Note, OpenMode, OsDisk, Plan, PlannedStart, Preallocation,
+            PublishError, ReadBackError, Replayed, RerunSaveError, Restore, RestoreError, RestoreReason,
+            RestoreSettings, RestoreTarget, Restored, Retention, RewriteError, Room, SaveAnswer,
+            SaveReplayError, Segment, SpareJournal, Survivor, change_checkpoint, change_set, changed_header,
+            copy_checkpoint, cut_log, data_directory, give_members, give_up_damaged_journal,
+            journal_path_from, log_end, make_checkpoint, missing_from_logs, offline_replay, plan,
+            read_defunct, read_file, read_identity, read_journal_mark, read_promise, recover_from_journal,
+            rerun, restore, restore_or_learn, restore_or_repair, save_offline_replay, save_rerun,
+            set_damaged_journal_aside, superfluous, update_log, vouch, write_anew,
         };
     }
     mod types {
         use rsl_core::types::{
-            Ballot, Configuration, Decree, Instant, MAX_HOST_NAME, MAX_MEMBER_ID, MAX_MEMBER_SET_COOKIE,
-            MemberId, MemberIdError, MemberSet, MemberSetError, Node, Position, ProtocolVersion,
+            Ballot, Configuration, Decree, DirectoryId, Escaped, IdentifierError, Instant, LogLimit,
+            MAX_HOST_NAME, MAX_MEMBER_ID, MAX_MEMBER_SET_COOKIE, MemberId, MemberIdError, MemberSet,
+            MemberSetError, Node, Position, ProtocolVersion, RareBranch, SetClaim, SetId, SetProposal,
         };
     }
     mod wire {
         use rsl_core::wire::{
-            Bootstrap, CHECKSUM_FROM, Checksum, CookieLimit, DecodeError, EMPTY_CHECKSUM, EncodeError,
-            Header, Join, LogRange, MAGIC, Message, MessageId, PACKET_HEADER_SIZE, PREFIX_SIZE,
-            PacketDecoder, Prepare, PrepareAccepted, PrimaryCookie, RawHeader, StatusResponse, Vote,
-            VoteContent, checksum, combine, decode_member_set, encode_member_set, encode_packet,
-            member_set_size, message_checksum, packet_header, packet_limit,
+            Announcement, Bootstrap, CHECKSUM_FROM, Checksum, CookieLimit, DecodeError, EMPTY_CHECKSUM,
+            EncodeError, Header, Join, LaneAddress, Link, LogRange, MAGIC, Message, MessageId, MessageTraits,
+            PACKET_HEADER_SIZE, PREFIX_SIZE, PacketDecoder, Prepare, PrepareAccepted, PrimaryCookie,
+            RawHeader, StatusResponse, Vote, VoteContent, checksum, combine, decode_member_set,
+            encode_member_set, encode_packet, member_set_size, message_checksum, packet_header, packet_limit,
         };
     }
-    mod modules {
-        use rsl_core::checksum;
-        use rsl_core::wire::{codec, learn, packet};
+    mod wire_codec {
+        use rsl_core::wire::codec::{
+            CookieLimit, Reader, decode_member_set, encode_member_set, length_u32, member_set_size,
+            put_ballot, put_member_id, put_primary_cookie,
+        };
+    }
+    mod wire_learn {
+        use rsl_core::wire::learn::{MAX_REQUEST, MAX_RESPONSE, message_length};
+    }
+    mod wire_packet {
+        use rsl_core::wire::packet::{
+            MAX_MESSAGE_MIB, PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit,
+        };
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Args {
     missed: bool,
 }
 
-/// How often each line was run, by file below `rsl-core/src`.
+/// How often each line was run, by file below `rsl-core`.
 type Lines = BTreeMap<String, BTreeMap<usize, u64>>;
 
 /// Builds, runs, counts and prints.
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     export.args(["export", "--format=lcov", "--instr-profile"]).arg(&merged).arg(&program);
     let exported = export.output()?;
     ensure!(exported.status.success(), "llvm-cov fails: {}", String::from_utf8_lossy(&exported.stderr));
-    let lines = parse(&String::from_utf8(exported.stdout)?, &root().join("rsl-core/src"))?;
+    let lines = parse(&String::from_utf8(exported.stdout)?, &root().join("rsl-core"))?;
     print(&lines, args.missed)
 }
 
@@ -114,19 +114,19 @@ fn parse(report: &str, sources: &Path) -> Result<Lines> {
 }
 
 fn part_of(path: &str) -> &str {
-    path.split_once('/').map_or("", |(part, _)| part)
+    path.trim_start_matches("protocol/src/").split_once('/').map_or("", |(part, _)| part)
 }
 
 fn print(lines: &Lines, missed: bool) -> Result<()> {
     let mut parts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-    println!("{:<36} {:>6} {:>6} {:>7}", "file", "lines", "run", "share");
+    println!("{:<48} {:>6} {:>6} {:>7}", "file", "lines", "run", "share");
     for (path, counts) in lines {
         let run = counts.values().filter(|count| **count > 0).count();
         row(path, counts.len(), run);
         let part = parts.entry(part_of(path)).or_default();
         *part = (part.0 + counts.len(), part.1 + run);
         if missed {
-            let source = std::fs::read_to_string(root().join("rsl-core/src").join(path))?;
+            let source = std::fs::read_to_string(root().join("rsl-core").join(path))?;
             let text: Vec<&str> = source.lines().collect();
             for (number, _) in counts.iter().filter(|(_, count)| **count == 0) {
                 println!("{number:>6}: {}", text.get(number - 1).copied().unwrap_or_default());
@@ -146,7 +146,7 @@ fn print(lines: &Lines, missed: bool) -> Result<()> {
 }
 
 fn row(name: &str, all: usize, run: usize) {
-    println!("{name:<36} {all:>6} {run:>6} {:>6.1}%", 100.0 * run as f64 / all as f64);
+    println!("{name:<48} {all:>6} {run:>6} {:>6.1}%", 100.0 * run as f64 / all as f64);
 }
 
 #[cfg(test)]
@@ -155,12 +155,12 @@ mod tests {
 
     #[test]
     fn lines_are_counted_by_file() {
-        let report = "SF:/r/engine/core.rs\nDA:3,0\nDA:4,7\nend_of_record\nSF:/r/sim/mod.rs\nDA:1,1\nend_of_record\n\
-                      SF:/other/engine/x.rs\nDA:1,1\nend_of_record\nSF:/r/wire/vote.rs\nDA:9,1\n";
+        let report = "SF:/r/protocol/src/engine/core.rs\nDA:3,0\nDA:4,7\nend_of_record\nSF:/r/sim/mod.rs\nDA:1,1\nend_of_record\n\
+                      SF:/other/engine/x.rs\nDA:1,1\nend_of_record\nSF:/r/storage/src/disk.rs\nDA:9,1\n";
         let lines = parse(report, Path::new("/r")).unwrap();
         let paths: Vec<_> = lines.keys().map(String::as_str).collect();
-        assert_eq!(paths, ["engine/core.rs", "wire/vote.rs"]);
-        assert_eq!(lines["engine/core.rs"], BTreeMap::from([(3, 0), (4, 7)]));
-        assert!(parse("SF:/r/wire/vote.rs\nDA:x\n", Path::new("/r")).is_err());
+        assert_eq!(paths, ["protocol/src/engine/core.rs", "storage/src/disk.rs"]);
+        assert_eq!(lines["protocol/src/engine/core.rs"], BTreeMap::from([(3, 0), (4, 7)]));
+        assert!(parse("SF:/r/storage/src/disk.rs\nDA:x\n", Path::new("/r")).is_err());
     }
 }

@@ -188,14 +188,10 @@ enum Command {
     Mutants(mutants::Options),
     /// Count the lines of engine, storage, formats and wire that the simulator runs.
     Coverage(coverage::Args),
-    /// What takes too long for every change: 100 kills, every version, fuzzing, other systems.
-    Nightly {
-        /// How long to fuzz each target.
-        #[arg(long, default_value_t = 600, value_name = "SECONDS")]
-        fuzz_seconds: u64,
-        /// The first of the simulator's seeds. Other seeds find other faults.
-        #[arg(long, default_value_t = 0, value_name = "SEED")]
-        first_seed: u64,
+    /// What takes too long for every change: more seeds, 100 kills, every version, fuzzing, mutants.
+    Nightly(nightly::Args),
+    /// What a release needs beyond `test` and `nightly`: Windows, ARM, guests, packages, licences.
+    Release {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]
         only: Vec<String>,
@@ -220,7 +216,8 @@ pub fn main() -> ExitCode {
         Command::Arm => arm::run(),
         Command::Test { only } => test::run(only),
         Command::Sanitize { only } => sanitize::run(only),
-        Command::Nightly { fuzz_seconds, first_seed, only } => nightly::run(fuzz_seconds, first_seed, only),
+        Command::Nightly(args) => nightly::run(args),
+        Command::Release { only } => nightly::release(only),
         Command::Guest { rsl, only } => guest::run(rsl, only),
         Command::InGuest { role } => guest::run_inside(&role),
         Command::Nuget => nuget::run(false),

@@ -1,11 +1,12 @@
-//! `cargo xtask nightly`: what takes too long for every change.
+//! `cargo xtask nightly`: what takes too long for every change. `cargo xtask release`: other systems, and the packages.
 //!
-//! Needs more than a new machine has (cargo-fuzz, cargo-deny, apt packages for other targets); what is missing makes
+//! They need more than a new machine has (cargo-fuzz, cargo-deny, apt packages for other targets); what is missing makes
 //! its step fail.
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -17,44 +18,76 @@ use super::{
 };
 use crate::{managed, native};
 
-/// Simulated clusters of each profile.
+/// Simulated clusters of each profile, without a budget.
 const SEEDS: u64 = 20_000;
+/// With these for each minute of a budget, the simulator takes about a quarter of it on two processors.
+const SEEDS_PER_MINUTE: u64 = 100;
 /// How the names of the tests in [`optimised_tests`] begin.
 const OPTIMISED: &str = "nightly_";
 /// The programs of `rsl-core/tests` that have such tests.
 const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
 
-/// Runs the long steps (all, or those with one of `only` in their name), each fuzz target for `fuzz_seconds`. True when all
-/// passed.
-pub(crate) fn run(fuzz_seconds: u64, first_seed: u64, only: Vec<String>) -> Result<bool> {
-    let mut steps = Steps::only(only);
-    let seeds = format!("{first_seed}..{}", first_seed.saturating_add(SEEDS));
-    for profile in ["ci", "mixed", "pipelining", "damage", "swarm", "nightly"] {
+/// What to run, and for how long.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Fit the seeds and the fuzzing to this time, and begin no step after it. Steps that find more come first.
+    #[arg(long, value_name = "MINUTES")]
+    minutes: Option<u32>,
+    /// How long to fuzz each target. Default: 600, or one for each two minutes of the budget.
+    #[arg(long, value_name = "SECONDS")]
+    fuzz_seconds: Option<u64>,
+    /// The first of the simulator's seeds. Other seeds find other faults.
+    #[arg(long, default_value_t = 0, value_name = "SEED")]
+    first_seed: u64,
+    /// Run only the steps with this in their name; may be repeated.
+    #[arg(long, value_name = "PART")]
+    only: Vec<String>,
+}
+
+/// Runs the long steps. True when all that ran have passed.
+pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Result<bool> {
+    let minutes = minutes.map(u64::from);
+    let mut steps = Steps::only(only).within(minutes.map(Duration::from_mins));
+    let count = minutes.map_or(SEEDS, |minutes| minutes * SEEDS_PER_MINUTE);
+    let seeds = format!("{first_seed}..{}", first_seed.saturating_add(count));
+    for profile in ["swarm", "ci", "mixed", "pipelining", "damage", "nightly"] {
         steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
     }
-    steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));
     let rsl = built_binary("release", "rsl");
     steps.after_build(|| optimised::rsl().map(drop), demos_and_conformance(&rsl));
-    super::upgrades::all(&mut steps, &rsl, &plans()?);
-    steps.run("get .NET", || steps::command(&mut Command::new(root().join(managed::GET_DOTNET))));
-    steps.run("long tests", long_tests);
-    steps.run("long tests, optimised", optimised_tests);
-    windows::add_steps(&mut steps, true);
-    steps.run("instructions", || instructions::run(false).map(|()| Outcome::check(true)));
-    steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));
+    let fuzz_seconds = fuzz_seconds.or(minutes.map(|minutes| minutes.div_ceil(2))).unwrap_or(600);
     for target in fuzz_targets()? {
         steps.run(&format!("fuzz {target}"), || fuzz(&target, fuzz_seconds));
     }
+    steps.run("docs/HARDENING.md", || Ok(Outcome::check(compatibility::run(true)?)));
+    steps.run("instructions", || instructions::run(false).map(|()| Outcome::check(true)));
+    super::upgrades::all(&mut steps, &rsl, &plans()?);
+    steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));
+    steps.run("get .NET", get_dotnet);
+    steps.run("long tests", long_tests);
+    steps.run("long tests, optimised", optimised_tests);
+    steps.run("mutants", || Ok(Outcome::check(mutants::run(&mutants::Options::all())?)));
+    Ok(steps.summary())
+}
+
+/// Runs the steps for Windows, ARM, every .NET runtime, guests and packages. True when all passed.
+pub(crate) fn release(only: Vec<String>) -> Result<bool> {
+    let mut steps = Steps::only(only);
+    steps.run("get .NET", get_dotnet);
+    windows::add_steps(&mut steps, true);
     steps.run("managed bindings, everywhere", || Ok(Outcome::check(dotnet::run(dotnet::Args::thorough())?)));
     arm::add_steps(&mut steps);
     guest::add_steps(&mut steps, None);
     dist::add_steps(&mut steps);
     steps.run("package of the managed bindings", || Ok(Outcome::check(nuget::run(true)?)));
-    steps.run("docs/HARDENING.md", || Ok(Outcome::check(compatibility::run(true)?)));
     steps.run("licences, bans, sources", || {
         steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
     });
     Ok(steps.summary())
+}
+
+fn get_dotnet() -> Result<Outcome> {
+    steps::command(&mut Command::new(root().join(managed::GET_DOTNET)))
 }
 
 /// The ignored tests, except those that have a step of their own.

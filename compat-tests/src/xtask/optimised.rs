@@ -14,7 +14,7 @@ use crate::native;
 
 fn shared(subcommand: &str) -> Command {
     let mut command = cargo();
-    command.args([subcommand, "--release", "--all-features"]);
+    command.args([subcommand, "--release", "--features", "rsl-ffi/rdma migration/rdma"]);
     command.args(["--package", "rsl-core", "--package", "rsl-ffi", "--package", "migration"]);
     command
 }

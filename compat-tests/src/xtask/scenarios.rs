@@ -154,13 +154,13 @@ mod tests {
 
     #[test]
     fn tests_are_known_by_file_and_function() {
-        let unit = test("rsl-core/src/engine/tests/acceptor.rs", "votes");
+        let unit = test("rsl-core/protocol/src/engine/tests/acceptor.rs", "votes");
         assert!(is("engine::tests::acceptor::votes", &unit));
         assert!(!is("engine::tests::acceptor::more_votes", &unit));
         assert!(!is("engine::tests::acceptor2::votes", &unit));
-        assert!(is("net::tests::votes", &test("rsl-core/src/net/mod.rs", "votes")));
+        assert!(is("tls::tests::votes", &test("rsl-core/net/src/tls/mod.rs", "votes")));
         assert!(is("votes", &test("migration/tests/demo.rs", "votes")));
-        assert_eq!(Target::of(&unit).unwrap(), Target { package: "rsl-core".into(), file: None });
+        assert_eq!(Target::of(&unit).unwrap(), Target { package: "rsl-core/protocol".into(), file: None });
         let process = Target::of(&test("migration/tests/demo.rs", "votes")).unwrap();
         assert_eq!(process, Target { package: "migration".into(), file: Some("demo".into()) });
         assert!(Target::of(&test("build.rs", "votes")).is_err());

@@ -15,8 +15,6 @@ pub(crate) struct Counts {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
     pub(crate) skipped: u64,
-    /// Of those that passed: failed at first, and passed when they were run again.
-    pub(crate) flaky: u64,
 }
 
 impl Counts {
@@ -29,7 +27,6 @@ impl Counts {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped += other.skipped;
-        self.flaky += other.flaky;
     }
 
     /// Counts in a closing line of `cargo test`, in whose words the C# tests report too:
@@ -40,7 +37,7 @@ impl Counts {
             rest.split([';', '.']).find_map(|part| part.trim().strip_suffix(word)?.trim().parse().ok())
         };
         let (passed, failed) = (count("passed")?, count("failed")?);
-        Some(Self { passed, failed, skipped: count("ignored")?, flaky: 0 })
+        Some(Self { passed, failed, skipped: count("ignored")? })
     }
 }
 
@@ -54,6 +51,8 @@ impl fmt::Display for Counts {
 #[derive(Default)]
 pub(crate) struct Steps {
     only: Vec<String>,
+    /// No step begins after this time.
+    end: Option<Instant>,
     done: Vec<Step>,
 }
 
@@ -67,7 +66,22 @@ struct Step {
 impl Steps {
     /// Only the steps with one of these in their name; none = all.
     pub(crate) fn only(parts: Vec<String>) -> Steps {
-        Steps { only: parts, done: Vec::new() }
+        Steps { only: parts, ..Steps::default() }
+    }
+
+    /// Steps whose turn comes after `budget` count as skipped.
+    pub(crate) fn within(self, budget: Option<Duration>) -> Steps {
+        Steps { end: budget.and_then(|budget| Instant::now().checked_add(budget)), ..self }
+    }
+
+    /// Whether the time is up. The step is noted as skipped then.
+    fn skips(&mut self, name: &str) -> bool {
+        let is_late = self.end.is_some_and(|end| end <= Instant::now());
+        if is_late {
+            let Outcome { ok, counts } = Outcome::skipped();
+            self.done.push(Step { name: format!("{name} (no time left)"), ok, counts, took: Duration::ZERO });
+        }
+        is_late
     }
 
     /// Whether the step of this name runs.
@@ -77,7 +91,7 @@ impl Steps {
 
     /// Runs `step` and notes its result; a failing step does not stop the later ones.
     pub(crate) fn run(&mut self, name: &str, step: impl FnOnce() -> Result<Outcome>) {
-        if !self.includes(name) {
+        if !self.includes(name) || self.skips(name) {
             return;
         }
         println!("\n== {name}");
@@ -98,7 +112,7 @@ impl Steps {
         meanwhile: impl FnOnce(&mut Steps),
     ) {
         const AT_A_TIME: usize = 3;
-        commands.retain(|(name, _)| self.includes(name));
+        commands.retain(|(name, _)| self.includes(name) && !self.skips(name));
         let queue = Mutex::new(commands.into_iter());
         let next = || queue.lock().expect("nothing panics under this lock").next();
         let (sender, ended) = mpsc::channel();
@@ -133,9 +147,10 @@ impl Steps {
     pub(crate) fn after_build(
         &mut self,
         build: impl FnOnce() -> Result<()>,
-        commands: Vec<(String, Command)>,
+        mut commands: Vec<(String, Command)>,
     ) {
-        let Some((first, _)) = commands.iter().find(|(name, _)| self.includes(name)) else { return };
+        commands.retain(|(name, _)| self.includes(name) && !self.skips(name));
+        let Some((first, _)) = commands.first() else { return };
         match build() {
             Ok(()) => self.beside(commands, |_| ()),
             Err(error) => self.run(first, || Err(error.context("no step that needs this build was run"))),
@@ -150,9 +165,6 @@ impl Steps {
             let verdict = if step.ok { "ok" } else { "FAILED" };
             println!("{verdict:<7} {:<34} {:>6.1} s   {}", step.name, step.took.as_secs_f64(), step.counts);
             total.add(step.counts);
-        }
-        if total.flaky > 0 {
-            println!("{} of those that passed did so only when run again: see FLAKY above", total.flaky);
         }
         // Readers of the output look for this line as it is.
         println!("{total}");
@@ -214,75 +226,26 @@ pub(crate) fn command(command: &mut Command) -> Result<Outcome> {
 
 /// Runs a test runner whose output holds the closing lines of `cargo test`, shows that output, and counts.
 pub(crate) fn test_command(command: &mut Command) -> Result<Outcome> {
-    Ok(run_tests(command)?.0)
-}
-
-/// Like `test_command`, with a second try for a few that failed: `again` makes the command for the one with this name.
-pub(crate) fn test_command_twice(command: &mut Command, again: impl Fn(&str) -> Command) -> Result<Outcome> {
-    let (outcome, failed) = run_tests(command)?;
-    second_try(outcome, failed.into_iter().map(|name| (again(&name), name)).collect())
-}
-
-/// Runs tests that failed, if they are few, once more, one by one, each with its command. On a busy machine one of 1,500
-/// tests may come too late for a reason of its own. Those that pass then are counted and named, with what they printed at
-/// first above.
-pub(crate) fn second_try(outcome: Outcome, failed: Vec<(Command, String)>) -> Result<Outcome> {
-    const FEW: usize = 3;
-    let all_known = usize::try_from(outcome.counts.failed).is_ok_and(|count| count == failed.len());
-    if outcome.ok || !all_known || failed.len() > FEW {
-        return Ok(outcome);
-    }
-    let mut counts = outcome.counts;
-    for (mut again, name) in failed {
-        println!("\n{name} failed; once more, alone");
-        let second = run_tests(&mut again)?.0;
-        if second.ok {
-            println!("FLAKY: {name} failed at first; what it said is above");
-            counts.failed -= 1;
-            counts.passed += 1;
-            counts.flaky += 1;
-        }
-    }
-    Ok(Outcome { ok: counts.failed == 0, counts })
-}
-
-/// The outcome, and the names of the tests that failed.
-fn run_tests(command: &mut Command) -> Result<(Outcome, Vec<String>)> {
     announce(command);
-    let (outcome, failed) = watch_tests(command, |line| println!("{line}"))?;
-    Ok((outcome.with_tests(), failed))
+    Ok(watch_tests(command, |line| println!("{line}"))?.with_tests())
 }
 
-/// Runs a test runner and gives each line of its output to `show`: the outcome, which is good without a test, too, and the
-/// names of the tests that failed.
-pub(crate) fn watch_tests(
-    command: &mut Command,
-    mut show: impl FnMut(&str),
-) -> Result<(Outcome, Vec<String>)> {
+/// Runs a test runner and gives each line of its output to `show`. The outcome is good without a test, too.
+pub(crate) fn watch_tests(command: &mut Command, mut show: impl FnMut(&str)) -> Result<Outcome> {
     let mut child =
         command.stdout(Stdio::piped()).spawn().with_context(|| format!("starting {command:?}"))?;
     let mut counts = Counts::default();
-    let mut failed = Vec::new();
     let output = BufReader::new(child.stdout.take().expect("stdout is piped"));
     for line in output.split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
         show(&line);
         counts.add(Counts::from_closing_line(&line).unwrap_or_default());
-        failed.extend(failed_test(&line).map(str::to_owned));
     }
     let ok = child.wait()?.success();
     if !ok && counts.failed == 0 {
         counts.failed = 1;
     }
-    Ok((Outcome { ok, counts }, failed))
-}
-
-/// The name in a line like `test storage::tests::x ... FAILED`, or of a quiet run, `storage::tests::x --- FAILED`.
-fn failed_test(line: &str) -> Option<&str> {
-    let loud = line.strip_prefix("test ").and_then(|line| line.strip_suffix(" ... FAILED"));
-    // Some runners fill names up to the length of the longest.
-    let name = loud.or_else(|| line.strip_suffix(" --- FAILED"))?.trim_end();
-    Some(name.strip_suffix(" - should panic").unwrap_or(name))
+    Ok(Outcome { ok, counts })
 }
 
 fn announce(command: &Command) {
@@ -299,16 +262,9 @@ mod tests {
     #[test]
     fn closing_lines_are_counted() {
         let line = "test result: FAILED. 11 passed; 1 failed; 2 ignored; 0 measured; 5 filtered out; finished in 0.16s";
-        assert_eq!(
-            Counts::from_closing_line(line),
-            Some(Counts { passed: 11, failed: 1, skipped: 2, flaky: 0 })
-        );
+        assert_eq!(Counts::from_closing_line(line), Some(Counts { passed: 11, failed: 1, skipped: 2 }));
         assert_eq!(Counts::from_closing_line("test wire::x ... ok"), None);
         assert_eq!(Counts::from_closing_line("test result: odd"), None);
-        for line in ["test a::b   ... FAILED", "a::b --- FAILED", "test a::b - should panic ... FAILED"] {
-            assert_eq!(failed_test(line), Some("a::b"));
-        }
-        assert_eq!(failed_test("test a::b ... ok"), None);
     }
 
     #[test]
@@ -317,7 +273,7 @@ mod tests {
         let good = "test result: ok. 1 passed; 0 failed; 1 ignored; 0 measured";
         let outcome = shell(&format!("echo '{good}'; echo '{good}'"));
         assert!(outcome.ok);
-        assert_eq!(outcome.counts, Counts { passed: 2, failed: 0, skipped: 2, flaky: 0 });
+        assert_eq!(outcome.counts, Counts { passed: 2, failed: 0, skipped: 2 });
         assert!(!shell(&format!("echo '{good}'; exit 1")).ok);
         assert!(!shell("true").ok);
         let mut steps = Steps::default();
@@ -342,6 +298,14 @@ mod tests {
     }
 
     #[test]
+    fn steps_beyond_the_budget_count_as_skipped() {
+        let mut steps = Steps::default().within(Some(Duration::ZERO));
+        steps.run("late", || panic!("it runs"));
+        steps.after_build(|| panic!("it builds"), vec![("later".to_owned(), Command::new("false"))]);
+        assert_eq!(steps.done.iter().map(|step| step.counts.skipped).collect::<Vec<_>>(), [1, 1]);
+    }
+
+    #[test]
     fn steps_beside_others_count() {
         for (program, ok) in [("true", true), ("false", false), ("no-such-program", false)] {
             let mut steps = Steps::only(vec!["wanted".to_owned()]);
@@ -350,36 +314,5 @@ mod tests {
             steps.beside(commands.into(), |steps| steps.run("wanted too", || Ok(Outcome::check(true))));
             assert_eq!((steps.summary(), steps.done.len()), (ok, 2), "{program}");
         }
-    }
-
-    #[test]
-    fn a_few_failures_are_looked_at_again_and_told() {
-        let run = |first: &str, again: &str| {
-            let shell = |script: &str| {
-                let mut command = Command::new("sh");
-                command.args(["-c", script]);
-                command
-            };
-            let first = format!("printf '{first}'; exit 1");
-            test_command_twice(&mut shell(&first), |name| {
-                assert_eq!(name, "a::late one");
-                shell(again)
-            })
-            .unwrap()
-        };
-        let late = "test a::late one    ... FAILED\ntest result: FAILED. 7 passed; 1 failed; 0 ignored;";
-        let good = "echo 'test result: ok. 1 passed; 0 failed; 0 ignored;'";
-        let passed = run(late, good);
-        assert!(passed.ok);
-        assert_eq!(passed.counts, Counts { passed: 8, failed: 0, skipped: 0, flaky: 1 });
-
-        let failed = run(late, "echo 'test result: FAILED. 0 passed; 1 failed; 0 ignored;'; exit 1");
-        assert!(!failed.ok);
-        assert_eq!(failed.counts.failed, 1);
-        assert!(!run(late, "echo 'test result: ok. 0 passed; 0 failed; 0 ignored;'").ok, "nothing was run");
-        // A failure without a name, and many failures, are not a matter of luck.
-        assert!(!run("test result: FAILED. 7 passed; 1 failed; 0 ignored;", good).ok);
-        let many = "test result: FAILED. 7 passed; 4 failed; 0 ignored;".to_owned();
-        assert!(!run(&("test a::late one ... FAILED\n".repeat(4) + &many), good).ok);
     }
 }

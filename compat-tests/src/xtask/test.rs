@@ -19,7 +19,17 @@ const COMPLETE: &[&str] =
     &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
 
 /// The packages whose unit tests run on every system.
-pub(crate) const UNIT_TESTED: [&str; 5] = ["rsl-core", "rsl-sim", "legacy-model", "rsl-ffi", "migration"];
+pub(crate) const UNIT_TESTED: [&str; 9] = [
+    "rsl-core",
+    "rsl-core-protocol",
+    "rsl-core-storage",
+    "rsl-core-system",
+    "rsl-core-net",
+    "rsl-sim",
+    "legacy-model",
+    "rsl-ffi",
+    "migration",
+];
 
 /// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
 /// from scratch, and a panic names its line without them.
@@ -46,9 +56,12 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         let targets = ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features"];
         steps::command(cargo().args(targets).args(["--", "-D", "warnings"]))
     });
-    steps.run("the core builds without drivers", || {
-        steps::command(cargo().args(["check", "--quiet", "--package", "rsl-core", "--no-default-features"]))
-    });
+    for features in ["", "replicated"] {
+        steps.run(&format!("the core with the features [{features}]"), || {
+            let check = ["check", "--quiet", "--package", "rsl-core", "--no-default-features", "--features"];
+            steps::command(cargo().args(check).arg(features))
+        });
+    }
     steps.run("lock files", lock_files);
     steps.run("tests", test_programs::run);
     steps.run("tests in the documentation", || {

@@ -67,50 +67,37 @@ impl Program {
     }
 }
 
-/// Builds all test programs and runs them; a few tests that failed get a second try, alone.
+/// Builds all test programs and runs them.
 pub(crate) fn run() -> Result<Outcome> {
     let programs = build()?;
     let count = programs.len();
     let queue = Mutex::new(programs.into_iter());
-    let outcomes: Vec<Result<(Outcome, Failed)>> = thread::scope(|scope| {
+    let outcomes: Vec<Result<Outcome>> = thread::scope(|scope| {
         let lanes: Vec<_> = (0..LANES).map(|_| scope.spawn(|| run_lane(&queue))).collect();
         lanes.into_iter().map(|lane| lane.join().expect("a lane does not panic")).collect()
     });
-    let mut all = Outcome::none();
-    let mut failed = Vec::new();
-    for outcome in outcomes {
-        let (outcome, its_failed) = outcome?;
-        all = all.and(outcome);
-        failed.extend(its_failed);
-    }
     println!("\n{count} test programs");
-    steps::second_try(all.with_tests(), failed)
+    outcomes
+        .into_iter()
+        .try_fold(Outcome::none(), |all, outcome| Ok(all.and(outcome?)))
+        .map(Outcome::with_tests)
 }
 
-/// Tests that failed, each with the command that runs it alone.
-type Failed = Vec<(Command, String)>;
-
 /// Runs one program after another until none is left.
-fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<(Outcome, Failed)> {
+fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<Outcome> {
     let mut all = Outcome::none();
-    let mut failed = Failed::new();
     loop {
         let next = queue.lock().expect("no lane panics").next();
-        let Some(program) = next else { return Ok((all, failed)) };
+        let Some(program) = next else { return Ok(all) };
         let start = Instant::now();
         // In one piece, when it is known: the lines of several programs would mix.
         let mut output = String::new();
-        let (outcome, its_failed) = steps::watch_tests(&mut program.command(), |line| {
+        let outcome = steps::watch_tests(&mut program.command(), |line| {
             output.push_str(line);
             output.push('\n');
         })?;
         println!("\n-- {}, {:.1} s\n{}", program.name(), start.elapsed().as_secs_f64(), output.trim());
         all = all.and(outcome);
-        failed.extend(its_failed.into_iter().map(|name| {
-            let mut again = program.command();
-            again.args(["--exact", &name]);
-            (again, name)
-        }));
     }
 }
 

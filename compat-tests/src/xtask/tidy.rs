@@ -155,29 +155,25 @@ const OUTSIDE: &[&str] = &[
     "libc",
     "windows_sys",
     "getrandom",
-    "crate::storage",
-    "crate::net",
-    "crate::replica",
 ];
+
+/// The folders of `rsl-core/src/replica`. Each may use only those before it, so that imports form no circle.
+const REPLICA_FOLDERS: [&str; 9] =
+    ["shared", "api", "files", "peers", "commit", "catch_up", "apply", "driver", "start"];
 
 /// What makes two runs of the engine differ.
 const UNSTABLE: &[&str] =
     &["HashMap", "HashSet", "std::collections::hash_map", "std::hash::RandomState", "rand"];
 
 const LAYERS: &[Layer] = &[
-    Layer { layer: "rsl-core/src/types", never: OUTSIDE },
-    Layer { layer: "rsl-core/src/types", never: &["crate::wire", "crate::format", "crate::engine"] },
-    Layer { layer: "rsl-core/src/wire", never: OUTSIDE },
-    Layer { layer: "rsl-core/src/wire", never: &["crate::format", "crate::engine"] },
-    Layer { layer: "rsl-core/src/format", never: OUTSIDE },
-    Layer { layer: "rsl-core/src/format", never: &["crate::engine"] },
-    Layer { layer: "rsl-core/src/engine", never: OUTSIDE },
-    Layer { layer: "rsl-core/src/engine", never: UNSTABLE },
-    Layer { layer: "rsl-core/src/storage", never: &["crate::net", "crate::replica", "tokio", "mio"] },
-    Layer { layer: "rsl-core/src/storage", never: &["crate::engine::Engine"] },
-    Layer { layer: "rsl-core/src/net", never: &["crate::storage", "crate::replica"] },
-    Layer { layer: "rsl-core/src/net", never: &["crate::engine::Engine"] },
-    Layer { layer: "rsl-core/src/replica/", never: &["crate::replicated"] },
+    Layer { layer: "rsl-core/protocol/src", never: OUTSIDE },
+    Layer { layer: "rsl-core/protocol/src/types", never: &["crate::wire", "crate::format", "crate::engine"] },
+    Layer { layer: "rsl-core/protocol/src/wire", never: &["crate::format", "crate::engine"] },
+    Layer { layer: "rsl-core/protocol/src/format", never: &["crate::engine"] },
+    Layer { layer: "rsl-core/protocol/src/engine", never: UNSTABLE },
+    Layer { layer: "rsl-core/storage/src", never: &["crate::engine::Engine"] },
+    Layer { layer: "rsl-core/net/src", never: &["crate::engine::Engine"] },
+    Layer { layer: "rsl-core/src/replica", never: &["crate::replicated"] },
     Layer {
         layer: "rsl-core/simulator/src",
         never: &[
@@ -210,6 +206,18 @@ fn layering(source: &Source, add: &mut dyn FnMut(usize, String)) -> Result<()> {
         source.text.parse().map_err(|e| anyhow::anyhow!("{e}")).context(source.path.clone())?;
     for (line, path) in paths_in(tokens) {
         let path = resolve(&path, &source.path);
+        let folder = |text: &str, before: &str| {
+            let name = text.strip_prefix(before)?.split(['/', ':']).next()?;
+            REPLICA_FOLDERS.iter().position(|folder| *folder == name)
+        };
+        if let Some(own) = folder(&source.path, "rsl-core/src/replica/")
+            && let Some(used) = folder(&path, "crate::replica::").filter(|used| *used > own)
+        {
+            add(
+                line,
+                format!("{} must not use {} (found {path})", REPLICA_FOLDERS[own], REPLICA_FOLDERS[used]),
+            );
+        }
         for layer in &layers {
             let hit = layer.never.iter().find(|never| names(&path, never));
             if let Some(never) = hit {
@@ -234,7 +242,7 @@ fn names(path: &str, never: &str) -> bool {
         || (path == never && (never.contains("::") || never.starts_with("crate")))
 }
 
-/// Turns leading `super` and `rsl_core` into `crate::...`; `core` and `alloc` name the same things as `std`.
+/// Turns leading `super`, `rsl_core` and `rsl_core_protocol` into `crate::...`; `core` and `alloc` name the same things as `std`.
 fn resolve(path: &str, file: &str) -> String {
     let mut segments: Vec<&str> = path.split("::").collect();
     let supers = segments.iter().take_while(|segment| **segment == "super").count();
@@ -244,7 +252,7 @@ fn resolve(path: &str, file: &str) -> String {
         let mut parents: Vec<&str> = module.split('/').collect();
         parents.truncate(parents.len().saturating_sub(supers));
         segments.splice(..supers, std::iter::once("crate").chain(parents));
-    } else if segments[0] == "rsl_core" && segments.len() > 1 {
+    } else if ["rsl_core", "rsl_core_protocol"].contains(&segments[0]) && segments.len() > 1 {
         segments[0] = "crate";
     } else if ["core", "alloc"].contains(&segments[0]) && segments.len() > 1 {
         segments[0] = "std";
@@ -344,17 +352,24 @@ mod tests {
             "use std::collections::HashMap;",
             "use std::{collections::{BTreeMap, HashMap}, fmt};",
             "fn f() { let m = std::collections::HashMap::<u8, u8>::new(); }",
-            "use crate::storage::Disk;",
-            "use super::super::storage;",
-            "use crate::{net, types};",
+            "use std::{fs, fmt};",
             "fn f() { assert!(std::time::Instant::now() > x); }",
             "use std::thread;",
             "fn f() { tokio::spawn(x); }",
         ] {
-            let found = findings("rsl-core/src/engine/core.rs", &format!("//! Core.\n{code}\n"));
+            let found = findings("rsl-core/protocol/src/engine/core.rs", &format!("//! Core.\n{code}\n"));
             assert!(!found.is_empty(), "{code}");
-            assert!(found[0].starts_with("rsl-core/src/engine/core.rs:2: "), "{found:?}");
+            assert!(found[0].starts_with("rsl-core/protocol/src/engine/core.rs:2: "), "{found:?}");
         }
+    }
+
+    #[test]
+    fn the_folders_of_a_replica_use_only_earlier_ones() {
+        let found =
+            |code| findings("rsl-core/src/replica/commit/log.rs", &format!("//! Log.\n{code}\n")).len();
+        assert_eq!(found("use crate::replica::{driver::Driver, shared::Mailbox};"), 1);
+        assert_eq!(found("use super::super::apply::Executor;"), 1);
+        assert_eq!(found("use crate::replica::files::Files; use super::Batch;"), 0);
     }
 
     #[test]
@@ -370,10 +385,10 @@ mod tests {
     fn allowed_uses_and_test_code_pass() {
         let text = "//! Core.\nuse std::collections::BTreeMap;\nuse crate::types::Instant;\nuse super::net_name;\n\
                     // std::thread in a comment\n#[cfg(test)]\nmod tests { use std::collections::HashMap; }\n";
-        assert_eq!(findings("rsl-core/src/engine/core.rs", text), [""; 0]);
+        assert_eq!(findings("rsl-core/protocol/src/engine/core.rs", text), [""; 0]);
         let hash = "//! X.\nuse std::collections::HashMap;\n";
-        assert_eq!(findings("rsl-core/src/net/peers.rs", hash), [""; 0]);
-        assert_eq!(findings("rsl-core/src/engine/tests/x.rs", hash), [""; 0]);
+        assert_eq!(findings("rsl-core/net/src/peers.rs", hash), [""; 0]);
+        assert_eq!(findings("rsl-core/protocol/src/engine/tests/x.rs", hash), [""; 0]);
     }
 
     #[test]

@@ -60,50 +60,23 @@ pub(crate) fn build() -> Result<()> {
     Ok(())
 }
 
-/// The unit tests of the crates that run on Windows. Wine does not always wake a blocked `send` whose socket is shut down,
-/// so a few failures are tried again.
+/// The unit tests of the crates that run on Windows.
 fn unit_tests() -> Result<Outcome> {
-    let tests = || {
-        let mut cargo = cross_cargo("test");
-        cargo.arg("--no-fail-fast").args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
-        // Processes of one prefix share a server, and time is short for elections: few at once.
-        cargo.args(["--lib", "--bins", "--", "--test-threads=2"]);
-        cargo
-    };
-    with_second_try(tests)
+    let mut cargo = cross_cargo("test");
+    cargo.arg("--no-fail-fast").args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
+    // Processes of one prefix share a server, and time is short for elections: few at once.
+    steps::test_command(cargo.args(["--lib", "--bins", "--", "--test-threads=2"]))
 }
 
-/// What legacy replicas wrote and said, read by the Windows build. On a busy machine Wine sometimes fails with an internal error.
+/// What legacy replicas wrote and said, read by the Windows build.
 fn golden_tests() -> Result<Outcome> {
-    with_second_try(|| {
-        let mut cargo = cross_cargo("test");
-        cargo.args(["--no-fail-fast", "--package", "compat-tests"]);
-        for test in [
-            "golden_wire",
-            "golden_net",
-            "golden_disk",
-            "golden_restore",
-            "golden_corruption",
-            "golden_replay",
-        ] {
-            cargo.args(["--test", test]);
-        }
-        cargo.args(["--package", "migration"]);
-        for test in ["golden_decode", "golden_convert", "golden_check_upgrade", "golden_demo"] {
-            cargo.args(["--test", test]);
-        }
-        cargo.arg("--");
-        cargo
-    })
-}
-
-/// Runs `tests`, whose command ends with the arguments of the test programs, and a few that fail once more.
-fn with_second_try(tests: impl Fn() -> Command) -> Result<Outcome> {
-    steps::test_command_twice(&mut tests(), |name| {
-        let mut one = tests();
-        one.args(["--exact", name]);
-        one
-    })
+    let mut cargo = cross_cargo("test");
+    cargo.args(["--no-fail-fast", "--package", "compat-tests", "--package", "migration"]);
+    let of_library = ["wire", "net", "disk", "restore", "corruption", "replay"];
+    for test in of_library.into_iter().chain(["decode", "convert", "check_upgrade", "demo"]) {
+        cargo.arg("--test").arg(format!("golden_{test}"));
+    }
+    steps::test_command(&mut cargo)
 }
 
 /// The tests of this machine that look at what was built, and run it under Wine.

@@ -11,6 +11,9 @@ use serde_json::Value;
 use super::super::sources::root;
 use super::patch::Catcher;
 
+/// The packages whose unit tests may notice a mutant.
+const PACKAGES: [&str; 6] =
+    ["rsl-core", "rsl-core-protocol", "rsl-core-storage", "rsl-core-net", "rsl-sim", "legacy-model"];
 /// A simulation or a test binary that runs this long does not end.
 const LIMIT: Duration = Duration::from_secs(300);
 /// What the unmutated tree needs is a fraction of that.
@@ -91,26 +94,25 @@ impl Bench {
         match catcher {
             Catcher::Simulator => self.simulate(seeds, "ci"),
             Catcher::Swarm => self.simulate(seeds * SWARM_FACTOR, "swarm"),
-            Catcher::Tests => {
-                let packages = ["rsl-core", "rsl-sim", "legacy-model"];
-                let named = packages.iter().flat_map(|package| ["--package", package]);
-                self.run_tests(&named.chain(["--lib"]).collect::<Vec<_>>(), &[])
-            }
+            Catcher::Tests => self.run_unit_tests(&PACKAGES, &[]),
             Catcher::Model => self.run_tests(&["--package", "rsl-core", "--test", "model_check"], &[]),
         }
     }
 
-    /// Runs one unit test of the library. A name that no test has is green.
+    /// Runs one unit test, which has its package in front: `rsl-core-storage tests::x`. A name that no test has is green.
     pub(super) fn check_one(&self, test: &str) -> Result<Verdict> {
-        match self.check_without_drivers(&["--exact", test])? {
-            Verdict::Green => self.run_tests(&["--package", "rsl-core", "--lib"], &["--exact", test]),
-            caught @ Verdict::Caught(_) => Ok(caught),
-        }
+        let (package, name) = test.split_once(' ').with_context(|| format!("{test}: no package"))?;
+        self.run_unit_tests(&[package], &["--exact", name])
     }
 
-    /// Runs unit tests of the pure modules, which compile faster than the whole library.
+    /// Runs unit tests of the deterministic crates, which compile faster than the whole library.
     pub(super) fn check_without_drivers(&self, filter: &[&str]) -> Result<Verdict> {
-        self.run_tests(&["--package", "rsl-core", "--lib", "--no-default-features"], filter)
+        self.run_unit_tests(&["rsl-core-protocol", "rsl-core-storage"], filter)
+    }
+
+    fn run_unit_tests(&self, packages: &[&str], filter: &[&str]) -> Result<Verdict> {
+        let named = packages.iter().flat_map(|package| ["--package", package]);
+        self.run_tests(&named.chain(["--lib"]).collect::<Vec<_>>(), filter)
     }
 
     /// Up to the first cluster that breaks a rule.

@@ -40,7 +40,7 @@ pub(super) struct Mutant {
     /// The clauses that are broken then.
     pub(super) clauses: Vec<ClauseId>,
     pub(super) expected: Catcher,
-    /// A unit test that notices it. Trying it first saves building and running all others.
+    /// A package and its unit test that notices it. Trying it first saves building and running all others.
     pub(super) test: Option<String>,
     /// The whole file.
     text: String,

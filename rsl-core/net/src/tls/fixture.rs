@@ -21,6 +21,7 @@ static DIRECTORIES: AtomicU64 = AtomicU64::new(0);
 pub struct Place(pub PathBuf);
 
 impl Place {
+    #[expect(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Place {
         let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("rsl-tls-{}-{number}", std::process::id()));
