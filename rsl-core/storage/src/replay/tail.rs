@@ -5,7 +5,9 @@ use std::path::Path;
 use super::records::{Current, promise_of_next_configuration};
 use super::{Hidden, Replay};
 use crate::disk::OpenMode;
-use crate::format::{FileName, LogEnd, LogScanner, PAGE, ReadAt, Record, RecordId, Tail, TailRecord};
+use crate::format::{
+    FileName, LogEnd, LogScanner, PAGE, Promise, ReadAt, Record, RecordId, Tail, TailRecord, round_to_page,
+};
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position, RareBranch};
 
@@ -74,6 +76,8 @@ impl Replay<'_> {
     /// their votes again, as after a gap [HARD-374]. The header of the damaged record counts if it is plausible;
     /// otherwise the record may have been a vote for the next decree.
     ///
+    /// If more than that record is unreadable, nothing limits what is missing, and the directory counts as lost.
+    ///
     /// With preallocated zeroes each record is written alone, so the same holds there. However, the header itself may
     /// be missing; the log is then unusable.
     ///
@@ -117,7 +121,13 @@ impl Replay<'_> {
             prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
         }
         let mut found = None;
+        // Only a vote is expected to take several pages.
+        let vote = damaged.filter(|damaged| damaged.id == RecordId::Vote);
+        let (mut end, mut is_more_damaged) =
+            (offset + vote.map_or(PAGE, |vote| round_to_page(vote.length.into())), false);
         let beyond = |at: u64, record: &Record| {
+            is_more_damaged |= at > end;
+            end = at + record.padded_len();
             let position = record.position();
             // A record takes at least one page, which limits the decree at this place. Anything above is data of a
             // request that resembles a record.
@@ -149,7 +159,9 @@ impl Replay<'_> {
             last = Position::new(reached.next(), accepted.ballot);
         }
         self.promised = promised;
-        if last != accepted {
+        if is_more_damaged {
+            self.require_relearning(Promise::all_lost(self.voting_configuration.number));
+        } else if last != accepted {
             self.require_relearning(last);
         }
         RareBranch::RecordsAfterTorn.reached();

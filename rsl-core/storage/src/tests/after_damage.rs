@@ -2,6 +2,7 @@
 
 use super::linked::{chain, linked};
 use super::*;
+use crate::format::Promise;
 
 fn repair(disk: &MemDisk) -> Restored {
     restore_or_repair(&open(disk), &settings(), &mut App::default()).unwrap()
@@ -32,6 +33,23 @@ fn records_of_far_decrees_count() {
                 "{}",
                 after.position()
             );
+        }
+    }
+}
+
+/// The first damaged record seems to reach beyond the file. The second one is an acknowledged vote, and only promises follow.
+#[test]
+fn a_second_damaged_record_may_have_held_anything() {
+    let records = [prepare(2, 2), prepare(2, 3), vote(2, 3), prepare(2, 4)];
+    for (second, expected) in [(None, None), (Some(1), Some(1)), (Some(2), Some(1))] {
+        let mut bytes = log(&records);
+        bytes[5] = 0x40;
+        second.into_iter().for_each(|record: usize| bytes[512 * record + 36] ^= 1);
+        let disk = disk();
+        disk.put(&log_name(0), &[log(&votes(0..=2)), bytes].concat());
+        for _ in 0..2 {
+            let relearn = start(&disk).0.unwrap().recovered.relearn.expect("a vote is missing");
+            assert_eq!(Promise::lost_in(relearn), expected, "{second:?}");
         }
     }
 }
