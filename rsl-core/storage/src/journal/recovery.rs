@@ -6,14 +6,15 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use super::reader::{Contents, invalid};
+use crate::directory::read_promise;
 use crate::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::format::{
-    FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner, Record,
-    Step, journal_id,
+    FaultReason, FileName, JOURNAL_FILE, JournalEntry, JournalKey, JournalMark, LogFault, LogScanner,
+    PROMISE_FILE, Promise, Record, Step, journal_id,
 };
 use crate::guard;
 use crate::progress::{read_progress, write_progress};
-use crate::types::Decree;
+use crate::types::{Ballot, Decree};
 
 /// The maximum size of `journal.dat`.
 const MAX_MARK: usize = 64 * 1024;
@@ -232,8 +233,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     log.rewrite(first.offset).map(|()| rest)
 }
 
-/// The other record may also be a misplaced page. So a log that ends before the votes of these entries has to count as one that has
-/// lost something [HARD-398].
+/// These entries may have been acknowledged, and the journal is about to forget them. So the directory has lost something, whatever
+/// becomes of its logs and its progress file [HARD-398].
 fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
@@ -248,6 +249,20 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
         })?;
     }
     write_progress(disk, directory, &progress)?.sync()?;
+    disk.sync_dir(directory)?;
+    let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(progress.configuration)) };
+    let promise = match read_promise(disk, directory) {
+        // A start refuses a damaged promise file, or takes it for this very mark.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(()),
+        known => known?.merge(lost),
+    };
+    guard::raise(disk, directory)?;
+    // A tool may have no `Temp` directory here.
+    let new = directory.join(format!("{PROMISE_FILE}.new"));
+    let file = disk.open(&new, OpenMode::Write).or_else(|_| disk.open(&new, OpenMode::Create))?;
+    file.set_len(0).and_then(|()| file.write_at(0, &promise.encode())).and_then(|()| file.sync())?;
+    drop(file);
+    disk.rename(&new, &directory.join(PROMISE_FILE))?;
     disk.sync_dir(directory)
 }
 

@@ -178,6 +178,11 @@ fn a_directory_that_was_used_without_its_journal_keeps_its_log() {
     assert_eq!(disk.get(&name).unwrap(), bytes);
     let progress = crate::progress::read_progress(&disk, &root().join("1")).unwrap();
     assert_eq!(progress.chosen, Decree(2), "a log that ends before the journal's votes has lost something");
+    let relearn = crate::read_promise(&disk, &root().join("1")).unwrap().relearn;
+    assert!(
+        relearn.is_some_and(|mark| mark.decree == Decree(u64::MAX)),
+        "the progress file may be damaged later"
+    );
 }
 
 /// The mark leads from the data directory to the journal, also after both were moved together.
