@@ -33,11 +33,8 @@ pub(crate) const UNIT_TESTED: [&str; 9] = [
 
 /// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
 /// from scratch, and a panic names its line without them.
-const BUILD_SETTINGS: [(&str, &str); 3] = [
-    ("CARGO_INCREMENTAL", "0"),
-    ("CARGO_PROFILE_DEV_DEBUG", "false"),
-    ("CARGO_PROFILE_RELEASE_DEBUG", "false"),
-];
+const BUILD_SETTINGS: [(&str, &str); 2] =
+    [("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_RELEASE_DEBUG", "false")];
 
 /// Installs what is missing, runs the steps (all, or those with one of `only` in their name) and prints their summary. True
 /// when all passed.
