@@ -6,7 +6,7 @@ use super::records::{Current, promise_of_next_configuration};
 use super::{Hidden, Replay};
 use crate::disk::OpenMode;
 use crate::format::{
-    FileName, LogEnd, LogScanner, PAGE, Promise, ReadAt, Record, RecordId, Tail, TailRecord, round_to_page,
+    FileName, LogEnd, LogScanner, PAGE, Promise, ReadAt, Record, RecordId, Tail, TailRecord,
 };
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position, RareBranch};
@@ -76,7 +76,7 @@ impl Replay<'_> {
     /// their votes again, as after a gap [HARD-374]. The header of the damaged record counts if it is plausible;
     /// otherwise the record may have been a vote for the next decree.
     ///
-    /// If more than that record is unreadable, nothing limits what is missing, and the directory counts as lost.
+    /// If more than its first page is unreadable, that may be another record with any vote or promise: the directory counts as lost.
     ///
     /// With preallocated zeroes each record is written alone, so the same holds there. However, the header itself may
     /// be missing; the log is then unusable.
@@ -121,10 +121,7 @@ impl Replay<'_> {
             prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
         }
         let mut found = None;
-        // Only a vote is expected to take several pages.
-        let vote = damaged.filter(|damaged| damaged.id == RecordId::Vote);
-        let (mut end, mut is_more_damaged) =
-            (offset + vote.map_or(PAGE, |vote| round_to_page(vote.length.into())), false);
+        let (mut end, mut is_more_damaged) = (offset + PAGE, false);
         let beyond = |at: u64, record: &Record| {
             is_more_damaged |= at > end;
             end = at + record.padded_len();
@@ -160,7 +157,10 @@ impl Replay<'_> {
         }
         self.promised = promised;
         if is_more_damaged {
-            self.require_relearning(Promise::all_lost(self.voting_configuration.number));
+            let remains = self.read_remains(log.name, offset)?;
+            self.progress.chosen = self.progress.chosen.max(remains.chosen);
+            self.progress.configuration = self.progress.configuration.max(remains.configuration);
+            self.require_relearning(Promise::all_lost(remains.configuration));
         } else if last != accepted {
             self.require_relearning(last);
         }

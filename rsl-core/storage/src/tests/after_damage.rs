@@ -37,19 +37,23 @@ fn records_of_far_decrees_count() {
     }
 }
 
-/// The first damaged record seems to reach beyond the file. The second one is an acknowledged vote, and only promises follow.
+/// The first damaged record seems to reach beyond the file. The second one may be an acknowledged vote, even if only promises follow.
 #[test]
 fn a_second_damaged_record_may_have_held_anything() {
-    let records = [prepare(2, 2), prepare(2, 3), vote(2, 3), prepare(2, 4)];
-    for (second, expected) in [(None, None), (Some(1), Some(1)), (Some(2), Some(1))] {
-        let mut bytes = log(&records);
-        bytes[5] = 0x40;
-        second.into_iter().for_each(|record: usize| bytes[512 * record + 36] ^= 1);
-        let disk = disk();
-        disk.put(&log_name(0), &[log(&votes(0..=2)), bytes].concat());
-        for _ in 0..2 {
-            let relearn = start(&disk).0.unwrap().recovered.relearn.expect("a vote is missing");
-            assert_eq!(Promise::lost_in(relearn), expected, "{second:?}");
+    for first in [prepare(2, 2), vote(3, 1)] {
+        let records = [first, vote(3, 3), vote(4, 3), prepare(4, 4)];
+        for (second, lost_in) in [(None, None), (Some(1), Some(1)), (Some(2), Some(1))] {
+            let mut bytes = log(&records);
+            bytes[5] = 0x40;
+            second.into_iter().for_each(|record: usize| bytes[512 * record + 36] ^= 1);
+            let disk = disk();
+            disk.put(&log_name(0), &[log(&votes(0..=2)), bytes].concat());
+            for _ in 0..2 {
+                let relearn = start(&disk).0.unwrap().recovered.relearn.expect("a vote is missing");
+                assert_eq!(Promise::lost_in(relearn), lost_in, "{second:?}");
+            }
+            let chosen = open(&disk).progress().unwrap().chosen;
+            assert!(second.is_none() || chosen >= Decree(2), "the sound votes prove a history: {chosen}");
         }
     }
 }
