@@ -33,6 +33,8 @@ pub(super) struct Transfer {
     pub(super) received: Vec<u8>,
     /// Records received.
     pub(super) records: u64,
+    /// Pieces received.
+    pieces: usize,
 }
 
 /// A piece of an answer.
@@ -40,6 +42,7 @@ pub(super) struct Transfer {
 pub(super) struct Piece {
     pub(super) bytes: Bytes,
     pub(super) last: bool,
+    index: usize,
 }
 
 /// Records from an intact log which prove that a decree is chosen.
@@ -123,7 +126,8 @@ impl World<'_> {
             format!("node {} fetches {kind:?} from {source}", end.node)
         });
         let Some(process) = self.process(end) else { return Ok(()) };
-        let transfer = Transfer { kind, request, source, server: None, received: Vec::new(), records: 0 };
+        let transfer =
+            Transfer { kind, request, source, server: None, received: Vec::new(), records: 0, pieces: 0 };
         if kind == FetchKind::Votes {
             process.last_source = source;
         }
@@ -222,7 +226,7 @@ impl World<'_> {
             at = at + self.rng.millis(0, slow) + Duration::from_micros(1);
             let last = index + 1 == pieces;
             let to = if last { sent } else { from + self.rng.index(sent - from + 1) };
-            let piece = Piece { bytes: bytes.slice(from..to), last };
+            let piece = Piece { bytes: bytes.slice(from..to), last, index };
             from = to;
             self.at(at, Event::Piece(end, fetch, piece));
         }
@@ -232,6 +236,12 @@ impl World<'_> {
     pub(super) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
+        if piece.index > transfer.pieces {
+            // A second freeze has put an earlier piece off to this same moment. A stream keeps its order.
+            self.at(self.now, Event::Piece(end, fetch, piece.clone()));
+            return Ok(());
+        }
+        transfer.pieces += 1;
         let (source, server) = (transfer.source, transfer.server);
         if server.is_none() || self.end(source) != server || !self.network.passes(source, end.node, self.now)
         {

@@ -84,7 +84,7 @@ fn any_faults_leave_one_history() {
 /// their journals; a vote is known only from a journal; a log is emptied below the entries of its journal.
 #[test]
 fn rare_schedules_pass() {
-    for seed in [4_057_931, 5_040_507, 5_046_409, 5_056_000, 5_059_769, 6_053_737, 7_026_802] {
+    for seed in [4_057_931, 5_040_507, 5_046_409, 5_056_000, 5_059_769, 6_053_737, 7_026_802, 8_068_812] {
         let outcome = simulate(seed, Profile::Swarm, None);
         assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
     }
