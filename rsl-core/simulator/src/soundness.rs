@@ -88,7 +88,7 @@ impl World<'_> {
     pub(super) fn returns_need_a_majority(&self) -> bool {
         let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core.status().accepted);
         let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
-        // A journal that no longer fits its log still names the votes that it has held.
+        // Journal entries that do not fit their log still prove their votes.
         let is_only_in_journal = |decree: Decree| {
             self.plan.journal.is_some()
                 && decree <= self.checker.history.last_proposed()

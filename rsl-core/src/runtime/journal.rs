@@ -25,7 +25,7 @@ pub(crate) trait Journaled: Send + Sync {
     /// The journal has committed these records, or failed to.
     fn committed(&self, result: Result<(), &io::Error>);
 
-    /// Its records can no longer be made durable.
+    /// The journal cannot make its records durable.
     fn failed(&self, error: &io::Error);
 }
 

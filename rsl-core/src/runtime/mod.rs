@@ -1,4 +1,4 @@
-//! What replicas share: event loops, worker threads, journals, trunks, and the list behind the metrics.
+//! What replicas share: event loops, worker threads, journals, trunks, and the list of replicas that the metrics report.
 //!
 //! A replica uses [`Runtime::process`] unless [`Setup::runtime`](crate::replica::Setup::runtime) names another one.
 

@@ -1,6 +1,6 @@
 //! Every setting, declared once.
 //!
-//! A row has a description, the name, the type, and the default of ported services. It may go on with the default of `new`
+//! A row has a description, the name, the type, and the default of ported services. It may continue with the default of `new`
 //! services, the limits (`in`), the `legacy` name, and another name that is `also` known. Then use `config.NAME` where the
 //! setting matters, and run `rsl settings > docs/SETTINGS.md`. C, C++, C#, flags and environment variables need no change.
 

@@ -108,7 +108,7 @@ impl Loss {
     }
 }
 
-/// What the directory may lack, and how far it is known to reach.
+/// The records that the directory may have lost, and the progress that it has recorded.
 #[derive(Debug)]
 pub(super) struct Returning {
     /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote

@@ -195,10 +195,11 @@ fn a_replica_ends_when_its_disk_hangs_for_too_long() {
     assert!(matches!(replica.wait(), Some(StopReason::LogFailed(why)) if why.contains("hangs")));
 }
 
-/// The replica ends although batches wait behind the commit that fails.
+/// The replica ends although more batches are queued when its commit fails.
 #[test]
 fn a_replica_ends_when_its_own_journal_fails() {
     static FAILING: AtomicU32 = AtomicU32::new(u32::MAX);
+    static ARE_QUEUED: AtomicBool = AtomicBool::new(false);
     let cluster = TestCluster::set_up(
         ProtocolVersion::V6,
         |config| config,
@@ -207,8 +208,7 @@ fn a_replica_ends_when_its_own_journal_fails() {
                 if FAILING.load(Ordering::SeqCst) != member {
                     return Ok(());
                 }
-                // The others are a majority, so more votes follow during this pause.
-                std::thread::sleep(Duration::from_millis(500));
+                until(|| ARE_QUEUED.load(Ordering::SeqCst));
                 Err(io::Error::other("no sync any more"))
             });
             let journal = setup.config.working_dir().join("journals");
@@ -218,9 +218,14 @@ fn a_replica_ends_when_its_own_journal_fails() {
         },
     );
     let primary = cluster.settle(b"before", 1);
-    let (replica, _) = &cluster.replicas[primary];
+    let (replica, recorder) = &cluster.replicas[primary];
     FAILING.store(number(primary), Ordering::SeqCst);
-    until(|| replica.replicate("more", Cookie(2), Grouping::Exclusive).is_err());
+    // The others are a majority, so votes follow while the first commit hangs.
+    for cookie in 2..=3 {
+        replica.replicate("more", Cookie(cookie), Grouping::Exclusive).unwrap();
+        wait_for(recorder, executed(cookie));
+    }
+    ARE_QUEUED.store(true, Ordering::SeqCst);
     assert!(matches!(replica.wait(), Some(StopReason::LogFailed(_))));
     cluster.replicas.iter().for_each(|(replica, _)| replica.unload());
 }
