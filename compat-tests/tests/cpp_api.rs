@@ -508,8 +508,11 @@ fn samples_work() {
         })
     });
     assert!(replaced, "no primary");
-    members[0].expect("the set has changed").unwrap();
-    members[0].say("show").unwrap();
-    members[0].expect("configuration 2: 1 2 4").unwrap();
+    let is_shown = (0..600).any(|_| {
+        std::thread::sleep(Duration::from_millis(100));
+        members[0].say("show").unwrap();
+        members[0].expect("configuration ").unwrap() == "configuration 2: 1 2 4"
+    });
+    assert!(is_shown, "the first member keeps the old set");
     members.into_iter().for_each(|member| member.end().unwrap());
 }

@@ -9,6 +9,9 @@
 
 using namespace RSLib;
 
+// Callbacks print on other threads than `main`, so each line is written in one piece.
+static void Say(const std::string& line) { std::cout << line + "\n" << std::flush; }
+
 class Counter : public RSLStateMachine {
 public:
     Counter() : m_value(0) {}
@@ -30,7 +33,7 @@ protected:
         if (len == sizeof step) {
             memcpy(&step, request, len);
             m_value += step;
-            std::cout << "decree " << GetCurrentSequenceNumber() << ": " << m_value << std::endl;
+            Say("decree " + std::to_string(GetCurrentSequenceNumber()) + ": " + std::to_string(m_value));
         }
     }
 
@@ -39,8 +42,8 @@ protected:
         writer->Write(&value, sizeof value);
     }
 
-    void AbortRequest(RSLResponseCode, void*) { std::cout << "not known whether it was executed" << std::endl; }
-    void NotifyStatus(bool isPrimary) { std::cout << "primary: " << isPrimary << std::endl; }
+    void AbortRequest(RSLResponseCode, void*) { Say("not known whether it was executed"); }
+    void NotifyStatus(bool isPrimary) { Say(isPrimary ? "primary: 1" : "primary: 0"); }
     void ExecuteFastReadRequest(void*, size_t, void*) {}
     void NotifyConfigurationChanged(void*) {}
     void AbortChangeConfiguration(RSLResponseCode, void*) {}
@@ -79,7 +82,7 @@ int main(int argc, char** argv) {
     for (long long step; std::cin >> step;) {
         const RSLResponseCode code = counter.ReplicateRequest(&step, sizeof step, NULL);
         if (code != RSLSuccess) {
-            std::cout << "refused: " << int(code) << std::endl;
+            Say("refused: " + std::to_string(int(code)));
         }
     }
     counter.UnloadThisOne(); // ends the process with code 0

@@ -12,6 +12,9 @@
 
 using namespace RSLib;
 
+// Callbacks print on other threads than `main`, so each line is written in one piece.
+static void Say(const std::string& line) { std::cout << line + "\n" << std::flush; }
+
 // Who waits for a request; its address is the cookie, which comes back exactly once.
 struct Waiter {
     std::mutex mutex;
@@ -88,8 +91,8 @@ protected:
         }
     }
 
-    void StateSaved(unsigned long long, const char* fileName) { std::cout << "saved " << fileName << std::endl; }
-    void NotifyStatus(bool isPrimary) { std::cout << "primary: " << isPrimary << std::endl; }
+    void StateSaved(unsigned long long, const char* fileName) { Say(std::string("saved ") + fileName); }
+    void NotifyStatus(bool isPrimary) { Say(isPrimary ? "primary: 1" : "primary: 0"); }
     void NotifyConfigurationChanged(void*) {}
     void AbortChangeConfiguration(RSLResponseCode, void*) {}
     void ShutDown(RSLResponseCode) {}
@@ -124,7 +127,7 @@ int main(int argc, char** argv) {
         const RSLResponseCode code =
             read ? store.FastReadRequest(store.GetCurrentSequenceNumber(), &request[0], request.size(), &waiter)
                  : store.ReplicateRequest(&request[0], request.size(), &waiter);
-        std::cout << (code == RSLSuccess ? waiter.Wait() : "refused: " + std::to_string(code)) << std::endl;
+        Say(code == RSLSuccess ? waiter.Wait() : "refused: " + std::to_string(code));
     }
     store.UnloadThisOne(); // ends the process with code 0
 }

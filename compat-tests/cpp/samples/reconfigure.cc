@@ -9,6 +9,9 @@
 
 using namespace RSLib;
 
+// Callbacks print on other threads than `main`, so each line is written in one piece.
+static void Say(const std::string& line) { std::cout << line + "\n" << std::flush; }
+
 class Service : public RSLStateMachine {
 protected:
     bool LoadState(RSLCheckpointStreamReader*) { return true; }
@@ -16,9 +19,9 @@ protected:
     void ExecuteReplicatedRequest(void*, size_t, void*, bool*) {}
     void ExecuteFastReadRequest(void*, size_t, void*) {}
     void AbortRequest(RSLResponseCode, void*) {}
-    void NotifyStatus(bool isPrimary) { std::cout << "primary: " << isPrimary << std::endl; }
-    void NotifyConfigurationChanged(void*) { std::cout << "the set has changed\n" << std::flush; }
-    void AbortChangeConfiguration(RSLResponseCode, void*) { std::cout << "not known whether the set will change" << std::endl; }
+    void NotifyStatus(bool isPrimary) { Say(isPrimary ? "primary: 1" : "primary: 0"); }
+    void NotifyConfigurationChanged(void*) { Say("the set has changed"); }
+    void AbortChangeConfiguration(RSLResponseCode, void*) { Say("not known whether the set will change"); }
     void ShutDown(RSLResponseCode) {}
 };
 
@@ -50,11 +53,11 @@ static void Show(Service& service) {
     RSLMemberSet set;
     unsigned int number = 0;
     service.GetConfiguration(&set, &number);
-    std::cout << "configuration " << number << ":";
+    std::string line = "configuration " + std::to_string(number) + ":";
     for (unsigned short i = 0; i < set.GetNumMembers(); i++) {
-        std::cout << " " << set.GetMemberInfo(i)->m_memberIdString;
+        line += std::string(" ") + set.GetMemberInfo(i)->m_memberIdString;
     }
-    std::cout << std::endl;
+    Say(line);
 }
 
 int main(int argc, char** argv) {
@@ -81,10 +84,10 @@ int main(int argc, char** argv) {
             }
             RSLMemberSet set(members, NULL, 0);
             const int code = service.Bootstrap(&set, 30);
-            std::cout << "bootstrap: " + std::to_string(code) + "\n" << std::flush;
+            Say("bootstrap: " + std::to_string(code));
         } else if (command == "replace") {
             const int code = Replace(service, out, in);
-            std::cout << "replace: " + std::to_string(code) + "\n" << std::flush;
+            Say("replace: " + std::to_string(code));
         } else {
             Show(service);
         }
