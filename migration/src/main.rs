@@ -3,6 +3,7 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads; see `migration::output`.
 
+mod admin;
 mod ask;
 mod bench;
 mod client;
@@ -10,6 +11,7 @@ mod conformance;
 mod decode;
 mod demo;
 mod fields;
+mod help;
 mod monitor;
 mod settings;
 mod status;
@@ -17,7 +19,7 @@ mod upgrade;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use migration::{check_upgrade, convert, inspect, output, recover, replica, verify, vouch};
 
 /// The operators' toolbox of the Replicated State Library.
@@ -37,6 +39,12 @@ enum Command {
     Demo(demo::Args),
     Status(status::Args),
     Monitor(monitor::Args),
+    Member(admin::MemberArgs),
+    Transfer(admin::TransferArgs),
+    Checkpoint(admin::CheckpointArgs),
+    Backup(admin::BackupArgs),
+    Restore(admin::RestoreArgs),
+    Completions(help::Args),
     Inspect(inspect::Args),
     Verify(verify::Args),
     Replica(Box<replica::Args>),
@@ -56,7 +64,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    output::end(match Cli::try_parse() {
+    let matches = help::grouped(Cli::command()).try_get_matches();
+    output::end(match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => run(cli.command),
         Err(error) => output::print_usage(&error),
     })
@@ -70,6 +79,12 @@ fn run(command: Command) -> ExitCode {
         Command::Demo(args) => args.run(),
         Command::Status(args) => args.run(),
         Command::Monitor(args) => args.run(),
+        Command::Member(args) => args.run(),
+        Command::Transfer(args) => args.run(),
+        Command::Checkpoint(args) => args.run(),
+        Command::Backup(args) => args.run(),
+        Command::Restore(args) => args.run(),
+        Command::Completions(args) => args.run(Cli::command()),
         Command::Inspect(args) => args.run(),
         Command::Verify(args) => args.run(),
         Command::Replica(args) => args.run(),

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::ffi::c_void;
 use std::fmt::{self, Write as _};
 use std::io;
+use std::net::SocketAddrV4;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Once, OnceLock};
@@ -239,8 +240,18 @@ const fn level_name(level: i32) -> &'static str {
 /// Takes the library's trace events.
 struct Entries;
 
+/// The target of the span that names a replica. Its id holds the replica's address, so nothing has to be stored.
+const REPLICA_SPAN: &str = "rsl_core::replica_span";
+
+thread_local! {
+    /// The ids of the spans that this thread is in, innermost first. A callback of one replica may start another.
+    static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
+}
+
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && *metadata.level() <= Level::DEBUG && !SILENT.load(Ordering::Relaxed)
+    (metadata.is_event() || metadata.target() == REPLICA_SPAN)
+        && *metadata.level() <= Level::DEBUG
+        && !SILENT.load(Ordering::Relaxed)
 }
 
 impl Subscriber for Entries {
@@ -256,8 +267,14 @@ impl Subscriber for Entries {
         is_wanted(metadata)
     }
 
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        let mut id = 1 << 48;
+        span.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            if let ("address", Ok(address)) = (field.name(), format!("{value:?}").parse::<SocketAddrV4>()) {
+                id |= u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
+            }
+        });
+        Id::from_u64(id)
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -268,6 +285,9 @@ impl Subscriber for Entries {
         let metadata = event.metadata();
         let mut fields = Fields::default();
         event.record(&mut fields);
+        if let [0, 1, a, b, c, d, high, low] = ENTERED.get()[0].to_be_bytes() {
+            fields.add("replica", &SocketAddrV4::new([a, b, c, d].into(), u16::from_be_bytes([high, low])));
+        }
         let level = match *metadata.level() {
             _ if fields.assert => LEVEL_ASSERT,
             _ if fields.alert => LEVEL_ALERT,
@@ -288,9 +308,15 @@ impl Subscriber for Entries {
         });
     }
 
-    fn enter(&self, _: &Id) {}
+    fn enter(&self, id: &Id) {
+        let [outer @ .., _] = ENTERED.get();
+        ENTERED.set(std::array::from_fn(|at| if at == 0 { id.into_u64() } else { outer[at - 1] }));
+    }
 
-    fn exit(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {
+        let [_, outer @ ..] = ENTERED.get();
+        ENTERED.set(std::array::from_fn(|at| outer.get(at).copied().unwrap_or(0)));
+    }
 }
 
 #[derive(Default)]
@@ -311,12 +337,18 @@ impl Visit for Fields {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let written = if field.name() == "message" {
+        self.add(field.name(), value);
+    }
+}
+
+impl Fields {
+    fn add(&mut self, name: &str, value: &dyn fmt::Debug) {
+        let written = if name == "message" {
             write!(self.title, "{}", Escaped(format_args!("{value:?}")))
         } else {
             let space = if self.text.is_empty() { "" } else { " " };
             let value = Escaped(format_args!("{value:?}")).to_string();
-            write!(self.text, "{space}{}=\"{}\"", field.name(), value.trim_matches('"').replace('"', "'"))
+            write!(self.text, "{space}{name}=\"{}\"", value.trim_matches('"').replace('"', "'"))
         };
         debug_assert!(written.is_ok(), "a string takes everything");
     }

@@ -158,8 +158,8 @@ const OUTSIDE: &[&str] = &[
 ];
 
 /// The folders of `rsl-core/src/replica`. Each may use only those before it, so that imports form no circle.
-const REPLICA_FOLDERS: [&str; 9] =
-    ["shared", "api", "files", "peers", "commit", "catch_up", "apply", "driver", "start"];
+const REPLICA_FOLDERS: [&str; 10] =
+    ["shared", "api", "files", "admin", "peers", "commit", "catch_up", "apply", "driver", "start"];
 
 /// What makes two runs of the engine differ.
 const UNSTABLE: &[&str] =

@@ -1,8 +1,10 @@
 //! A replica set member in the hosts' command-line syntax: `id@ip:port[:learnport][/hostname]`.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::str::FromStr;
+
+use rsl_core::types::{NON_VOTING, Node};
 
 use super::HostError;
 use crate::text_input;
@@ -33,6 +35,18 @@ impl Member {
     pub fn learn_address(&self) -> SocketAddrV4 {
         let port = self.learn_port.filter(|port| *port != 0).unwrap_or(self.address.port().wrapping_add(1));
         SocketAddrV4::new(*self.address.ip(), port)
+    }
+
+    /// Its entry in a member set.
+    pub fn node(&self) -> Result<Node, String> {
+        Ok(Node {
+            id: self.id.parse().map_err(|error| format!("{}: {error}", self.id))?,
+            ip: *self.address.ip(),
+            rsl_port: self.address.port(),
+            learn_port: self.learn_port.unwrap_or(0),
+            app_port: 0,
+            host_name: self.host_name.clone().unwrap_or_default().into(),
+        })
     }
 
     /// Parses a comma-separated list. Tolerates extra spaces, quotes and other common separators.
@@ -90,6 +104,18 @@ impl FromStr for Member {
         let (addresses, host_name) = match rest.split_once('/') {
             Some((addresses, name)) => (addresses, Some(name.to_owned())),
             None => (rest, None),
+        };
+        // The formats have no field for an IPv6 address, so it stands in the place of the host name.
+        let ipv6 = addresses.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+        let (addresses, host_name) = match (ipv6, host_name) {
+            (None, name) => (addresses.to_owned(), name),
+            (Some(_), Some(name)) if name != NON_VOTING => {
+                return Err(wrong("an IPv6 address takes no host name"));
+            }
+            (Some((ip, ports)), mark) => {
+                let ip: Ipv6Addr = ip.parse().map_err(|_| wrong("no IPv6 address"))?;
+                (format!("0.0.0.0{ports}"), Some(format!("{ip}{}", mark.unwrap_or_default())))
+            }
         };
         let mut parts = addresses.split(':');
         let ip = parts.next().and_then(|ip| ip.parse().ok()).ok_or_else(|| wrong("no IPv4 address"))?;

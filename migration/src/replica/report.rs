@@ -47,7 +47,7 @@ pub(super) fn status(replica: &Replica, machine: &HostMachine) -> Value {
         "state": state_name(role),
         "isPrimary": replica.is_primary(),
         "recovered": seen.recovered,
-        "version": version.number(),
+        "version": if replica.is_pipelining() { 7 } else { version.number() },
         "seq": replica.current_sequence_number().0,
         "highestPassed": replica.highest_passed_sequence_number().0,
         "count": state.count,

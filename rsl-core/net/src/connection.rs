@@ -1,7 +1,7 @@
 //! A packet connection: its stream, the received part of the next packet, and the readiness of the socket.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 
 use bytes::Bytes;
 use mio::net::TcpStream;
@@ -14,7 +14,7 @@ use super::socket::{self, Quiet};
 use super::tls::{Mode, Session, Tls};
 use super::trunk::{self, NoLane};
 use crate::engine::{ConnectionId, Direction, Origin};
-use crate::types::Instant;
+use crate::types::{Instant, MemberId};
 use crate::wire::{DecodeError, LaneAddress, PacketDecoder};
 
 /// The number of bytes read from one connection before the next connection is served.
@@ -71,6 +71,10 @@ pub(super) struct Connection {
     /// Whether bytes have arrived.
     has_heard: bool,
     decoder: PacketDecoder,
+    /// The member that has last spoken on it.
+    pub(super) member: Option<MemberId>,
+    /// When the incomplete packet began to arrive.
+    pub(super) partial_since: Option<Instant>,
     /// A faster path for the packets.
     pub(super) lane: Option<Attached>,
     /// Whether the beginning of the first packet in the queue went over the lane.
@@ -99,8 +103,6 @@ impl Connection {
             Direction::Outbound => Session::client(tls, remote)?,
             Direction::Inbound | Direction::Learn => Session::server(tls)?,
         };
-        // The timeout must not be shorter than the send timeout of a packet [WIRE-23].
-        socket::give_up_unacknowledged(&socket, settings.send_timeout);
         registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE)?;
         let connecting = direction == Direction::Outbound;
         Ok(Connection {
@@ -115,6 +117,8 @@ impl Connection {
             socket,
             tls,
             has_heard: false,
+            member: None,
+            partial_since: None,
             decoder: PacketDecoder::new(settings.packet_limit),
             lane: None,
             on_lane: false,
@@ -122,6 +126,12 @@ impl Connection {
             next_lane: Instant::default(),
             lane_answer: None,
         })
+    }
+
+    /// Lets the connection fail when it has moved nothing for `limit`.
+    pub(super) fn watched(self, limit: std::time::Duration) -> Connection {
+        socket::watch(&self.socket, limit);
+        self
     }
 
     /// The origin of messages on this connection.
@@ -390,14 +400,6 @@ pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// The IPv4 form of an address. RSL supports only IPv4.
-pub(super) fn ipv4(address: SocketAddr) -> Option<SocketAddrV4> {
-    match address {
-        SocketAddr::V4(address) => Some(address),
-        SocketAddr::V6(_) => None,
-    }
-}
-
 #[cfg(all(test, unix))]
 mod tests {
     use std::net::{Ipv4Addr, TcpListener};
@@ -414,16 +416,16 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let (poll, socket) = (mio::Poll::new().unwrap(), TcpStream::connect(address).unwrap());
-        let remote = ipv4(address).unwrap();
+        let remote = crate::address::of_socket(address);
         let settings = NetSettings::new(remote);
         let (token, direction) = (Token(2), Direction::Outbound);
         let connection =
             Connection::new(socket, poll.registry(), token, direction, remote, &settings, &Tls::plain())
-                .unwrap();
-        assert_eq!(
-            socket2::SockRef::from(&connection.socket).tcp_user_timeout().unwrap(),
-            Some(socket::UNACKNOWLEDGED)
-        );
+                .unwrap()
+                .watched(Duration::from_secs(4));
+        let socket = socket2::SockRef::from(&connection.socket);
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(4)));
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(2));
     }
 
     /// Writing to a closed connection returns an error. It raises no signal that would end the program [WIRE-17].

@@ -77,8 +77,11 @@ impl fmt::Display for ClosedConnections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut from: Vec<(u64, Ipv4Addr)> = self.from.iter().map(|(ip, count)| (*count, *ip)).collect();
         from.sort_unstable_by(|a, b| b.cmp(a));
-        let named: Vec<String> =
-            from.iter().take(NAMED).map(|(count, ip)| format!("{ip} ({count})")).collect();
+        let named: Vec<String> = from
+            .iter()
+            .take(NAMED)
+            .map(|(count, ip)| format!("{} ({count})", crate::address::real_ip(*ip)))
+            .collect();
         write!(
             f,
             "{} connections to the {} port were closed: {} sent no complete request in time, {} were too many; from {}",

@@ -1,6 +1,6 @@
 //! Turns payloads into events: decodes them, filters outbound connections, and updates the health of peers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::NetStats;
 use super::connection::{Closed, Connection};
 use super::peers::Peers;
+use super::queue::LONG;
 use super::tls::{Session, Tls};
 use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::{Instant, MemberId};
@@ -37,6 +38,8 @@ const READ_BUFFER: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct Reception {
     buffer: Vec<u8>,
+    /// The members with which a long packet has advanced.
+    pub(super) moving: BTreeSet<MemberId>,
     notes: Notes,
 }
 
@@ -61,11 +64,16 @@ pub(super) struct Arrived {
     pub(super) has_packet: bool,
     /// Whether a packet came from a member, by id and address.
     pub(super) is_member: bool,
+    member: Option<MemberId>,
 }
 
 impl Reception {
     pub(super) fn new(alert_size: Option<u64>) -> Reception {
-        Reception { buffer: vec![0; READ_BUFFER], notes: Notes { alert_size, ..Notes::default() } }
+        Reception {
+            buffer: vec![0; READ_BUFFER],
+            moving: BTreeSet::new(),
+            notes: Notes { alert_size, ..Notes::default() },
+        }
     }
 
     /// Only messages of this configuration show that a peer is well.
@@ -109,6 +117,12 @@ impl Reception {
             Sink { now, origin, events, stats, peers, notes, checks_members, arrived: Arrived::default() };
         let count = connection.receive(&mut self.buffer, |payload, tls| sink.deliver(payload, tls))?;
         sink.stats.bytes_received += count as u64;
+        connection.member = sink.arrived.member.or(connection.member);
+        let since = connection.partial_since.filter(|_| !sink.arrived.has_packet).unwrap_or(now);
+        connection.partial_since = (connection.buffered() > 0).then_some(since);
+        if count > 0 && now.since(since) >= LONG {
+            self.moving.extend(connection.member);
+        }
         Ok(Arrived { has_bytes: count > 0, ..sink.arrived })
     }
 }
@@ -161,7 +175,7 @@ impl Sink<'_> {
         stats.messages_received += 1;
         if let Some(peer) = self.peers.member(member) {
             if peer.ip() == *from.address.ip() {
-                self.arrived.is_member = true;
+                (self.arrived.is_member, self.arrived.member) = (true, Some(member));
                 if message.traits().is_from_member
                     && message.header().configuration == self.notes.configuration
                 {

@@ -217,7 +217,7 @@ impl PacketService {
                 self.stats.accepted += 1;
                 self.inbound.addresses.insert(remote);
                 let inbound = Inbound {
-                    connection,
+                    connection: connection.watched(self.stall_timeout),
                     queue: SendQueue::default(),
                     heard: now,
                     since: now,

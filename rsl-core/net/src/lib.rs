@@ -15,6 +15,8 @@
 //! | `peer.rs`, `peers.rs` | health and outstanding packets of a peer |
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
+//! | [`address`] | IPv6 addresses in the place of IPv4 ones |
+//! | [`admin`] | the requests of operators' tools, and their local socket |
 //! | [`lane`] | a faster second path, such as RDMA |
 //! | `trunk` | one connection for the lanes of many replicas between two processes |
 //! | [`tls`], `tls_peers.rs` | TLS, and what happens to refused peers |
@@ -25,6 +27,8 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 
+pub mod address;
+pub mod admin;
 mod connection;
 mod connection_limits;
 mod deliver;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Interest;
 use mio::net::{TcpListener, TcpStream};
 
-use crate::connection::ipv4;
+use crate::address::of_socket;
 use crate::limits;
 use crate::poller::Poller;
 use crate::types::{Instant, LogLimit};
@@ -34,7 +34,7 @@ impl Listener {
     }
 
     pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {
-        ipv4(self.socket.local_addr()?).ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))
+        self.socket.local_addr().map(of_socket)
     }
 
     /// Notes that a connection is waiting. A pause continues.
@@ -51,7 +51,7 @@ impl Listener {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted, WouldBlock};
         while self.accept_at.is_some_and(|at| at <= now) {
             match self.socket.accept() {
-                Ok((socket, remote)) => return Ok(ipv4(remote).map(|remote| (socket, remote))),
+                Ok((socket, remote)) => return Ok(Some((socket, of_socket(remote)))),
                 Err(error) if error.kind() == WouldBlock => self.accept_at = None,
                 // These concern only the connection that was being accepted.
                 Err(error) if matches!(error.kind(), ConnectionAborted | ConnectionReset | Interrupted) => {}

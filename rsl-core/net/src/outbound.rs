@@ -11,6 +11,7 @@ use super::deliver::NetEvent;
 use super::queue::{Packet, SendQueue};
 use super::service::PacketService;
 use super::socket;
+use crate::address::real;
 use crate::engine::Direction;
 use crate::limits;
 use crate::types::Instant;
@@ -100,7 +101,7 @@ impl PacketService {
                 match connection.finish_connecting() {
                     Ok(true) => {
                         self.stats.connected += 1;
-                        tracing::info!(%address, "connected to a peer");
+                        tracing::info!(address = %real(address), "connected to a peer");
                         connected.push(address);
                     }
                     Ok(false) => {
@@ -197,7 +198,7 @@ impl PacketService {
         for place in self.peers.with_address(address).collect::<Vec<_>>() {
             let peer = self.peers.at(place);
             if peer.report_unreachable(now) {
-                tracing::info!(peer = %peer.node.id, %address, %reason, "no connection to a peer");
+                tracing::info!(peer = %peer.node.id, address = %real(address), %reason, "no connection to a peer");
                 events.push(NetEvent::Unreachable(peer.node.id));
             }
         }
@@ -234,7 +235,7 @@ impl PacketService {
                 if !late {
                     peer.finished(now);
                 } else if peer.timed_out(now) {
-                    tracing::warn!(peer = %peer.node.id, %address, "peer marked failed");
+                    tracing::warn!(peer = %peer.node.id, address = %real(address), "peer marked failed");
                 }
             }
             self.outbound_broke(now, address, &Closed::Timeout, events);
@@ -267,7 +268,12 @@ impl PacketService {
                 continue;
             }
             match inbound.connection.transmit(&mut inbound.queue, &mut done) {
-                Ok(()) => self.agenda.unfinished |= inbound.connection.is_writable(&inbound.queue),
+                Ok(()) => {
+                    self.agenda.unfinished |= inbound.connection.is_writable(&inbound.queue);
+                    if inbound.queue.take_progress(now, self.settings.send_timeout) {
+                        self.reception.moving.extend(inbound.connection.member);
+                    }
+                }
                 Err(error) => closed.push((token, error)),
             }
         }
@@ -292,6 +298,10 @@ impl PacketService {
             Some(connection) => {
                 connection.transmit(&mut outbound.queue, done)?;
                 self.agenda.unfinished |= connection.is_writable(&outbound.queue);
+                if outbound.queue.take_progress(now, self.settings.send_timeout) {
+                    let members = self.peers.with_address(address).map(|place| self.peers[place].node.id);
+                    self.reception.moving.extend(members);
+                }
                 Ok(())
             }
             None if now >= outbound.next_attempt => self.dial(now, address),
@@ -322,7 +332,7 @@ impl PacketService {
         });
         match connection {
             Ok(connection) => {
-                outbound.connection = Some(connection);
+                outbound.connection = Some(connection.watched(self.stall_timeout));
                 self.outbound.tokens.insert(token.0, address);
                 Ok(())
             }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -11,6 +12,9 @@ use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet
 
 /// The maximum number of buffers in one system call: header and message of 32 packets.
 const MAX_SLICES: usize = 64;
+
+/// A packet is a long one when its bytes still move after this time. The first ones only fill the buffers.
+pub(super) const LONG: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
 #[derive(Clone, Debug)]
@@ -44,17 +48,21 @@ impl Frame {
 #[derive(Debug)]
 pub(super) struct Packet {
     frame: Frame,
-    /// When the packet times out: its submission time plus the send timeout [WIRE-23].
+    /// When the packet times out: the send timeout after its submission, or after the last progress of its queue [WIRE-23].
     pub(super) deadline: Instant,
     /// The peer whose outstanding packets include this one; `None` for answers.
     pub(super) owner: Option<PeerKey>,
     /// Whether the timeout was reported. The rest of the packet must still be written.
     reported: bool,
+    /// The most bytes of it that a connection has taken, while it was incomplete. Sending these again is no progress.
+    reached: usize,
+    /// When the first of them left.
+    begun_at: Option<Instant>,
 }
 
 impl Packet {
     pub(super) fn new(frame: Frame, deadline: Instant, owner: Option<PeerKey>) -> Packet {
-        Packet { frame, deadline, owner, reported: false }
+        Packet { frame, deadline, owner, reported: false, reached: 0, begun_at: None }
     }
 
     /// The same packet, to be sent again.
@@ -71,6 +79,8 @@ pub(super) struct SendQueue {
     packets: VecDeque<Packet>,
     written: usize,
     bytes: u64,
+    /// A packet that needs several writes has advanced since the last [`take_progress`](Self::take_progress).
+    has_advanced: bool,
 }
 
 impl SendQueue {
@@ -141,16 +151,29 @@ impl SendQueue {
     /// Records that the socket took `count` more bytes. Completed packets are added to `done`.
     pub(super) fn advance(&mut self, count: usize, done: &mut Vec<Packet>) {
         self.written += count;
-        while let Some(first) = self.packets.front() {
+        while let Some(first) = self.packets.front_mut() {
             let length = first.frame.len();
             if self.written < length {
+                self.has_advanced |= self.written > first.reached;
+                first.reached = first.reached.max(self.written);
                 return;
             }
+            self.has_advanced |= first.reached > 0;
             self.written -= length;
             self.bytes -= length as u64;
             done.extend(self.packets.pop_front());
         }
         assert_eq!(self.written, 0, "no more bytes are written than there were");
+    }
+
+    /// After a write: gives all packets the whole timeout again if there was progress. Returns whether a long packet has moved.
+    pub(super) fn take_progress(&mut self, now: Instant, timeout: Duration) -> bool {
+        if !std::mem::take(&mut self.has_advanced) {
+            return false;
+        }
+        self.packets.iter_mut().for_each(|packet| packet.deadline = packet.deadline.max(now + timeout));
+        let first = self.packets.front_mut().filter(|first| first.reached > 0);
+        first.is_some_and(|first| now.since(*first.begun_at.get_or_insert(now)) >= LONG)
     }
 
     /// Whether a part of the first packet was written.

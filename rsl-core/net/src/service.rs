@@ -1,10 +1,11 @@
 //! The packet service: one poll loop for the listener and all packet connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use super::connection::{Closed, Connection};
 use super::deliver::{NetEvent, Reception};
@@ -36,6 +37,8 @@ use crate::wire::{Announcement, EncodeError, Message};
 #[derive(Debug)]
 pub struct PacketService {
     pub(super) settings: NetSettings,
+    /// How long a connection may move nothing.
+    pub(super) stall_timeout: Duration,
     pub(super) poller: Poller,
     pub(super) listener: Listener,
     pub(super) inbound: Inbounds,
@@ -82,6 +85,7 @@ impl PacketService {
         Ok(PacketService {
             listener: Listener::new(socket, &poller)?,
             poller,
+            stall_timeout: socket::STALL,
             inbound: Inbounds::new(),
             outbound: Outbounds::default(),
             peers: Peers::default(),
@@ -103,6 +107,16 @@ impl PacketService {
     /// Uses other TLS settings than those of the process for all further connections.
     pub fn set_tls(&mut self, tls: Tls) {
         self.security = Security::new(tls);
+    }
+
+    /// Sets after what time a new connection is replaced whose peer acknowledges nothing, whether it is busy or idle.
+    pub const fn set_stall_timeout(&mut self, timeout: Duration) {
+        self.stall_timeout = timeout;
+    }
+
+    /// The members with which a long packet has advanced since the last call.
+    pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
+        std::mem::take(&mut self.reception.moving)
     }
 
     /// Sets whether [`wait`](Self::wait) looks for events all the time, and never sleeps.
@@ -150,7 +164,7 @@ impl PacketService {
         let Some(place) = self.peers.place(member) else { return };
         let old = self.peers[place].address();
         if self.peers.resolve(place, address, learn_port) {
-            tracing::info!(peer = %member, %address, "the address of a peer was resolved");
+            tracing::info!(peer = %member, address = %crate::address::real(address), "the address of a peer was resolved");
             old.into_iter().for_each(|old| self.forget_if_unused(old));
         }
     }
@@ -289,7 +303,7 @@ impl PacketService {
 
     /// The socket options of every connection.
     #[cfg(test)]
-    pub(super) fn socket_options(&self) -> Vec<(bool, bool, Option<std::time::Duration>)> {
+    pub(super) fn socket_options(&self) -> Vec<(bool, bool, Option<Duration>)> {
         self.connections().map(Connection::socket_options).collect()
     }
 

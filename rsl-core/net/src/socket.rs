@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
+use crate::address::real;
 use crate::limits;
 use crate::types::{Instant, LogLimit};
 
@@ -15,15 +16,12 @@ const BACKLOG: i32 = 1024;
 /// The interval at which a pause checks the stop flag.
 const PAUSE_SLICE: Duration = Duration::from_millis(50);
 
-/// A connection is closed if the peer acknowledges no bytes for this time. Linux itself would retry for a quarter of
-/// an hour, with growing pauses. After a network failure, packets could then be delayed for up to two minutes.
-/// Windows gives up after about 20 s by itself.
-#[cfg(target_os = "linux")]
-pub(super) const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
+/// How long a connection may move nothing, where no replica says otherwise.
+pub(super) const STALL: Duration = Duration::from_secs(5);
 
 /// This flag prevents SIGPIPE, which would end a C or C++ program. Rust's `write_vectored` does not set it.
 #[cfg(unix)]
-const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
+pub(super) const NO_SIGNAL: i32 = libc::MSG_NOSIGNAL;
 #[cfg(not(unix))]
 const NO_SIGNAL: i32 = 0;
 
@@ -114,7 +112,7 @@ pub(super) fn listen(
             Err(error) if attempt >= retry.attempts || stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => {
                 if said.allows(Instant(0) + started.elapsed(), ()).is_some() {
-                    tracing::warn!(%address, attempt, of = retry.attempts, %error, "cannot listen, trying again");
+                    tracing::warn!(address = %real(address), attempt, of = retry.attempts, %error, "cannot listen, trying again");
                 }
             }
         }
@@ -129,7 +127,11 @@ pub(super) fn listen(
 }
 
 fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
+    let address = real(address);
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
     #[cfg(unix)]
     socket.set_reuse_address(true)?;
     if service == Service::Packets {
@@ -145,10 +147,13 @@ fn try_listen(address: SocketAddrV4, service: Service) -> io::Result<TcpListener
 /// Starts a connection from `local` (any port) to `remote`. It is complete when the socket becomes writable [WIRE-3]
 /// [PROTO-39] [HARD-20].
 pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpStream> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
+    let (local, remote) = (real(SocketAddrV4::new(local, 0)), real(remote));
+    let socket = Socket::new(Domain::for_address(remote), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&SocketAddrV4::new(local, 0).into())?;
+    if local.is_ipv6() == remote.is_ipv6() {
+        socket.bind(&local.into())?;
+    }
     match socket.connect(&remote.into()) {
         Ok(()) => {}
         Err(error) if is_in_progress(&error) => {}
@@ -157,17 +162,18 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     Ok(socket.into())
 }
 
-/// Lets a connection fail when the peer acknowledges nothing for long, but not before `at_least`.
-#[cfg(target_os = "linux")]
-pub(super) fn give_up_unacknowledged(socket: &mio::net::TcpStream, at_least: Duration) {
-    if let Err(error) = SockRef::from(socket).set_tcp_user_timeout(Some(UNACKNOWLEDGED.max(at_least))) {
-        tracing::debug!(%error, "cannot set TCP_USER_TIMEOUT: the system's default applies");
+/// Lets a connection fail when the peer has acknowledged nothing for `limit`. An idle one is probed, which also keeps it known to
+/// firewalls. Linux itself would retry for a quarter of an hour. Windows gives up after about 20 s, or ten probes.
+pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
+    let second = Duration::from_secs(1);
+    let probes = TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second);
+    let watched = SockRef::from(socket).set_tcp_keepalive(&probes);
+    #[cfg(target_os = "linux")]
+    let watched = watched.and_then(|()| SockRef::from(socket).set_tcp_user_timeout(Some(limit)));
+    if let Err(error) = watched {
+        tracing::debug!(%error, "cannot set the timeouts of a connection: the system's defaults apply");
     }
 }
-
-/// Leaves it to the system when a connection fails.
-#[cfg(not(target_os = "linux"))]
-pub(super) const fn give_up_unacknowledged(_socket: &mio::net::TcpStream, _at_least: Duration) {}
 
 fn is_in_progress(error: &io::Error) -> bool {
     #[cfg(unix)]

@@ -32,7 +32,7 @@ impl Security {
     /// Reports to the operator that there is no TLS connection to a peer.
     pub(super) fn report(&mut self, now: Instant, peer: SocketAddrV4, error: &io::Error) {
         if let Some(left_out) = self.errors.allows(now, *peer.ip()) {
-            tracing::error!(%peer, %error, left_out, "no TLS connection");
+            tracing::error!(peer = %crate::address::real(peer), %error, left_out, "no TLS connection");
         }
     }
 }

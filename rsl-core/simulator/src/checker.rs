@@ -261,6 +261,16 @@ impl Checker {
 
     /// A message leaves a replica.
     pub(super) fn sent(&mut self, node: usize, message: &Message) -> Check {
+        if self.history.is_non_voting(member(node), message.header().configuration) {
+            let counts = match message {
+                Message::VoteAccepted(header) => header.ballot != Ballot::EMPTY,
+                other => {
+                    matches!(other, Message::Vote(_) | Message::Prepare(_) | Message::PrepareAccepted(_))
+                }
+            };
+            let text = || format!("node {node} sends {:?}", message.id());
+            return if counts { Err(Violation::new("non-voting", text())) } else { Ok(()) };
+        }
         match message {
             Message::Vote(vote) => self.sent_vote(node, vote),
             Message::Prepare(prepare) => {

@@ -9,7 +9,7 @@ use super::checker::Violation;
 use super::disk::{Crash, Harm};
 use super::marks::Written;
 use super::network::End;
-use super::plan::Fault;
+use super::plan::{Fault, LONG_PACKET, member};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::engine::{
     BootstrapToken, Command, Notice, ReadToken, Request, RequestToken, Role, StopReason,
@@ -108,6 +108,11 @@ impl World<'_> {
                     self.command(end, Command::AttemptPromotion);
                 }
             }
+            Fault::HandOver { node, at_primary } => {
+                let told = if at_primary { self.open().last().copied() } else { self.end(node) };
+                told.into_iter().for_each(|end| self.notice(end, Notice::HandOver(member(node))));
+            }
+            Fault::LongRequest => self.submit_special(&[b'x'; LONG_PACKET], &[]),
             Fault::Reconfigure => self.reconfigure(None),
             Fault::SaveState => self.submit_special(SAVE, &[]),
             Fault::Pad { length } => self.submit_special(PAD, &length.to_le_bytes()),

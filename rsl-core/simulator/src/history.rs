@@ -19,7 +19,7 @@ pub(super) fn value_of(vote: &Vote) -> u64 {
     if let Some(members) = vote.reconfiguration() {
         mix(1);
         for node in &members.nodes {
-            mix(checksum(node.id.as_bytes()));
+            mix(checksum(node.id.as_bytes()) ^ u64::from(!node.is_voting()));
         }
     }
     value
@@ -288,6 +288,14 @@ impl History {
         ended.any(|(&configuration, _)| self.is_linked(&Key { configuration, decree, ballot }))
     }
 
+    /// Whether the member is known to have no vote in this configuration.
+    pub(super) fn is_non_voting(&self, member: MemberId, configuration: u32) -> bool {
+        self.configurations
+            .get(&configuration)
+            .and_then(|set| set.get(member))
+            .is_some_and(|node| !node.is_voting())
+    }
+
     pub(super) fn majority(&self, configuration: u32) -> usize {
         majority_of(self.configurations.get(&configuration))
     }
@@ -412,7 +420,7 @@ impl History {
 }
 
 fn majority_of(members: Option<&Arc<MemberSet>>) -> usize {
-    members.map_or(usize::MAX, |members| members.nodes.len() / 2 + 1)
+    members.map_or(usize::MAX, |members| members.voters().count() / 2 + 1)
 }
 
 #[cfg(test)]

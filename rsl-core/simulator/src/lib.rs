@@ -18,7 +18,7 @@
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
 //! | `misreport.rs` | a member whose words are wrong in one value |
 //! | `checker.rs`, `history.rs` | what must hold |
-//! | `rng.rs`, `trace.rs` | chance; the trace and its hash |
+//! | `rng.rs`, `trace.rs`, `counts.rs` | chance; the trace and its hash; what happened how often |
 //!
 //! # What is checked, and where
 //!
@@ -47,6 +47,8 @@
 //! | HARD-398 | a replica starts | `Start::check`: a sound directory finds no loss |
 //! | consistent reads | a read gets its decree | `World::answer_reads`: not before any decree that was executed when it began |
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
+//! | non-voting | a message leaves | `Checker::sent`: such a member promises, proposes and acknowledges nothing that counts |
+//! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
 //! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
 //! | linearizability | a request is executed | `Checker::ended_well`: behind all that was answered before it was submitted |
 //! | XFER-34, 42 | a save, a clean-up | `Checker::saving`, `check_served` |
@@ -58,6 +60,7 @@ mod apply;
 #[cfg(test)]
 mod busy;
 mod checker;
+mod counts;
 mod disk;
 mod execution;
 mod faults;
@@ -84,12 +87,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 pub use checker::Violation;
+pub use counts::Counts;
 use plan::Plan;
 pub use plan::Profile;
 use rsl_core_protocol::types::RareBranch;
 pub use trace::Printer;
 use trace::Trace;
-pub use world::Counts;
 use world::World;
 
 /// How a seed went.

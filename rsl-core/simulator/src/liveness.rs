@@ -172,7 +172,15 @@ impl World<'_> {
             process.core.status().configuration == 0 || process.core.role() == Role::Inactive
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
-        let has_it = |process: &Process| process.execution.executed >= decree || is_misled(process);
+        // With slow copies a member could execute anything by copying alone, and never follow.
+        let follows = |process: &Process| {
+            self.plan.copy_takes.is_zero()
+                || process.must_relearn()
+                || process.core.role() != Role::Initializing
+        };
+        let has_it = |process: &Process| {
+            (process.execution.executed >= decree && follows(process)) || is_misled(process)
+        };
         // One that cannot answer keeps those from voting that have lost something, but not from learning.
         let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
         self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1

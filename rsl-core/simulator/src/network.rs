@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::plan::{Stop, Weather};
+use super::plan::{LONG_PACKET, Stop, Weather};
 use super::rng::Rng;
 use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::PacketDecoder;
@@ -59,6 +59,7 @@ struct Block {
 #[derive(Debug)]
 pub(super) struct Network {
     weather: Weather,
+    long_packet_takes: Duration,
     storm_until: Instant,
     blocks: Vec<Block>,
     connections: BTreeMap<u64, Connection>,
@@ -77,9 +78,10 @@ pub(super) struct Arrival {
 }
 
 impl Network {
-    pub(super) const fn new(weather: Weather) -> Network {
+    pub(super) const fn new(weather: Weather, long_packet_takes: Duration) -> Network {
         Network {
             weather,
+            long_packet_takes,
             storm_until: Instant(0),
             blocks: Vec::new(),
             connections: BTreeMap::new(),
@@ -112,6 +114,20 @@ impl Network {
     /// Whether bytes of a learn transfer pass.
     pub(super) fn passes(&self, from: usize, to: usize, now: Instant) -> bool {
         self.blocked(from, to, now).is_none()
+    }
+
+    /// The sender and the receiver, if the packet is a long one.
+    pub(super) fn ends_of_long(&self, delivery: &Delivery) -> Option<(End, End)> {
+        let is_long = delivery.bytes.len() >= LONG_PACKET && !delivery.is_echo;
+        let Connection { opener, acceptor, .. } =
+            *self.connections.get(&delivery.connection).filter(|_| is_long)?;
+        Some(if delivery.forward { (opener, acceptor) } else { (acceptor, opener) })
+    }
+
+    /// Whether the bytes of a long packet move at present.
+    pub(super) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
+        self.ends_of_long(delivery).is_some_and(|(from, to)| self.passes(from.node, to.node, now))
+            && !self.connections[&delivery.connection].closed
     }
 
     pub(super) fn is_connected(&self, from: End, to: usize) -> bool {
@@ -215,7 +231,8 @@ impl Network {
             if rng.chance(weather.late) {
                 delay = rng.between(delay, delay * 100);
             }
-            let at = (starts + delay).max(*last + Duration::from_micros(1));
+            let takes = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
+            let at = (starts + delay).max(*last + Duration::from_micros(1)) + takes;
             *last = at;
             deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false }));
         }

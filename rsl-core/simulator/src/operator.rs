@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::app::SAVE;
+use super::checker::Violation;
 use super::network::End;
-use super::plan::{address, member_set, node_at};
+use super::plan::{address, member, member_set, node_at};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
-use super::world::{Event, World};
+use super::world::{Check, Event, World};
 use rsl_core_protocol::engine::{
-    ChangeToken, Command, ConnectionId, Direction, Engine, Input, Notice, Origin,
+    ChangeToken, Command, ConnectionId, Direction, Engine, Input, Notice, Origin, Probe,
 };
-use rsl_core_protocol::types::{Ballot, Decree};
+use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
 use rsl_core_protocol::wire::{Message, StatusResponse};
 use rsl_core_storage::vouch;
 
@@ -24,7 +26,10 @@ const QUESTIONS: u64 = 1 << 62;
 #[derive(Debug)]
 pub(super) struct Change {
     primary: End,
-    members: Vec<usize>,
+    members: Arc<MemberSet>,
+    /// The nodes that were asked, and those of them that were down.
+    asked: Vec<usize>,
+    down: Vec<usize>,
     /// The number of the configuration that it would begin.
     configuration: u32,
     /// The answers of the added members.
@@ -69,7 +74,11 @@ impl World<'_> {
         }
         let connection = ConnectionId(QUESTIONS + self.changes.len() as u64);
         let adds = members.iter().any(|node| !present.contains(node));
-        for &node in members.iter().filter(|node| adds && **node != primary.node) {
+        let is_asked = |node: &usize| (adds || self.plan.checks_changes) && *node != primary.node;
+        let asked: Vec<usize> = members.iter().copied().filter(is_asked).collect();
+        let down = asked.iter().copied().filter(|node| self.end(*node).is_none()).collect();
+        let members = self.with_roles(&members);
+        for &node in &asked {
             let is_asked =
                 !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
             if let Some(end) = self.end(node).filter(|_| is_asked) {
@@ -85,12 +94,26 @@ impl World<'_> {
         self.changes.push(Change {
             primary,
             members,
+            asked,
+            down,
             configuration,
             answers,
             token: None,
             is_done: false,
             told,
         });
+    }
+
+    /// Takes the vote from some of the members, but not from all.
+    fn with_roles(&mut self, nodes: &[usize]) -> Arc<MemberSet> {
+        let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
+        if self.plan.non_voting > 0 {
+            let certain = self.rng.index(nodes.len());
+            for (place, node) in members.nodes.iter_mut().enumerate() {
+                *node = node.voting(place == certain || !self.rng.chance(self.plan.non_voting));
+            }
+        }
+        Arc::new(members)
     }
 
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
@@ -127,11 +150,23 @@ impl World<'_> {
     }
 
     /// The added members have had their time to answer: the primary gets the change.
-    pub(super) fn submit_change(&mut self, index: usize) {
-        let Change { primary, members, answers, .. } = &self.changes[index];
-        let (primary, members, answers) = (*primary, member_set(members.iter().copied()), answers.clone());
-        let Some(process) = self.process(primary) else { return };
+    pub(super) fn submit_change(&mut self, index: usize) -> Check {
+        let Change { primary, members, answers, asked, down, .. } = &self.changes[index];
+        let (primary, members, answers) = (*primary, Arc::clone(members), answers.clone());
+        let answer =
+            |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| (*answer, None));
+        let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
+        let has_majority = members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
+        let is_checked = self.plan.checks_changes;
+        let Some(process) = self.process(primary) else { return Ok(()) };
         if let Some(engine) = process.engine() {
+            let absent = engine.absent_from(&members, &probes);
+            if is_checked && !members.has_majority(|id| absent.iter().all(|(member, _)| *member != id)) {
+                return Ok(());
+            }
+            if is_checked && !has_majority {
+                return Err(Violation::new("checked change", format!("no majority of {members:?} runs")));
+            }
             answers.iter().for_each(|(_, answer)| engine.notice(Notice::Newcomer(answer)));
         }
         self.requests += 1;
@@ -139,6 +174,7 @@ impl World<'_> {
         self.changes[index].token = Some(token);
         self.checker.issued(primary.node, token);
         self.command(primary, Command::ChangeConfiguration { members, token: ChangeToken(token) });
+        Ok(())
     }
 
     /// A primary has executed its change, which ends the configuration `ended`.

@@ -298,6 +298,8 @@ impl World<'_> {
             }
             Report::VoteOutstandingTooLong(_)
             | Report::NoSuccessor
+            | Report::CannotGain(_)
+            | Report::CopiesAgain
             | Report::CannotEncode(_)
             | Report::Unproved { .. } => return Ok(()),
             Report::BadVoteChecksum(_) => "HARD-303",
@@ -455,6 +457,14 @@ impl World<'_> {
 
     fn carry(&mut self, deliveries: Vec<(Instant, Delivery)>) {
         for (at, delivery) in deliveries {
+            if let Some((from, to)) = self.network.ends_of_long(&delivery) {
+                let mut moves_at = at - self.plan.long_packet_takes;
+                while moves_at < at {
+                    self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));
+                    self.at(moves_at, Event::Traffic(to, from.node, delivery.clone()));
+                    moves_at = moves_at + Duration::from_millis(150);
+                }
+            }
             self.at(at, Event::Deliver(delivery));
         }
     }

@@ -20,6 +20,8 @@ use rsl_core_storage::Retention;
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;
 
+/// A packet of this size is a long one.
+pub(super) const LONG_PACKET: usize = 30_000;
 /// How long a healed cluster of our replicas may take.
 const LIVENESS: Duration = Duration::from_secs(120);
 
@@ -124,6 +126,16 @@ pub(super) struct Plan {
     pub(super) loses_minority: bool,
     /// Any number of members may lose something at once. The set may stop then, but must stay right.
     pub(super) exceeds_model: bool,
+    /// The share of the members of a change that do not vote, in 1000.
+    pub(super) non_voting: u64,
+    /// A primary refuses a change without a majority.
+    pub(super) checks_changes: bool,
+    /// The node that asks for leadership.
+    pub(super) preferred: Option<usize>,
+    /// How long the copy of a checkpoint takes, also when the faults have ended.
+    pub(super) copy_takes: Duration,
+    /// How long a packet with a [`Fault::LongRequest`] takes, also when the faults have ended.
+    pub(super) long_packet_takes: Duration,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -229,6 +241,11 @@ impl Plan {
             liar,
             loses_minority,
             exceeds_model: false,
+            non_voting: 0,
+            checks_changes: false,
+            preferred: None,
+            copy_takes: Duration::ZERO,
+            long_packet_takes: Duration::ZERO,
             faults,
         };
         if pipelines { plan.with_long_tails() } else { plan }
@@ -261,7 +278,8 @@ impl Plan {
             // An old candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
             LIVENESS + self.settings.election_delay * 45
         } else {
-            LIVENESS
+            // An election may need several long packets in a row.
+            LIVENESS + (self.copy_takes + self.long_packet_takes) * 10
         }
     }
 

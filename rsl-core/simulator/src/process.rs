@@ -196,6 +196,8 @@ impl Start<'_> {
         let mut options = Options::default();
         (options.votes, options.steps_down_in_place) = (votes, self.plan.steps_down_in_place);
         options.window = self.plan.window.unwrap_or_default();
+        options.prefers_to_lead = self.plan.preferred == Some(self.node);
+        options.spare_logs = if self.plan.copy_takes.is_zero() { 0 } else { u64::MAX };
         if !model {
             options.progress = directory.progress().map_err(|error| failed(&error))?;
         }

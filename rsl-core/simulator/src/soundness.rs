@@ -24,6 +24,11 @@ pub(super) fn nodes_of(members: &MemberSet) -> Vec<usize> {
     members.nodes.iter().filter_map(|node| node_of(node.id)).collect()
 }
 
+/// Those of them that vote.
+pub(super) fn voters_of(members: &MemberSet) -> Vec<usize> {
+    members.voters().filter_map(|node| node_of(node.id)).collect()
+}
+
 impl World<'_> {
     /// A member that votes, and would also do so after a restart, is sound.
     pub(super) fn note_standing(&mut self, node: usize) {
@@ -45,12 +50,12 @@ impl World<'_> {
         self.is_intact(node) && self.nodes[node].standing == Standing::Sound
     }
 
-    /// The members of the configurations that the set depends on: the newest, and those before it back to one in which a
+    /// The voting members of the configurations that the set depends on: the newest, and those before it back to one in which a
     /// member has voted that `counts`.
     fn needed_configurations(&self, counts: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
         let mut needed = Vec::new();
         for (number, _, members) in self.checker.history.configurations().rev() {
-            let nodes = nodes_of(members);
+            let nodes = voters_of(members);
             let works = nodes.iter().any(|node| counts(*node) && self.checker.voted_in(*node) >= number);
             needed.push(nodes);
             if works {
@@ -123,7 +128,7 @@ impl World<'_> {
     /// cannot tell themselves from a new set. A majority founds the first configuration; later ones need all members.
     pub(super) fn leaves_a_witness(&self, node: usize, from_configuration: u32) -> bool {
         let is_witnessed = |(number, first, members): (u32, Decree, &MemberSet)| {
-            let nodes = nodes_of(members);
+            let nodes = voters_of(members);
             let holds_more =
                 |other: &&usize| **other != node && self.checker.acknowledged_by(**other) > first;
             let least = if number == 1 { nodes.len().div_ceil(2) } else { 1 };

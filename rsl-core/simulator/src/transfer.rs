@@ -220,7 +220,8 @@ impl World<'_> {
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         let pieces = 1 + self.rng.index(4);
         let slow = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
-        let mut at = self.now;
+        let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
+        let mut at = if is_copy { self.now + self.plan.copy_takes } else { self.now };
         let mut from = 0;
         for index in 0..pieces {
             at = at + self.rng.millis(0, slow) + Duration::from_micros(1);

@@ -191,7 +191,10 @@ impl Families<'_, '_> {
         let help = "Version, protocol version and identity of the replica's set";
         let mut metric = self.encoder.encode_descriptor("replica", help, None, MetricType::Info)?;
         for reading in self.readings {
-            let protocol = reading.of_loop.as_ref().map(|part| part.status.version.number().to_string());
+            let protocol = reading
+                .of_loop
+                .as_ref()
+                .map(|part| if part.is_pipelining { 7 } else { part.status.version.number() }.to_string());
             let set = reading.set_identity.map(|set| set.to_string());
             let facts = [
                 ("version", env!("CARGO_PKG_VERSION").to_owned()),
@@ -202,6 +205,9 @@ impl Families<'_, '_> {
         }
         self.gauge("running", "1 while the replica runs, 0 after its end", |r| {
             matches!(r.life, Life::Running)
+        })?;
+        self.gauge_of_loop("ready", "1 while the set can count on the replica", |part| {
+            Some(part.unready.is_none())
         })?;
         let help = "1 for the current role, 0 for the others";
         self.labelled(MetricType::Gauge, "role", help, "role", |reading| {

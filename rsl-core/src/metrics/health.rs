@@ -1,16 +1,22 @@
 //! Whether the replicas of a runtime work, in words.
 
-use crate::replica::shared::{HANGS, Life, Reading};
-use crate::replica::{Role, StopReason};
+use std::time::Duration;
+
+use crate::replica::StopReason;
+use crate::replica::shared::{Life, Reading};
 use crate::runtime::Runtime;
 use crate::types::Escaped;
+
+/// A write or a loop that takes this long is stuck. A restart does not help one that is only slow.
+const STUCK: Duration = Duration::from_secs(10);
 
 /// The state of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Why the process needs help, a line each: a replica has ended, or its disk hangs. Empty if it is healthy.
+    /// Why the process needs a restart, a line each: a replica has ended, or it or its disk is stuck. Empty if it is healthy.
     pub faults: Vec<String>,
-    /// Why the process should get no traffic yet, a line each: a replica is neither primary nor secondary. Faults count too.
+    /// Why the set cannot count on a replica, a line each: it has acknowledged no recent vote, or its execution trails by more
+    /// than an election delay. Faults count too.
     pub not_ready: Vec<String>,
 }
 
@@ -24,12 +30,17 @@ impl Runtime {
     /// Like [`health`], for the replicas of this runtime.
     #[must_use]
     pub fn health(&self) -> Health {
-        let readings = self.0.replicas.read();
+        Health::of(&self.0.replicas.read())
+    }
+}
+
+impl Health {
+    pub(super) fn of(readings: &[Reading]) -> Health {
         let mut health = Health::default();
         if readings.is_empty() {
             health.not_ready.push("no replica was started".to_owned());
         }
-        for reading in &readings {
+        for reading in readings {
             let who = format!("replica {} at {}:{}", reading.node.id, reading.node.ip, reading.node.rsl_port);
             let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
             match state(reading) {
@@ -61,18 +72,16 @@ fn state(reading: &Reading) -> State {
         }
         Life::Running => {}
     }
-    if reading.writing_for >= HANGS {
+    if reading.writing_for >= STUCK {
         let seconds = reading.writing_for.as_secs();
         return State::Fails(format!("a write to the log has been running for {seconds} s"));
     }
-    let Some(of_loop) = &reading.of_loop else { return State::Fails("it does not answer".to_owned()) };
-    if let Some(wait) = &of_loop.wait {
-        return State::Waits(wait.to_string());
-    }
-    match reading.role {
-        Role::Primary | Role::Secondary => State::Ready,
-        Role::Preparing => State::Waits("it tries to become primary".to_owned()),
-        Role::Initializing => State::Waits("it catches up with the others".to_owned()),
-        Role::Inactive => State::Waits("it is not a member, or knows no members".to_owned()),
+    match reading.of_loop.as_ref().map(|part| &part.unready) {
+        Some(None) => State::Ready,
+        Some(Some(why)) => State::Waits(why.clone()),
+        None if reading.silent_for >= STUCK => {
+            State::Fails(format!("it has not answered for {} s", reading.silent_for.as_secs()))
+        }
+        None => State::Waits("it does not answer".to_owned()),
     }
 }

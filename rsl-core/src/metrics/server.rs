@@ -1,9 +1,9 @@
 //! A small HTTP server for monitoring.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -15,12 +15,14 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 
+use super::Health;
 use crate::runtime::Runtime;
 
-/// More connections wait until one of these ends.
-const MOST_CONNECTIONS: usize = 16;
+/// A further connection ends the oldest one, so that a probe never waits for a place.
+const MOST_CONNECTIONS: usize = 64;
 /// A connection on which no request arrives for this time is closed.
 const IDLE: Duration = Duration::from_secs(10);
 /// A connection ends after this time in any case, so that a slow reader does not keep its place.
@@ -30,8 +32,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
 ///
-/// `/healthz` answers 503 if a replica has ended by itself or its disk hangs; `/readyz` also while a replica is neither primary
-/// nor secondary. The text says why. There is no authentication: use a loopback address or a protected network.
+/// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also while its set cannot count on it
+/// ([`Health`]). The text says why. There is no authentication: use a loopback address or a protected network.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -57,7 +59,8 @@ impl Server {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().max_blocking_threads(4).enable_all().build()?;
         let listener = {
             let _inside = runtime.enter();
             TcpListener::from_std(listener)?
@@ -90,20 +93,23 @@ impl Drop for Server {
 }
 
 async fn accept(listener: TcpListener, replicas: Runtime) {
-    let places = Arc::new(Semaphore::new(MOST_CONNECTIONS));
+    let mut open: VecDeque<AbortHandle> = VecDeque::new();
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "the metrics server cannot accept a connection");
+                open.pop_front().inspect(AbortHandle::abort);
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
         };
         let replicas = replicas.clone();
-        tokio::spawn(async move {
-            let _place = place;
+        open.retain(|task| !task.is_finished());
+        if open.len() >= MOST_CONNECTIONS {
+            open.pop_front().inspect(AbortHandle::abort);
+        }
+        let task = tokio::spawn(async move {
             let mut connection = http1::Builder::new();
             connection.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(16 * 1024);
             // A vectored write to a client that has hung up raises SIGPIPE. A plain one does not.
@@ -113,6 +119,9 @@ async fn accept(listener: TcpListener, replicas: Runtime) {
             // Broken connections and bad requests are the client's business.
             let _ = tokio::time::timeout(LONGEST, answers).await;
         });
+        open.push_back(task.abort_handle());
+        // The connections so far get their turn before a burst of others can end them.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -124,21 +133,34 @@ async fn answer(request: Request<Incoming>, replicas: &Runtime) -> Result<Respon
         return Ok(refusal);
     }
     let accepts = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    Ok(match request.uri().path() {
-        "/metrics" if accepts.contains("application/openmetrics-text") => response(
-            StatusCode::OK,
-            "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            replicas.openmetrics_text(),
-        ),
-        "/metrics" => response(
-            StatusCode::OK,
-            prometheus_client::encoding::prometheus_text::CONTENT_TYPE,
-            replicas.metrics_text(),
-        ),
-        "/healthz" => verdict(&replicas.health().faults),
-        "/readyz" => verdict(&replicas.health().not_ready),
-        _ => response(StatusCode::NOT_FOUND, TEXT, "there are /metrics, /healthz and /readyz\n".to_owned()),
-    })
+    let page: fn(&Runtime) -> Response<Full<Bytes>> = match request.uri().path() {
+        "/metrics" if accepts.contains("application/openmetrics-text") => |replicas| {
+            let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+            response(StatusCode::OK, kind, replicas.openmetrics_text())
+        },
+        "/metrics" => |replicas| {
+            response(
+                StatusCode::OK,
+                prometheus_client::encoding::prometheus_text::CONTENT_TYPE,
+                replicas.metrics_text(),
+            )
+        },
+        "/readyz" => |replicas| verdict(&replicas.health().not_ready),
+        // It waits for no loop and no disk.
+        "/healthz" => {
+            return Ok(verdict(&Health::of(&replicas.0.replicas.read_within(Duration::ZERO)).faults));
+        }
+        _ => {
+            return Ok(response(
+                StatusCode::NOT_FOUND,
+                TEXT,
+                "there are /metrics, /healthz and /readyz\n".to_owned(),
+            ));
+        }
+    };
+    let replicas = replicas.clone();
+    let page = tokio::task::spawn_blocking(move || page(&replicas)).await;
+    Ok(page.unwrap_or_else(|error| response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n"))))
 }
 
 fn verdict(problems: &[String]) -> Response<Full<Bytes>> {

@@ -26,6 +26,7 @@
 //! | `shared/` | what all threads share: admission, queues, counters, the mailbox of the loop |
 //! | `api/` | [`Replica`], which the application calls, and [`StateMachine`], which it implements |
 //! | `files/` | saves, copies, checks and deletes files |
+//! | `admin/` | answers the requests of operators' tools |
 //! | `peers/` | finds the addresses of the other members |
 //! | `commit/` | makes the records of a turn durable |
 //! | `catch_up/` | fetches and serves votes and checkpoints |
@@ -52,6 +53,7 @@
 //! 3. An answer that depends on a new log record waits in the `Outbox` until the record is synced. Then it leaves on the
 //!    connection of the message.
 
+mod admin;
 mod api;
 mod apply;
 mod catch_up;
@@ -66,7 +68,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use crate::engine::{LogFileInfo, Role, Status, StopReason};
+pub use crate::engine::{Absence, LogFileInfo, Role, Status, StopReason};
 #[cfg(feature = "tls")]
 pub use crate::net::tls::{CertificateSource, Tls, TlsError};
 pub use crate::runtime::{
@@ -74,6 +76,11 @@ pub use crate::runtime::{
 };
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
 pub use crate::storage::SaveAnswer;
-pub use api::{CookieSink, Execution, Replica, StateMachine, StateReader, default_resolve};
+#[cfg(feature = "replicated")]
+pub(crate) use api::ask_one;
+pub use api::{
+    ChangeRefused, Check, CookieSink, Execution, Replica, StateMachine, StateReader, default_resolve,
+};
+pub use files::{BackupError, restore_directory, write_backup};
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};
 pub use start::{OtherMember, ReplayError, StartError};

@@ -92,7 +92,7 @@ pub enum ChangeError {
     /// The request failed like a write.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// The set has no such member, or has one already.
+    /// The set has no such member or has one already, the member does not answer, or the change would stop the set.
     #[error("{0}")]
     Member(String),
 }

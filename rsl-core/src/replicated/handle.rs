@@ -338,16 +338,20 @@ impl<A: Application> Replicated<A> {
     pub async fn transfer_leadership(&self) {
         let Inner { replica, machine, .. } = &*self.0;
         let term = machine.term();
-        if replica.is_primary() && self.members().len() > 1 {
+        if replica.is_primary() && self.has_other_voters() {
             replica.relinquish_primary();
             let _ = self.watch().wait_for(|progress| machine.term() != term || progress.has_ended).await;
         }
     }
 
+    fn has_other_voters(&self) -> bool {
+        self.members().iter().filter(|member| member.is_voting()).count() > 1
+    }
+
     /// Ends the replica. A leader hands over first, so that the others need no election delay.
     pub async fn shutdown(&self) {
         let replica = self.0.replica.clone();
-        let has_others = self.members().len() > 1;
+        let has_others = self.has_other_voters();
         let ended = blocking(move || {
             if has_others && replica.is_primary() {
                 replica.relinquish_primary();

@@ -56,6 +56,7 @@
 //! The calls need no particular async runtime.
 
 mod application;
+mod backups;
 mod calls;
 mod changes;
 mod clients;
@@ -69,8 +70,9 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use crate::replica::BackupError;
 pub use application::{Application, Codec};
-pub use changes::{BackupError, restore_backup};
+pub use backups::restore_backup;
 pub use control::ReplicaControl;
 pub use error::{ChangeError, ReadError, WriteError};
 pub use handle::{Leader, Progress, Replicated, RequestId};

@@ -1,7 +1,7 @@
 //! The members of a set, and the settings of one replica.
 
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,10 @@ pub enum StartFailure {
 
 impl Member {
     /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the
-    /// next port. Every member needs an id and ports of its own.
+    /// next port. Every member needs an id and ports of its own. An IPv6 address stands in brackets.
+    ///
+    /// The replica listens on that address, or on loopback for `localhost`. With another name it listens on all IPv4 addresses,
+    /// unless the setting `listen` says otherwise.
     ///
     /// # Errors
     /// When the id or the address is invalid.
@@ -67,9 +70,15 @@ impl Member {
         let rsl_port: u16 =
             port.parse().ok().filter(|port| (1..u16::MAX).contains(port)).ok_or_else(wrong)?;
         let ip = host.parse::<Ipv4Addr>().ok();
-        if host.is_empty() || host.contains(':') || ip.is_some_and(|ip| ip.is_unspecified()) {
+        let ipv6 = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok());
+        let ipv6 = ipv6.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
+        if host.is_empty()
+            || (host.contains(':') && ipv6.is_none())
+            || ip.is_some_and(|ip| ip.is_unspecified())
+        {
             return Err(wrong());
         }
+        let host = ipv6.as_deref().unwrap_or(host);
         let host_name = if ip.is_some() { Bytes::new() } else { Bytes::copy_from_slice(host.as_bytes()) };
         let ip = ip.unwrap_or(Ipv4Addr::UNSPECIFIED);
         let node = Node { id, ip, rsl_port, learn_port: 0, app_port: 0, host_name };
@@ -81,6 +90,18 @@ impl Member {
     pub fn with_client_address(mut self, address: impl Into<String>) -> Member {
         self.client = address.into().replace(['\n', '\r'], " ");
         self
+    }
+
+    /// Takes its vote: it applies everything and serves reads, but counts for no majority and never leads.
+    #[must_use]
+    pub fn non_voting(self) -> Member {
+        Member { node: self.node.voting(false), ..self }
+    }
+
+    /// Whether it has a vote.
+    #[must_use]
+    pub fn is_voting(&self) -> bool {
+        self.node.is_voting()
     }
 
     /// Its id.

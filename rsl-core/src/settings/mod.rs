@@ -1,6 +1,7 @@
 //! The settings of a replica. Each has a method of [`ConfigBuilder`] or [`Setup`], and a name for [`Setup::set`].
 //! `docs/SETTINGS.md` lists them, and so does [`ALL`].
 
+mod addresses;
 mod config;
 mod declare;
 mod setup;
@@ -9,6 +10,7 @@ mod value;
 
 use std::ffi::OsStr;
 
+pub(crate) use addresses::Admin;
 pub use config::{ConfigBuilder, ConfigError};
 #[cfg(test)]
 pub(crate) use setup::FileSystem;

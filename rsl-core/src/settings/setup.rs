@@ -212,10 +212,4 @@ impl Setup {
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
         self.disk.as_ref().map_or(&self.runtime.0.disk, |disk| &disk.0)
     }
-
-    /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2]
-    /// [WIRE-3].
-    pub(crate) const fn local_ip(&self) -> Ipv4Addr {
-        if self.config.listen_on_all { Ipv4Addr::UNSPECIFIED } else { self.node.ip }
-    }
 }

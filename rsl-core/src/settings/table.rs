@@ -7,8 +7,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::addresses::{Admin, Listen};
 use super::declare::settings;
 use super::value::ByteSize;
+use crate::types::MemberId;
 
 settings! {
     // `Config` has a getter for these, and `ConfigBuilder` a setter. The order is that of the legacy table [API-23].
@@ -37,7 +39,7 @@ settings! {
         join_messages_interval: Duration = "1 s", in "1 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
         /// The log length (randomized) at which the replica starts a new log file and saves a checkpoint.
         max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB";
-        /// The time in which a packet must be written, and the send timeout of learn sockets.
+        /// A packet is dropped when nothing of it could be written for this time; the same for learn sockets.
         send_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_sendTimeoutSec";
         /// The interval at which a vote is sent again to connected peers, and the receive timeout of learn sockets.
         receive_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_receiveTimeoutSec";
@@ -89,6 +91,16 @@ settings! {
         independent_heartbeat: bool = "off", by bool;
         /// The replica listens on all addresses, and leaves outgoing connections unbound [API-13].
         listen_on_all: bool = "off", also "listen-all", by bool;
+        /// The address to listen on, where it is not the one that the others use; `::` takes IPv4 and IPv6. With a port, the learn
+        /// port keeps its distance from it.
+        listen: Option<Listen> = "";
+        /// How `rsl member`, `transfer`, `checkpoint` and `backup` may reach the replica: through a local socket (`socket` is
+        /// `admin.sock` in the data directory), or with `tls` and a certificate that has the alternative name `URI:rsl:admin`.
+        admin: Option<Admin> = "";
+        /// A change of the members is refused unless a majority of the new ones takes part at present; otherwise it is only logged.
+        check_changes: bool = "off", new "on", by bool;
+        /// The member with this id asks for leadership whenever it has followed another primary for ten seconds.
+        preferred_primary: Option<MemberId> = "", by MemberId;
         /// After a copied checkpoint or a handover the replica does not end: it aborts its requests, calls
         /// `notify_status(false)` if it was primary, and calls `load_state` [DEC-3] [DEC-13] [HARD-380] [HARD-321].
         reload_in_place: bool = "off", new "on", by bool;

@@ -1,9 +1,12 @@
 //! Deletes obsolete checkpoints and logs [STOR-55] [STOR-56].
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use super::checkpoint_reader::CheckpointReader;
 use super::directory::{Directory, Listing};
+use super::disk::Disk;
 use crate::format::{FileName, copy_mark};
 use crate::types::Decree;
 
@@ -72,5 +75,50 @@ impl Directory {
             .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
             .filter_map(|path| self.disk.remove(&path).err().map(|error| DeleteError { path, error }))
             .collect()
+    }
+
+    /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The checkpoint `current`,
+    /// later ones, and the logs from `needed` on stay. Returns false if the space is not to be had.
+    pub fn make_room(&self, wanted: u64, current: Option<Decree>, needed: Decree) -> bool {
+        // A file system that does not report its free space is taken to have enough.
+        while self.free_space().is_ok_and(|free| free < wanted) {
+            let Some(name) = current.and_then(|current| self.most_dispensable(current, needed)) else {
+                return false;
+            };
+            let path = self.file(name);
+            // A checkpoint that came back after a power failure would lack the logs that go next.
+            match self.disk.remove(&path).and_then(|()| self.disk.sync_dir(self.path())) {
+                Ok(()) => {
+                    tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early")
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(_) => return false,
+            }
+        }
+        true
+    }
+
+    /// A log that no checkpoint needs, or else the oldest checkpoint.
+    fn most_dispensable(&self, current: Decree, needed: Decree) -> Option<FileName> {
+        let listing = Listing::read(&*self.disk, self.path()).ok()?;
+        let oldest = *listing.checkpoints.first().filter(|_| listing.checkpoints.contains(&current))?;
+        let logs = superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
+        let log = logs.into_iter().next().filter(|name| matches!(name, FileName::Log(log) if *log < needed));
+        log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
+    }
+
+    /// Frees the little space that a start needs, by deleting checkpoints before the newest intact one. Which logs are needed
+    /// shows only in the start. What fails here fails there too, with its reason.
+    pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
+        let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
+        let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
+        let is_intact = |decree: &Decree| {
+            let reader = CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
+            reader.is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
+        };
+        let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;
+        if checkpoints.len() > 1 {
+            directory.make_room(wanted, checkpoints.into_iter().rev().find(is_intact), Decree::ZERO);
+        }
     }
 }

@@ -13,7 +13,7 @@ use mio::Interest;
 use mio::event::Event;
 use mio::net::TcpStream;
 
-use super::answer::answer;
+use super::answer::{Request, answer};
 use super::server::{LearnSettings, LearnSource, Served, Shared, Slot, run_answer};
 use crate::connection::{Closed, refuse_client_hello};
 use crate::connection_limits::{self, CloseReason, ClosedConnections, Held, Verdict};
@@ -25,7 +25,7 @@ use crate::threads::Workers;
 use crate::threads::event_loop::{self, Place, Turn};
 use crate::tls::Session;
 use crate::types::{Instant, LogLimit, MemberId};
-use crate::wire::{LaneAddress, Message, PREFIX_SIZE, learn, offered_lane};
+use crate::wire::{LaneAddress, Message, PREFIX_SIZE, admin, learn, offered_lane};
 
 /// The pause after creating a thread has failed [HARD-19].
 const PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ struct Client {
     remote: SocketAddrV4,
     since: Instant,
     received: Vec<u8>,
-    request: Option<Message>,
+    request: Option<Request>,
     /// The learner's end of a lane for the answer.
     lane: Option<LaneAddress>,
     /// Whether it belongs to a member, by its address or by the id in its request.
@@ -71,12 +71,22 @@ impl Client {
                 Err(error) => return Err(Closed::Socket(error)),
             }
             let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { continue };
+            if admin::MAGIC.starts_with(prefix) {
+                let size = self
+                    .received
+                    .first_chunk()
+                    .map(|head| admin::size(head, learn::MAX_REQUEST))
+                    .transpose()?;
+                let request = size.and_then(|size| self.received.get(..size)).map(Bytes::copy_from_slice);
+                self.request = request.as_ref().map(admin::Request::decode).transpose()?.map(Request::Tool);
+                continue;
+            }
             let length = learn::message_length(*prefix, learn::MAX_REQUEST)?;
             if let Some(request) = self.received.get(..length) {
                 let message = Message::decode(&Bytes::copy_from_slice(request))?;
                 self.is_member |= members.iter().any(|(id, _)| *id == message.header().member);
                 self.lane = offered_lane(&message, request);
-                self.request = Some(message);
+                self.request = Some(Request::Member(message));
             }
         }
         Ok(())
@@ -275,7 +285,7 @@ impl Acceptor {
         if matches!(reason, Closed::Tls(_))
             && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
         {
-            tracing::error!(%remote, %reason, left_out, "no TLS connection to the learn port");
+            tracing::error!(remote = %crate::address::real(remote), %reason, left_out, "no TLS connection to the learn port");
         } else {
             tracing::debug!(%remote, %reason, "learn connection closed");
         }
@@ -362,7 +372,7 @@ impl event_loop::Client for Acceptor {
         if self.shared.stopping.load(Ordering::Acquire) {
             return Turn::End;
         }
-        self.serve_ready();
+        self.source.span().in_scope(|| self.serve_ready());
         let now = self.now();
         Turn::Within(self.deadline().map(|at| at.since(now)))
     }

@@ -7,12 +7,21 @@ use std::time::Duration;
 use super::client::{nonzero_timeout, send};
 use super::server::{LearnSettings, LearnSource, Segment};
 use super::transfer_limit::TransferLimit;
+use crate::admin::Caller;
 use crate::lane::{LaneStream, Lanes};
 use crate::tls::Session;
-use crate::wire::{LaneAddress, Message, lane_trailer};
+use crate::wire::{LaneAddress, Message, admin, lane_trailer};
 
 /// The number of bytes that are read and sent at a time.
 const CHUNK: usize = 128 * 1024;
+
+/// What a connection asks for.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "there is one for each connection")]
+pub(super) enum Request {
+    Member(Message),
+    Tool(admin::Request),
+}
 
 /// The connection of a learner, with the lane that it has offered.
 struct Way<'a> {
@@ -70,12 +79,19 @@ pub(super) fn answer(
     stream: &TcpStream,
     mut tls: Option<&mut Session>,
     remote: SocketAddrV4,
-    (message, lane): (&Message, Option<LaneAddress>),
+    (request, lane): (&Request, Option<LaneAddress>),
     settings: &LearnSettings,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_write_timeout(Some(nonzero_timeout(settings.send_timeout)))?;
+    let time_limit = TransferLimit::new(settings.grace, settings.min_rate);
+    let message = match request {
+        Request::Member(message) => message,
+        Request::Tool(request) => {
+            return answer_tool(Way { stream, tls, lane: None }, request, time_limit, source);
+        }
+    };
     let segments: Box<dyn Iterator<Item = Segment>> = match message {
         Message::StatusQuery(query) => {
             if let Some(response) = source.status(query, remote) {
@@ -98,7 +114,6 @@ pub(super) fn answer(
         | Message::JoinRequest(_)
         | Message::Bootstrap(_) => Box::new(std::iter::empty()),
     };
-    let time_limit = TransferLimit::new(settings.grace, settings.min_rate);
     let mut sent = 0;
     let mut way = Way { stream, tls, lane: None };
     if let (Some(offered), Some(lanes)) = (lane, source.lanes()) {
@@ -112,6 +127,21 @@ pub(super) fn answer(
     // The end of the stream is the end of the answer. A close_notify before it would make a legacy client drop the last
     // bytes [TLS-26].
     stream.shutdown(Shutdown::Write)
+}
+
+fn answer_tool(
+    mut way: Way<'_>,
+    request: &admin::Request,
+    time_limit: TransferLimit,
+    source: &dyn LearnSource,
+) -> io::Result<()> {
+    let is_certified = way.tls.as_ref().is_some_and(|tls| tls.names_administrator());
+    let caller = if is_certified { Caller::Certified } else { Caller::Other };
+    if let Some((answer, file)) = source.administer(request, caller) {
+        way.send(&answer.encode().map_err(io::Error::other)?)?;
+        file.map_or(Ok(()), |file| send_segment(&mut way, file, time_limit, &mut 0))?;
+    }
+    way.stream.shutdown(Shutdown::Write)
 }
 
 /// Sends a part of a file in chunks while `time_limit` allows it. If the file has become shorter, the answer ends there.

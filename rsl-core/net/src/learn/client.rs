@@ -1,14 +1,15 @@
 //! Clients of the learn port: open a stream or ask for a status.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr, SocketAddrV4, TcpStream};
+use std::net::{Shutdown, SocketAddrV4, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use super::transfer_limit::TransferLimit;
+use crate::address::real;
 use crate::deliver::not_named;
 use crate::lane::{LaneStream, Lanes};
 use crate::limits;
@@ -24,6 +25,9 @@ use crate::wire::{
 const GRACE: Duration = Duration::from_secs(60);
 /// In bytes per second. Any link between replicas is much faster.
 const MIN_RATE: u64 = 4 * 1024;
+
+/// How a server with TLS begins its refusal of a plain request.
+const TLS_ALERT: &[u8] = &[0x15, 0x03];
 
 /// The timeouts of a learn client. Zero counts as one millisecond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +52,7 @@ impl Default for LearnTimeouts {
 #[non_exhaustive]
 pub enum LearnError {
     /// Connecting, sending or receiving failed or timed out.
-    #[error("learn port {server}: {error}")]
+    #[error("learn port {}: {error}", real(*server))]
     Io {
         /// The server.
         server: SocketAddrV4,
@@ -59,7 +63,7 @@ pub enum LearnError {
     #[error("learn request: {0}")]
     Encode(#[from] EncodeError),
     /// The answer is not a valid message.
-    #[error("learn port {server}: bad answer: {error}")]
+    #[error("learn port {}: bad answer: {error}", real(*server))]
     Decode {
         /// The server.
         server: SocketAddrV4,
@@ -67,10 +71,10 @@ pub enum LearnError {
         error: DecodeError,
     },
     /// The server closed the connection without a complete answer. It may be relinquishing leadership [WIRE-34].
-    #[error("learn port {0}: no answer")]
+    #[error("learn port {}: no answer", real(*.0))]
     NoAnswer(SocketAddrV4),
     /// The answer is not a StatusResponse.
-    #[error("learn port {0}: unexpected answer")]
+    #[error("learn port {}: unexpected answer", real(*.0))]
     UnexpectedAnswer(SocketAddrV4),
 }
 
@@ -253,32 +257,40 @@ pub fn open_through(
     tls: &Tls,
     lanes: Option<&dyn Lanes>,
 ) -> Result<LearnStream, LearnError> {
-    let mut request = request.encode()?;
-    let mut connect = || -> io::Result<LearnStream> {
-        canceller.check()?;
-        let timeout = nonzero_timeout(timeouts.connect);
-        let connect = || TcpStream::connect_timeout(&SocketAddr::V4(server), timeout);
-        let stream = limits::open_reserved(connect)?;
-        stream.set_write_timeout(Some(nonzero_timeout(timeouts.send)))?;
-        stream.set_read_timeout(Some(nonzero_timeout(timeouts.receive)))?;
-        let stream = Arc::new(stream);
-        canceller.watch(&stream)?;
-        let mut tls = Session::client(tls, server)?;
-        let mut lane = Offer::None(Vec::new());
-        if let Some(lanes) = lanes.filter(|lanes| tls.is_none() || lanes.is_trusted()) {
-            match LaneStream::new(lanes, None, timeouts.receive) {
-                Ok(offered) => {
-                    request = offer_lane(&request, &offered.address());
-                    lane = Offer::Offered(Box::new(offered));
-                }
-                Err(error) => tracing::debug!(%server, %error, "no lane for a transfer"),
+    open_stream(server, request.encode()?, timeouts, canceller, tls, lanes)
+        .map_err(|error| LearnError::Io { server, error })
+}
+
+pub(crate) fn open_stream(
+    server: SocketAddrV4,
+    mut request: Bytes,
+    timeouts: LearnTimeouts,
+    canceller: &LearnCanceller,
+    tls: &Tls,
+    lanes: Option<&dyn Lanes>,
+) -> io::Result<LearnStream> {
+    canceller.check()?;
+    let timeout = nonzero_timeout(timeouts.connect);
+    let connect = || TcpStream::connect_timeout(&real(server), timeout);
+    let stream = limits::open_reserved(connect)?;
+    stream.set_write_timeout(Some(nonzero_timeout(timeouts.send)))?;
+    stream.set_read_timeout(Some(nonzero_timeout(timeouts.receive)))?;
+    let stream = Arc::new(stream);
+    canceller.watch(&stream)?;
+    let mut tls = Session::client(tls, server)?;
+    let mut lane = Offer::None(Vec::new());
+    if let Some(lanes) = lanes.filter(|lanes| tls.is_none() || lanes.is_trusted()) {
+        match LaneStream::new(lanes, None, timeouts.receive) {
+            Ok(offered) => {
+                request = offer_lane(&request, &offered.address());
+                lane = Offer::Offered(Box::new(offered));
             }
+            Err(error) => tracing::debug!(%server, %error, "no lane for a transfer"),
         }
-        send(&stream, tls.as_mut(), &request)?;
-        let time_limit = TransferLimit::new(GRACE, MIN_RATE);
-        Ok(LearnStream { stream, tls, canceller: canceller.clone(), time_limit, received: 0, lane })
-    };
-    connect().map_err(|error| LearnError::Io { server, error })
+    }
+    send(&stream, tls.as_mut(), &request)?;
+    let time_limit = TransferLimit::new(GRACE, MIN_RATE);
+    Ok(LearnStream { stream, tls, canceller: canceller.clone(), time_limit, received: 0, lane })
 }
 
 /// Writes all bytes to a blocking socket, after the handshake if there is TLS.
@@ -344,6 +356,10 @@ pub fn status_with(
     };
     let mut prefix = [0; PREFIX_SIZE];
     stream.read_exact(&mut prefix).map_err(failed)?;
+    if prefix.starts_with(TLS_ALERT) {
+        let reason = "it uses TLS, and TLS is off here: give the thumbprints of the set (--ssl-thumbs)";
+        return Err(failed(io::Error::new(io::ErrorKind::InvalidData, reason)));
+    }
     let decode = |error| LearnError::Decode { server, error };
     let length = learn::message_length(prefix, learn::MAX_RESPONSE).map_err(decode)?;
     let mut message = BytesMut::from(&prefix[..]);

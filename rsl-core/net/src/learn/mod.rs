@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `server.rs` | [`LearnServer`], its settings, and the [`LearnSource`] of its answers |
 //! | `acceptor.rs` | the accept thread: limits connections, reads requests, and decides their order |
-//! | `answer.rs` | answers StatusQuery, FetchVotes and FetchCheckpoint |
+//! | `answer.rs` | answers StatusQuery, FetchVotes, FetchCheckpoint and the requests of tools |
 //! | `client.rs` | [`open`] a stream, ask for a [`status`], or cancel |
 //! | `transfer_limit.rs` | the time limit of a transfer |
 //!
@@ -19,11 +19,14 @@ mod client;
 mod server;
 mod transfer_limit;
 
+pub(crate) use client::open_stream;
 pub use client::open_through;
 pub use client::{
     LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status, status_announced,
     status_with,
 };
+#[cfg(unix)]
+pub(crate) use server::spawn;
 pub use server::{LearnServer, LearnSettings, LearnSource, Segment};
 
 #[cfg(test)]

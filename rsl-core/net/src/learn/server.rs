@@ -15,13 +15,14 @@ use parking_lot::{Condvar, Mutex};
 
 use super::acceptor::Acceptor;
 use crate::Waker;
+use crate::admin::Caller;
 use crate::lane::Lanes;
 use crate::socket::BindRetry;
 use crate::threads::event_loop::{self, Place, Turn};
 use crate::threads::{Workers, catch_panic};
 use crate::tls::Tls;
 use crate::types::{Decree, MemberId};
-use crate::wire::Header;
+use crate::wire::{Header, admin};
 
 /// The longest wait for the connection threads when the server stops.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
@@ -93,6 +94,15 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
+    /// The answer to the request of a tool, and the file that follows it. By default there is none.
+    fn administer(
+        &self,
+        _request: &admin::Request,
+        _caller: Caller,
+    ) -> Option<(admin::Answer, Option<Segment>)> {
+        None
+    }
+
     /// The members of the configuration with their addresses. They are served first [HARD-103].
     fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
         Vec::new()
@@ -106,6 +116,11 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The lanes that learners may offer. By default none.
     fn lanes(&self) -> Option<Arc<dyn Lanes>> {
         None
+    }
+
+    /// What the log lines of the server belong to.
+    fn span(&self) -> tracing::Span {
+        tracing::Span::none()
     }
 
     /// Reports that a thread of the server has panicked.
@@ -300,7 +315,7 @@ pub(super) fn run_answer(
 
 /// Starts a thread. `last` is dropped after everything that refers to the source, because the source keeps the
 /// directory locked.
-pub(super) fn spawn(
+pub(crate) fn spawn(
     name: &'static str,
     source: Arc<dyn LearnSource>,
     body: impl FnOnce() + Send + 'static,
@@ -317,7 +332,7 @@ fn reporting(
     last: impl Send + 'static,
 ) -> impl FnOnce() + Send + 'static {
     move || {
-        if let Err(text) = catch_panic(name, body) {
+        if let Err(text) = source.span().in_scope(|| catch_panic(name, body)) {
             source.panicked(text);
         }
         drop(source);

@@ -266,7 +266,7 @@ fn a_late_answer_is_dropped_and_the_connection_kept() {
     assert_eq!(host.net.stats().inbound, 1);
 }
 
-/// In both directions there is no idle timeout, no keep-alive, no Nagle delay and no lingering [WIRE-14] [WIRE-15]
+/// In both directions there are keep-alive probes, but no idle timeout, no Nagle delay and no lingering [WIRE-14] [WIRE-15]
 /// [PROTO-40].
 #[test]
 fn connections_stay_open_and_undelayed() {
@@ -281,7 +281,7 @@ fn connections_stay_open_and_undelayed() {
     let options = host.net.socket_options();
     assert_eq!(options.len(), 2);
     for option in options {
-        assert_eq!(option, (true, false, None));
+        assert_eq!(option, (true, true, None));
     }
     host.skew += Duration::from_secs(24 * 3600);
     assert!(stays_open(&mut host, &mut inbound));

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use rustls::pki_types::{ServerName, UnixTime};
@@ -11,7 +11,7 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 use super::Tls;
 use super::policy::{PeerRole, Policy};
 use super::switch::Mode;
-use super::x509::{named_members, parse};
+use super::x509::{named_members, names_administrator, parse};
 use crate::types::MemberId;
 
 /// Encrypted bytes that wait for the socket, at most.
@@ -31,7 +31,7 @@ impl Session {
         tls.resume_watching();
         let Mode::Tls { client, .. } = &*tls.mode() else { return plain_or_refused(tls) };
         // An address as the name: no name is sent, and none is checked [TLS-14].
-        let name = ServerName::from(IpAddr::V4(*server.ip()));
+        let name = ServerName::from(crate::address::real_ip(*server.ip()));
         let session = ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
         Ok(Some(Session::new(session.into())))
     }
@@ -56,6 +56,12 @@ impl Session {
             certificate.and_then(parse).map(|parsed| named_members(&parsed)).unwrap_or_default()
         };
         self.is_ready() && self.named.get_or_init(named).contains(&member)
+    }
+
+    /// Whether the certificate of the peer is named for administration.
+    pub(crate) fn names_administrator(&self) -> bool {
+        let certificate = self.connection.peer_certificates().and_then(<[_]>::first);
+        self.is_ready() && certificate.and_then(parse).is_some_and(|parsed| names_administrator(&parsed))
     }
 
     /// Whether a new connection would accept this peer.

@@ -85,6 +85,11 @@ pub(super) fn named_members(certificate: &X509Certificate<'_>) -> Vec<MemberId> 
     alternative_names(certificate).iter().filter_map(member).collect()
 }
 
+/// Whether a certificate has the alternative name `URI:rsl:admin`.
+pub(super) fn names_administrator(certificate: &X509Certificate<'_>) -> bool {
+    alternative_names(certificate).contains(&GeneralName::URI("rsl:admin"))
+}
+
 /// The last second of a certificate, since 1970.
 pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
     u64::try_from(parse(certificate)?.validity().not_after.timestamp()).ok()

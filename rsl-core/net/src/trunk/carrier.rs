@@ -57,7 +57,7 @@ impl Carrier {
 
     /// Runs at `place` until the trunk has no lanes, or fails.
     pub(super) fn start(mut self, place: Place) {
-        socket::give_up_unacknowledged(&self.socket, Duration::ZERO);
+        socket::watch(&self.socket, socket::STALL);
         let (registry, token) = (place.registry(), Token(place.first_token()));
         if let Err(error) =
             registry.register(&mut self.socket, token, Interest::READABLE | Interest::WRITABLE)

@@ -33,6 +33,8 @@ pub(super) enum PositiveAnswer {
 pub(super) struct Acceptor {
     /// When `accepted` was received or proposed; `None` if a restart found it in the log.
     pub(super) received_at: Option<Instant>,
+    /// When this replica last acknowledged a vote of this configuration.
+    pub(super) acknowledged_at: Option<Instant>,
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     pub(super) highest_seen: Ballot,
     pub(super) cache: VoteCache,
@@ -48,6 +50,7 @@ impl Acceptor {
     pub(super) fn new(max_cache_len: u64) -> Acceptor {
         Acceptor {
             received_at: None,
+            acknowledged_at: None,
             highest_seen: Ballot::EMPTY,
             cache: VoteCache::new(max_cache_len),
             vote_payload: 0,
@@ -197,8 +200,10 @@ impl Engine {
                 let current = self.accepted.position();
                 let is_held = current == vote || (self.accepted.is_linked() && current.ballot == vote.ballot);
                 if is_held && self.promised == vote.ballot {
-                    let header =
-                        Header { payload: self.acceptor.vote_payload, ..self.own_header(self.promised) };
+                    self.acceptor.acknowledged_at = Some(self.now);
+                    // Without a ballot it counts for nothing, even at a primary that does not know non-voting members.
+                    let ballot = if self.votes { self.promised } else { Ballot::EMPTY };
+                    let header = Header { payload: self.acceptor.vote_payload, ..self.own_header(ballot) };
                     self.answer(&to, Message::VoteAccepted(header));
                     self.election.is_forced |= relinquish;
                 }
@@ -228,7 +233,8 @@ impl Engine {
     pub(super) fn on_prepare(&mut self, from: &Origin, prepare: Prepare) {
         let position = prepare.header.position();
         let decree = self.accepted.decree();
-        if self.proposer.relinquishing || position.ballot == Ballot::EMPTY {
+        let both_vote = self.votes && self.is_voter(prepare.header.member);
+        if self.proposer.relinquishing || position.ballot == Ballot::EMPTY || !both_vote {
             return;
         }
         let newest = self.newest_in(&prepare.header);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::core::{Engine, Role};
-use super::effect::{Apply, Effect, FetchId, SaveRequest};
+use super::effect::{Apply, FetchId, SaveRequest};
 use super::input::{FetchOutcome, SaveOutcome};
 use super::prng::Prng;
 use super::timers::is_due;
@@ -94,6 +94,18 @@ impl Checkpointing {
         self.current.map_or((Decree::ZERO, 0), |checkpoint| (checkpoint.decree, checkpoint.size))
     }
 
+    /// Whether there is one. The first member set makes one without state.
+    pub(super) const fn exists(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// An operator wants a checkpoint of this decree or a later one. One that is due earlier is saved first.
+    pub(super) fn want(&mut self, at: Decree) {
+        if self.current().0 < at {
+            self.pending.get_or_insert(PendingSave { at, requested: true });
+        }
+    }
+
     pub(super) const fn allow(&mut self, allowed: bool) {
         self.allowed = allowed;
     }
@@ -147,7 +159,7 @@ impl Engine {
     /// The other members save the state after this decree. A primary copies that checkpoint, so that it need not stop for a
     /// save. Any other replica saves its own.
     pub(super) fn want_copy(&mut self, at: Decree) {
-        if self.role == Role::Primary && self.quorum() > 1 {
+        if self.role == Role::Primary && !self.decides_alone() {
             self.checkpoints.copy_at = Some(at);
             self.checkpoints.query_at = Some(self.now.max(self.checkpoints.copy_after));
         } else {
@@ -194,7 +206,7 @@ impl Engine {
         }
         let at = first.previous();
         let in_vain = self.checkpoints.copy_failures >= COPY_ATTEMPTS && self.log.files().count() > MAX_LOGS;
-        if self.role == Role::Primary && self.quorum() > 1 && !in_vain {
+        if self.role == Role::Primary && !self.decides_alone() && !in_vain {
             self.checkpoints.copy_at = Some(at);
             self.checkpoints.query_at = Some(self.now.max(self.checkpoints.copy_after));
         } else {
@@ -283,9 +295,7 @@ impl Engine {
             self.checkpoints.due_at =
                 next_due(&self.settings, NEXT_CHECKPOINT_PERCENT, &mut self.prng, self.now);
         }
-        let needed = self.checkpoints.current().0.min(self.executed).next();
-        let serve_from = self.log.trim(needed);
-        self.out.push(Effect::CleanUp { serve_from });
+        self.trim_logs();
     }
 
     /// Ends the pause after a failed save, and runs the timer Tcp: a primary asks the others for a checkpoint to copy [PROTO-176].

@@ -173,8 +173,8 @@ impl Engine {
         if self.claims.objections.len() < MAX_ENTRIES {
             self.claims.objections.entry(member).or_insert((self.now, claim));
         }
-        let objecting = self.peers.keys().filter(|peer| self.claims.objections.contains_key(peer)).count();
-        if self.peers.len() + 1 - objecting < self.quorum() || self.objections_are_confirmed() {
+        let objecting = self.voters().filter(|peer| self.claims.objections.contains_key(peer)).count();
+        if self.voting_peers - objecting < self.others_needed() || self.objections_are_confirmed() {
             self.initialize();
         }
     }

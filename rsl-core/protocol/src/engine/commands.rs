@@ -18,7 +18,7 @@ impl Engine {
             }
             Command::ChangeConfiguration { members, token } => self.on_change_configuration(members, token),
             Command::Bootstrap { members, timeout, token } => self.on_bootstrap_call(members, timeout, token),
-            Command::AttemptPromotion => self.attempt_promotion(),
+            Command::AttemptPromotion => self.attempt_promotion(self.election.delay),
             Command::RelinquishPrimary => self.on_relinquish(),
             Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
             Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{
-    Effect, Engine, Input, Notice, Options, Output, ReadToken, Recovered, Role, Settings, Status, Wait,
-    Window,
+    Absence, Effect, Engine, Input, Notice, Options, Output, Probe, ReadToken, Recovered, Role, Settings,
+    Status, Unready, Wait, Window,
 };
 use crate::format::Progress;
-use crate::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
 use crate::wire::{StatusResponse, Vote};
 
 /// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
@@ -45,6 +45,19 @@ pub trait Consensus: Sized + Send {
     /// Why the replica does not vote.
     fn waits_for(&self) -> Option<Wait> { None }
 
+    /// Why the replica does not take part in its set.
+    fn unready(&self, _: Instant) -> Option<Unready> {
+        match self.role() {
+            Role::Primary | Role::Secondary => None,
+            Role::Preparing => Some(Unready::Election),
+            Role::Initializing => Some(Unready::CatchesUp),
+            Role::Inactive => Some(Unready::Inactive),
+        }
+    }
+
+    /// The proposed members that would not take part.
+    fn absent_from(&self, _: &MemberSet, _: &[Probe]) -> Vec<(MemberId, Absence)> { Vec::new() }
+
     /// [`recover`](Self::recover) with options.
     fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Self {
         let mut core = Self::recover(settings, disk, seed, now);
@@ -65,6 +78,7 @@ pub trait Consensus: Sized + Send {
             Notice::MayPipeline(yes) => self.allow_pipelining(yes),
             Notice::Vouched => self.vouch(),
             Notice::Newcomer(answer) => self.introduce(answer),
+            Notice::Traffic(_) | Notice::HandOver(_) | Notice::SaveCheckpoint(_) | Notice::DiskFull => {}
         }
     }
 
@@ -117,6 +131,14 @@ impl Consensus for Engine {
 
     fn passed(&self) -> Decree {
         self.passed
+    }
+
+    fn unready(&self, now: Instant) -> Option<Unready> {
+        Engine::unready(self, now)
+    }
+
+    fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        Engine::absent_from(self, members, probes)
     }
 
     forward! { &self:

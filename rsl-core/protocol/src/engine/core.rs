@@ -9,7 +9,9 @@ use super::checkpointing::Checkpointing;
 use super::claims::Claims;
 use super::effect::{Apply, Destination, FetchId, QuestionId};
 use super::election::Election;
+use super::handover::Handover;
 use super::input::{Origin, PeerLink};
+use super::laggards::Laggards;
 use super::learner::Learner;
 use super::log_book::LogBook;
 use super::membership::Membership;
@@ -19,6 +21,7 @@ use super::reads::Reads;
 use super::returning::Returning;
 use super::status::PeerVote;
 use super::timers::randomized_election_delay;
+use super::traffic::Traffic;
 use super::window::Flight;
 use super::{AbortReason, Effect, Question, Recovered, Settings, StopReason};
 use crate::types::{Ballot, Configuration, Decree, Instant, LogLimit, MemberId, Node, ProtocolVersion};
@@ -44,6 +47,10 @@ pub enum Role {
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) node: Node,
+    /// Whether it counts for majorities.
+    pub(super) votes: bool,
+    /// When a long message to it or from it has last advanced.
+    pub(super) moved_at: Option<Instant>,
     /// The state of the connection to it, as the driver reported it last.
     pub(super) link: Option<PeerLink>,
     /// What its last VoteAccepted contained, if this replica has been primary.
@@ -52,7 +59,7 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn new(node: &Node) -> Peer {
-        Peer { node: node.clone(), link: None, vote: None }
+        Peer { node: node.clone(), votes: node.is_voting(), moved_at: None, link: None, vote: None }
     }
 
     /// The address its messages come from: what its host name resolves to, else the configured one.
@@ -103,6 +110,9 @@ pub struct Engine {
     pub(super) configuration: Configuration,
     /// The other members of `configuration`.
     pub(super) peers: BTreeMap<MemberId, Peer>,
+    /// Whether this replica is a voting member of it, and how many of the peers are.
+    pub(super) votes: bool,
+    pub(super) voting_peers: usize,
     /// The last decree that has passed (is committed) and was handed to the application.
     pub(super) passed: Decree,
     /// The last decree that the application has executed.
@@ -121,6 +131,9 @@ pub struct Engine {
     pub(super) checkpoints: Checkpointing,
     pub(super) reads: Reads,
     pub(super) flight: Flight,
+    pub(super) laggards: Laggards,
+    pub(super) traffic: Traffic,
+    pub(super) handover: Handover,
 }
 
 impl Engine {
@@ -159,6 +172,8 @@ impl Engine {
             promised: disk.promised,
             configuration: disk.voting_configuration,
             peers: BTreeMap::new(),
+            votes: false,
+            voting_peers: 0,
             passed: disk.executed,
             executed: disk.executed,
             log: LogBook::new(disk.logs, log_limit),
@@ -168,6 +183,9 @@ impl Engine {
             checkpoints,
             reads: Reads::default(),
             flight: Flight::default(),
+            laggards: Laggards::default(),
+            traffic: Traffic::default(),
+            handover: Handover::default(),
             settings,
         }
     }
@@ -204,14 +222,34 @@ impl Engine {
         self.configuration.members.contains(self.settings.member)
     }
 
-    /// The size of a majority of the configuration. Correct only if this replica is a member.
+    /// The size of a majority of the voting members.
     pub(super) fn quorum(&self) -> usize {
-        self.peers.len().div_ceil(2) + 1
+        (self.voting_peers + usize::from(self.votes)) / 2 + 1
+    }
+
+    /// How many voting peers make a majority together with this replica.
+    pub(super) fn others_needed(&self) -> usize {
+        self.quorum() - usize::from(self.votes)
+    }
+
+    /// This replica is the only voting member.
+    pub(super) const fn decides_alone(&self) -> bool {
+        self.votes && self.voting_peers == 0
+    }
+
+    /// The peers that vote.
+    pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.peers.iter().filter(|(_, peer)| peer.votes).map(|(member, _)| *member)
+    }
+
+    /// Whether this is a peer that votes.
+    pub(super) fn is_voter(&self, member: MemberId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.votes)
     }
 
     /// This replica and the members in `acks` are a majority.
     pub(super) fn acks_suffice(&self) -> bool {
-        self.proposer.acks.len() + 1 >= self.quorum()
+        self.proposer.acks.len() >= self.others_needed()
     }
 
     pub(super) fn log_range(&self) -> LogRange {

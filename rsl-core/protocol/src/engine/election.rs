@@ -61,12 +61,17 @@ impl Election {
 }
 
 impl Engine {
-    /// Handles AttemptPromotion: calls an election at once [PROTO-122].
-    pub(super) fn attempt_promotion(&mut self) {
+    /// Calls an election at once, and tries again for as long as `patience` [PROTO-122].
+    pub(super) fn attempt_promotion(&mut self, patience: Duration) {
+        if self.is_member()
+            && !self.configuration.members.voters().any(|node| node.id == self.settings.member)
+        {
+            return;
+        }
         self.election.is_forced = true;
         if !matches!(self.role, Role::Preparing | Role::Primary) {
             let again_at = self.now + PROMOTION_RETRY;
-            self.election.promotion = Some(Promotion { again_at, until: self.now + self.election.delay });
+            self.election.promotion = Some(Promotion { again_at, until: self.now + patience });
         }
     }
 
@@ -104,7 +109,7 @@ impl Engine {
         assert!(self.is_member(), "only members run status rounds [HARD-334]");
         self.set_role(Role::Initializing);
         self.learner.start_round();
-        if self.quorum() > 1 {
+        if self.asks_others() {
             self.inquire(Destination::AllPeers);
         }
         if self.learner.is_busy() {
@@ -112,16 +117,21 @@ impl Engine {
             return;
         }
         self.election.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
-        if self.quorum() > 1 {
+        if self.asks_others() {
             self.query_status();
         } else {
             self.continue_round();
         }
     }
 
-    /// Acts on the answers of the status round. A sole member needs none.
+    /// A sole voter needs no answers, unless non-voting members may have what its directory has lost.
+    fn asks_others(&self) -> bool {
+        !self.peers.is_empty() && (!self.decides_alone() || self.must_relearn())
+    }
+
+    /// Acts on the answers of the status round.
     pub(super) fn continue_round(&mut self) {
-        if self.quorum() > 1 {
+        if self.asks_others() {
             self.decide_round();
         } else if !self.must_relearn() {
             self.election.at = Some(self.now);
@@ -149,6 +159,7 @@ impl Engine {
     pub(super) fn set_role(&mut self, role: Role) {
         if self.role != role {
             self.claims.role_changed();
+            self.handover.role_changed();
             self.membership.lacks_members_since = None;
             tracing::info!(from = ?self.role, to = ?role, accepted = %self.accepted.position(), promised = %self.promised, "role changes");
         }
@@ -170,8 +181,8 @@ impl Engine {
         let own_ballot = self.promised.member == self.settings.member;
         if is_due(self.election.at, self.now) || own_ballot || self.election.is_forced {
             // A replica that takes no more requests leaves leadership to the others [HARD-322].
-            let draining = self.proposer.draining && self.quorum() > 1;
-            if !self.checkpoints.is_saving() && !draining {
+            let draining = self.proposer.draining && !self.decides_alone();
+            if self.votes && !self.checkpoints.is_saving() && !draining {
                 self.checkpoints.cancel_automatic_save();
                 if self.execution_is_ready() {
                     self.election.question = Some(self.ask(Question::CanBecomePrimary));
@@ -210,6 +221,7 @@ impl Engine {
 
     /// PREP: sends a Prepare with a new ballot to the other members (phase 1a) [PROTO-63].
     fn prepare(&mut self) {
+        assert!(self.votes, "only a voting member stands for election");
         let me = self.settings.member;
         let mut ballot = Ballot::new(self.promised.id.saturating_add(1), me);
         if ballot < self.acceptor.highest_seen {
@@ -226,7 +238,7 @@ impl Engine {
         self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
         let header = Header { payload: self.mark_of(&self.newest()), ..self.own_header(ballot) };
         let mut prepare = Prepare { header, cookie: self.election.cookie.clone() };
-        if self.quorum() > 1 {
+        if !self.decides_alone() {
             // The Prepare leaves before it is durable here [PROTO-9], without a message checksum [PROTO-31].
             self.send(Destination::AllPeers, Message::Prepare(prepare.clone()));
         }
@@ -245,8 +257,9 @@ impl Engine {
     /// Handles a promise (phase 1b) [PROTO-94].
     pub(super) fn on_prepare_accepted(&mut self, promise: PrepareAccepted) {
         let position = promise.header.position();
+        let counts = self.is_voter(promise.header.member);
         let Some(candidate) = &mut self.election.candidate else { return };
-        if !position.is_same(&candidate.prepare.header.position()) {
+        if !counts || !position.is_same(&candidate.prepare.header.position()) {
             return;
         }
         let reported = promise.vote.position();
@@ -288,6 +301,7 @@ impl Engine {
         self.election.is_forced = false;
         self.set_role(Role::Primary);
         self.proposer.outstanding.clear();
+        self.proposer.chosen_at = None;
         if !self.execution_is_idle() {
             self.proposer.execution_held = true;
             self.apply(Apply::Hold(true));

@@ -59,7 +59,7 @@ impl Engine {
         if self.log_hangs() {
             return false;
         }
-        let succeeds = self.proposer.is_primary && self.quorum() == 1;
+        let succeeds = self.proposer.is_primary && self.decides_alone();
         self.settings.promote_while_catching_up || succeeds || self.execution_is_idle()
     }
 

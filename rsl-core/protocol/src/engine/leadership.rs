@@ -51,11 +51,11 @@ impl Leadership {
 impl Engine {
     /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
     pub(super) fn note_response(&mut self, member: MemberId) {
-        if self.role != Role::Primary {
+        if self.role != Role::Primary || !self.is_voter(member) {
             return;
         }
         self.proposer.leadership.answered.insert(member);
-        if self.proposer.leadership.answered.len() + 1 >= self.quorum() {
+        if self.proposer.leadership.answered.len() >= self.others_needed() {
             self.proposer.leadership.majority_answered();
         }
     }
@@ -64,7 +64,7 @@ impl Engine {
     /// member can take over.
     fn waits_as_primary(&self) -> bool {
         let waits = !self.proposer.outstanding.is_empty() || !self.log.all_durable();
-        self.role == Role::Primary && self.quorum() > 1 && waits
+        self.role == Role::Primary && !self.decides_alone() && waits
     }
 
     pub(super) fn leadership_deadline(&self) -> Option<Instant> {
@@ -108,8 +108,8 @@ impl Engine {
     /// [PROTO-48]. The query does not wait for this replica's log, which may be what hangs.
     fn query_silent_peers(&mut self) {
         let query = Message::StatusQuery(self.own_header(self.accepted.ballot()));
-        let silent = self.peers.keys().filter(|member| !self.proposer.leadership.answered.contains(member));
-        for to in silent.map(|member| Destination::Peer(*member)) {
+        let silent = self.voters().filter(|member| !self.proposer.leadership.answered.contains(member));
+        for to in silent.map(Destination::Peer).collect::<Vec<_>>() {
             self.out.push(Effect::Send { to, message: query.clone(), after: None });
         }
     }

@@ -92,6 +92,11 @@ impl Learner {
         self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)
     }
 
+    /// Whether this member has answered in this round.
+    pub(super) fn has_answer(&self, member: MemberId) -> bool {
+        self.answers.contains_key(&member)
+    }
+
     /// A transfer is running.
     pub(super) fn is_busy(&self) -> bool {
         self.learning.is_some() || self.copying.is_some()
@@ -150,7 +155,8 @@ impl Engine {
             self.learner.answers.values().copied().partition(|answer| {
                 !self.is_ahead(&answer.newest) || self.may_act_on(answer.member, Subject::Position)
             });
-        if self.learner.is_busy() || answers.len() + 1 < self.quorum() {
+        let counted = answers.iter().filter(|answer| self.is_voter(answer.member)).count();
+        if self.learner.is_busy() || counted < self.others_needed() {
             return;
         }
         let live = self.acceptor.cache.first_decree().filter(|first| *first > current.decree);
@@ -243,6 +249,10 @@ impl Engine {
     /// Copies a checkpoint that replaces the state of this replica [XFER-24].
     pub(super) fn copy_state(&mut self, source: MemberId, learn: SocketAddrV4, log: &LogRange) {
         self.mark_directory();
+        let own = self.checkpoints.current().0;
+        if own > Decree::ZERO && self.accepted.decree().follows(own) {
+            self.report(Report::CopiesAgain);
+        }
         let fetch = self.fetch_checkpoint(learn, log);
         self.learner.copying = Some((fetch, source, log.checkpointed_decree));
         if self.role == Role::Initializing {

@@ -164,18 +164,30 @@ impl LogBook {
         first.unwrap_or(Decree(i64::MAX as u64))
     }
 
-    /// Drops each file whose successor starts at or below `needed` [XFER-42]. An empty file is no successor
-    /// [HARD-373]. Returns the name of the oldest remaining file.
+    /// Drops the files that the decrees from `needed` on do not need. Returns the name of the oldest remaining file.
     pub(super) fn trim(&mut self, needed: Decree) -> Decree {
-        // A vote below the name of its file replaces an earlier one, and may not be written yet. So the name counts too.
-        while self.files.get(1).is_some_and(|next| next.name <= needed) {
-            let next = self.files.iter().skip(1).find_map(|file| file.votes).map(|(first, _)| first);
-            if next.is_none_or(|first| first > needed) {
-                break;
-            }
-            self.files.pop_front();
-        }
+        self.files.drain(..self.files_before(needed));
         self.current_oldest()
+    }
+
+    /// The bytes of the files that the decrees from `early` on need, and those from `late` on do not.
+    pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
+        self.files
+            .iter()
+            .take(self.files_before(late))
+            .skip(self.files_before(early))
+            .map(|file| file.len)
+            .sum()
+    }
+
+    /// The number of files whose successor starts at or below `needed` [XFER-42]. An empty file is no successor [HARD-373].
+    fn files_before(&self, needed: Decree) -> usize {
+        let starts_in_time = |next: &usize| {
+            let first = self.files.iter().skip(*next).find_map(|file| file.votes).map(|(first, _)| first);
+            // A vote below the name of its file replaces an earlier one, and may not be written yet. So the name counts too.
+            self.files[*next].name <= needed && first.is_some_and(|first| first <= needed)
+        };
+        (1..self.files.len()).take_while(starts_in_time).count()
     }
 
     fn current_oldest(&self) -> Decree {

@@ -13,7 +13,7 @@ use super::proposer::Proposal;
 use super::recovered::Recovered;
 use super::report::Report;
 use crate::format::Record;
-use crate::types::{Ballot, Configuration, Decree, Instant, MemberId};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::{Header, Join, Message, Vote, VoteContent, message_checksum};
 
 /// The most reports of defunct configurations that wait for a second member to confirm them.
@@ -116,13 +116,17 @@ impl Engine {
     fn change_configuration(&mut self, next: Configuration) {
         tracing::info!(number = next.number, members = next.members.nodes.len(), "configuration changes");
         self.membership.former_members.extend(self.peers.values().map(Peer::ip));
+        let is_added = |id: &MemberId| *id != self.settings.member && !self.peers.contains_key(id);
+        let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
+        // They send no status query before they have a checkpoint.
+        added.into_iter().for_each(|member| self.keep_logs_for(member, Decree::ZERO));
         self.configuration = next;
         self.membership.changes += 1;
         self.claims.configuration_changed();
         self.acceptor.highest_seen = Ballot::EMPTY;
         self.promised = Ballot::new(self.promised.id.saturating_add(1), MemberId::EMPTY);
         self.accepted = self.placeholder();
-        self.acceptor.received_at = None;
+        (self.acceptor.received_at, self.acceptor.acknowledged_at) = (None, None);
         self.membership.invite_at = self.now;
         self.acceptor.cache.clear();
         self.acceptor.questions.clear();
@@ -164,6 +168,8 @@ impl Engine {
         let me = self.settings.member;
         let nodes = self.configuration.members.nodes.iter().filter(|node| node.id != me);
         self.peers = nodes.map(|node| (node.id, Peer::new(node))).collect();
+        self.votes = self.configuration.members.get(me).is_some_and(Node::is_voting);
+        self.voting_peers = self.voters().count();
         self.apply_links();
         self.forget_answers();
         self.out.push(Effect::Peers(self.configuration.clone()));

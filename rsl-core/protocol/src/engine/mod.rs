@@ -35,7 +35,8 @@
 //! ```
 //!
 //! A Primary or Preparing replica becomes Secondary when it accepts another member's ballot, and Initializing when it
-//! finds that it is behind or without a majority. A replica that a configuration removes becomes Inactive.
+//! finds that it is behind or without a majority. A replica that a configuration removes becomes Inactive. A non-voting member is
+//! never Preparing or Primary: it promises nothing, and its acknowledgements name no ballot, so that nobody can count them.
 //!
 //! # Files
 //!
@@ -53,6 +54,10 @@
 //! | `election.rs` | status round, candidacy, change of role |
 //! | `proposer.rs` | the primary: queue, outstanding vote, majority, resending, heartbeat |
 //! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
+//! | `handover.rs` | leadership goes to a named or a preferred member |
+//! | `traffic.rs` | timers wait while a long message moves |
+//! | `participation.rs` | whether this replica takes part, and whether proposed members would |
+//! | `laggards.rs` | keeps log files for members that catch up |
 //! | `learner.rs` | finds out who is ahead, fetches votes or a checkpoint from there |
 //! | `learner/records.rs` | takes the fetched votes, promises and decisions |
 //! | `learner/linked.rs` | takes fetched votes of version 7 |
@@ -98,17 +103,18 @@
 //! [`Engine::turn`] runs these steps in this order [PROTO-53]:
 //!
 //! 1. `sort_input`: status queries and completions take effect, votes enter the vote cache, the rest is sorted.
-//! 2. `enter_configuration`: an inactive replica that is a member starts.
-//! 3. `on_command`: commands of the application.
-//! 4. `on_cached_votes`: the acceptor handles the votes.
-//! 5. `on_messages`: the other messages, in the order of arrival.
-//! 6. `review_loss`: a directory that may have lost something finds out whether it may vote.
-//! 7. `propose_or_demote`: a primary proposes its next vote; a former primary tells the application.
-//! 8. `run_timers`: the timers of the role.
-//! 9. `invite_members`: Joins to the members of a new configuration.
-//! 10. `request_save`: a checkpoint that is due.
-//! 11. `run_reads`: questions to the members for reads without log records.
-//! 12. `Snapshot::check`: the invariants.
+//! 2. `on_traffic`: long messages that move postpone the timers.
+//! 3. `enter_configuration`: an inactive replica that is a member starts.
+//! 4. `on_command`: commands of the application.
+//! 5. `on_cached_votes`: the acceptor handles the votes.
+//! 6. `on_messages`: the other messages, in the order of arrival.
+//! 7. `review_loss`: a directory that may have lost something finds out whether it may vote.
+//! 8. `run_handover`, `propose_or_demote`: a primary proposes its next vote; a former primary tells the application.
+//! 9. `run_timers`: the timers of the role.
+//! 10. `invite_members`, `watch_laggards`: Joins to the members of a new configuration, questions to those that catch up.
+//! 11. `request_save`: a checkpoint that is due.
+//! 12. `run_reads`: questions to the members for reads without log records.
+//! 13. `Snapshot::check`: the invariants.
 //!
 //! # What waits for the log
 //!
@@ -143,15 +149,18 @@ mod earlier;
 mod effect;
 mod election;
 mod execution;
+mod handover;
 mod identity;
 mod input;
 mod invariants;
+mod laggards;
 mod leadership;
 mod learner;
 mod log_book;
 mod membership;
 mod newcomers;
 mod outbox;
+mod participation;
 mod prng;
 mod progress;
 mod proposer;
@@ -165,6 +174,7 @@ mod status;
 mod status_answer;
 mod step;
 mod timers;
+mod traffic;
 mod turn;
 mod vote_cache;
 mod window;
@@ -184,6 +194,7 @@ pub use input::{
     Answer, Command, ConnectionId, Direction, FetchOutcome, Input, Origin, PeerLink, Request, SaveOutcome,
 };
 pub use outbox::Outbox;
+pub use participation::{Absence, Probe, Unready};
 pub use prng::Prng;
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered};

@@ -134,6 +134,8 @@ pub(super) struct Proposer {
     pub(super) execution_held: bool,
     /// When this primary proposed its last vote.
     proposed_at: Instant,
+    /// When its last vote was chosen.
+    pub(super) chosen_at: Option<Instant>,
 }
 
 impl Proposer {
@@ -180,7 +182,7 @@ impl Engine {
         if self.role != Role::Primary || !self.version.has_relinquish() {
             return;
         }
-        if self.quorum() == 1 {
+        if self.decides_alone() {
             return self.report(Report::NoSuccessor);
         }
         if !self.proposer.queue.0.iter().any(|vote| vote.relinquish) {
@@ -209,7 +211,7 @@ impl Engine {
         if !self.has_room() || !self.proposer.is_primary || self.has_log_backlog() {
             return;
         }
-        let next = match self.proposer.queue.0.pop_front() {
+        let next = match self.proposer.queue.0.pop_front_if(|_| !self.handover.holds_requests()) {
             Some(next) => next,
             None if self.heartbeat_at().is_some_and(|at| self.now >= at) => QueuedVote::default(),
             None => return,
@@ -241,7 +243,7 @@ impl Engine {
     /// application notices nothing [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self) -> bool {
         let succeeds = self.election.question.is_some() || self.election.candidate.is_some();
-        self.proposer.is_primary && self.quorum() == 1 && succeeds
+        self.proposer.is_primary && self.decides_alone() && succeeds
     }
 
     /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
@@ -266,7 +268,7 @@ impl Engine {
         }
         // The vote leaves while this replica logs it [DEC-11]. The promise for its ballot has been durable
         // since the election [PROTO-7].
-        if self.quorum() > 1 {
+        if !self.peers.is_empty() {
             self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
             self.send(Destination::AllPeers, Message::Vote(vote.clone()));
         } else {
@@ -292,14 +294,18 @@ impl Engine {
         if self.role != Role::Primary {
             return;
         }
+        let mut counts = false;
         if let Some(peer) = self.peers.get_mut(&header.member) {
+            counts = peer.votes;
             let before = peer.vote.unwrap_or_default();
             // The primary has proposed nothing above its newest vote, so the peer cannot have accepted more.
             let decree = before.decree.max(header.decree.min(self.accepted.decree()));
             peer.vote = Some(PeerVote { at: self.now, decree, payload: header.payload });
         }
         let position = header.position();
-        if self.proposer.outstanding.iter().any(|outstanding| outstanding.vote.position() == position) {
+        if counts
+            && self.proposer.outstanding.iter().any(|outstanding| outstanding.vote.position() == position)
+        {
             let known = self.proposer.acks.entry(header.member).or_default();
             *known = position.decree.max(*known);
             self.check_majority();
@@ -321,7 +327,7 @@ impl Engine {
     fn take_chosen(&mut self) -> Option<Outstanding> {
         let decree = self.proposer.outstanding.front()?.vote.decree();
         let acks = self.proposer.acks.values().filter(|acknowledged| **acknowledged >= decree).count();
-        if acks + 1 < self.quorum() {
+        if acks < self.others_needed() {
             return None;
         }
         let others_suffice = acks >= self.quorum() && !self.save_is_due();
@@ -340,6 +346,7 @@ impl Engine {
         if self.proposer.outstanding.is_empty() {
             self.proposer.resend_at = None;
         }
+        self.proposer.chosen_at = Some(self.now);
         self.refute_objections(chosen.proposed_at);
         let took = self.now.since(chosen.proposed_at);
         self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
@@ -422,7 +429,9 @@ impl Engine {
         if self.objections_are_confirmed() {
             return self.initialize();
         }
-        if self.now.since(proposed_at) >= self.settings.vote_max_outstanding_interval {
+        let is_recent = |at: Instant| self.now.since(at) < self.settings.receive_timeout;
+        let is_moving = self.peers.values().any(|peer| peer.votes && peer.moved_at.is_some_and(is_recent));
+        if self.now.since(proposed_at) >= self.settings.vote_max_outstanding_interval && !is_moving {
             // A primary without a majority for this long steps down [DEC-2].
             self.report(Report::VoteOutstandingTooLong(outstanding.vote.decree()));
             return self.initialize();
@@ -431,7 +440,7 @@ impl Engine {
         self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
     }
 
-    /// Resends a message to each peer that has not answered it, and to which nothing was sent for a while
+    /// Resends a message to each voting peer that has not answered it, and to which nothing was sent for a while
     /// [PROTO-106]. `waits_since` is when this message was last sent to all; that time counts too.
     pub(super) fn resend(&mut self, message: &Message, retry: Duration, waits_since: Instant) {
         let waited = |since: Instant, interval| self.now.since(since) >= interval;
@@ -445,7 +454,10 @@ impl Engine {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { self.settings.receive_timeout } else { retry };
-                link.is_none_or(|link| link.unsent == 0)
+                let is_moving = peer.moved_at.is_some_and(|at| !waited(at, interval));
+                peer.votes
+                    && !is_moving
+                    && link.is_none_or(|link| link.unsent == 0)
                     && (link.and_then(|link| link.last_send).is_none_or(|at| waited(at, interval))
                         || waited(waits_since, interval))
             })

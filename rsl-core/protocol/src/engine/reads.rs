@@ -34,7 +34,7 @@ struct Round {
     asked_at: Instant,
     /// The configuration that was asked.
     configuration: u32,
-    /// The newest accepted decree of this replica.
+    /// The newest accepted decree of this replica, if it votes.
     own: Decree,
     /// The same of each member that has answered.
     answers: BTreeMap<MemberId, Decree>,
@@ -43,10 +43,10 @@ struct Round {
 impl Round {
     /// The decree that is late enough: the highest of a majority. Among several majorities the one that is least ahead
     /// counts, so that a member with a wrong report delays no read.
-    fn decree(&self, quorum: usize) -> Option<Decree> {
+    fn decree(&self, others_needed: usize) -> Option<Decree> {
         let mut answers: Vec<Decree> = self.answers.values().copied().collect();
         answers.sort_unstable();
-        match quorum - 1 {
+        match others_needed {
             0 => Some(self.own),
             others => answers.get(others - 1).map(|highest| self.own.max(*highest)),
         }
@@ -86,13 +86,13 @@ impl Engine {
         if self.may_ask() && self.reads_are_due() {
             self.ask_for_reads();
         }
-        let (quorum, follows) = (self.quorum(), self.follows_votes());
+        let (others_needed, follows) = (self.others_needed(), self.follows_votes());
         let (now, passed, configuration) = (self.now, self.passed, self.configuration.number);
         let Reads { waiting, rounds, found, .. } = &mut self.reads;
         rounds.retain(|_, round| {
             // A configuration that has changed meanwhile can have chosen later decrees with other members.
             let is_valid = follows && round.configuration == configuration;
-            match round.decree(quorum).filter(|decree| *decree <= passed) {
+            match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
                     *found = (*found).max(Some((round.last, decree)));
                     false
@@ -123,7 +123,7 @@ impl Engine {
     fn may_ask(&self) -> bool {
         let reads = &self.reads;
         let is_open =
-            reads.rounds.values().next_back().is_some_and(|last| last.decree(self.quorum()).is_none());
+            reads.rounds.values().next_back().is_some_and(|last| last.decree(self.others_needed()).is_none());
         self.follows_votes() && reads.waiting.is_some() && !is_open && reads.rounds.len() < MAX_ROUNDS
     }
 
@@ -140,11 +140,11 @@ impl Engine {
             last,
             asked_at: self.now,
             configuration: self.configuration.number,
-            own: self.accepted.decree(),
+            own: if self.votes { self.accepted.decree() } else { Decree::ZERO },
             answers: BTreeMap::new(),
         };
         self.reads.rounds.insert(number, round);
-        if self.quorum() > 1 {
+        if !self.decides_alone() {
             let query = Numbered::Read(number).query(self.version);
             // It tells nothing about this replica, so it does not wait for the log.
             let message = Message::StatusQuery(query);
@@ -177,6 +177,7 @@ impl Engine {
         self.pass_chosen();
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
         if knows_votes.contains(&response.state)
+            && self.is_voter(response.header.member)
             && let Some(round) = self.reads.rounds.get_mut(&number)
         {
             round.answers.insert(response.header.member, response.header.decree);

@@ -72,8 +72,11 @@ impl Engine {
             return;
         }
         let sender = vote.header().member;
-        // Only this replica proposes under its own ballots, and nobody under the empty ballot [PROTO-7].
-        if vote.ballot() == Ballot::EMPTY || vote.ballot().member == self.settings.member {
+        // Only this replica proposes under its own ballots, nobody under the empty ballot, and no non-voting member [PROTO-7].
+        if vote.ballot() == Ballot::EMPTY
+            || vote.ballot().member == self.settings.member
+            || !self.is_voter(sender)
+        {
             self.warn_about(&from, sender, "a vote was dropped: not the sender's ballot");
             return;
         }
@@ -130,7 +133,7 @@ impl Engine {
     }
 
     /// A peer is known by its id and source address together.
-    fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
+    pub(super) fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
         self.peers.get(&member).is_some_and(|peer| peer.ip() == *from.address.ip())
     }
 

@@ -30,6 +30,10 @@ pub enum Report {
     BadDecision(MemberId),
     /// RelinquishPrimary was ignored: no other member can take over [HARD-564].
     NoSuccessor,
+    /// The log that this member needs has outgrown what is kept for it.
+    CannotGain(MemberId),
+    /// This replica has learned nothing after its checkpoint, and needs a newer one.
+    CopiesAgain,
     /// The votes of a majority contradict what this member reports [HARD-391].
     Contradicted {
         /// The member.
@@ -85,6 +89,16 @@ impl Report {
                 "several transfers from this member did not deliver what its status promised, so this replica tries it \
              less often; check its learn port, and run `rsl verify` on its directory",
                 Some(*member),
+            ),
+            Report::CannotGain(member) => (
+                "this member does not catch up before the log that it needs is deleted, so it has to copy a checkpoint; if it \
+                 runs, raise its checkpoint_rate, or max_logs and the free space here",
+                Some(*member),
+            ),
+            Report::CopiesAgain => (
+                "the others no longer serve the log after this replica's checkpoint, so it copies a newer one; if that repeats, it \
+                 cannot gain: raise checkpoint_rate here, or max_logs at the others",
+                None,
             ),
             Report::NoSuccessor => ("relinquishing was ignored: no other member can take over", None),
         }

@@ -4,11 +4,14 @@ use super::core::{Engine, Role};
 use super::effect::{Destination, Effect};
 use super::input::{Direction, Origin};
 use super::report::Report;
-use crate::wire::{Header, Message, Numbered, StatusResponse};
+use crate::wire::{Header, Message, Numbered, Signal, StatusResponse};
 
 impl Engine {
     /// Answers a status query in every role, except as a primary that gives up leadership [PROTO-48].
     pub(super) fn on_status_query(&mut self, from: &Origin, query: &Header) {
+        if let Some(signal) = Signal::of(query) {
+            return self.on_signal(from, query, signal);
+        }
         if self.proposer.relinquishing {
             return;
         }
@@ -16,6 +19,9 @@ impl Engine {
             return self.report(Report::CannotEncode(query.member));
         }
         let numbered = Numbered::of(query.position());
+        if matches!(numbered, Some(Numbered::Read(_))) && !self.votes {
+            return;
+        }
         // A member that has lost its disk may have acknowledged a vote that is not durable here yet, so it has to learn of
         // that one too. All others get the durable state at once, however slow the disk is.
         let is_inquiry = matches!(numbered, Some(Numbered::Inquiry(_)));
@@ -51,5 +57,6 @@ impl Engine {
         let to = Destination::Connection(from.connection);
         self.out.push(Effect::Send { to, message: Message::StatusResponse(response), after });
         self.note_query(from, query);
+        self.note_laggard(from, query);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Effect, Engine, Input, ReadToken, Recovered, Settings, Window};
 use crate::format::Progress;
-use crate::types::{Decree, Instant};
+use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{StatusResponse, Vote};
 
 /// What an engine starts with beside [`Settings`] and [`Recovered`], which programs build field by field.
@@ -23,6 +23,10 @@ pub struct Options {
     pub steps_down_in_place: bool,
     /// Limits the votes in flight.
     pub window: Window,
+    /// The bytes of old log files that may stay served for members that catch up. Twice the checkpoint's size may in any case.
+    pub spare_logs: u64,
+    /// This replica asks for leadership whenever it has followed another primary for a while.
+    pub prefers_to_lead: bool,
 }
 
 /// An input that has no effect of its own, and so needs no place in the order of a step. The next step acts on it, and
@@ -45,6 +49,14 @@ pub enum Notice<'a> {
     Vouched,
     /// A member of the set of the next change has answered [`Engine::question_for_newcomers`].
     Newcomer(&'a StatusResponse),
+    /// A long message to or from this member has advanced, and is not complete.
+    Traffic(MemberId),
+    /// This member should lead. The primary and that member itself can arrange it.
+    HandOver(MemberId),
+    /// Saves a checkpoint here, after this decree or a later one, unless there is such a one.
+    SaveCheckpoint(Decree),
+    /// Space is short, so no log files are kept for other members.
+    DiskFull,
 }
 
 /// What steps leave for the driver.
@@ -70,6 +82,8 @@ impl Engine {
         engine.proposer.leadership.limit = options.majority_timeout;
         engine.proposer.steps_down_in_place = options.steps_down_in_place;
         engine.flight.window = options.window;
+        engine.laggards.limit = options.spare_logs;
+        engine.handover.is_preferred = options.prefers_to_lead;
         engine
     }
 
@@ -83,6 +97,10 @@ impl Engine {
             Notice::MayPipeline(yes) => self.flight.begins = yes,
             Notice::Vouched => self.on_vouched(),
             Notice::Newcomer(answer) => self.on_newcomer(answer),
+            Notice::Traffic(member) => drop(self.traffic.moving.insert(member)),
+            Notice::HandOver(member) => self.handover.wanted = Some(member),
+            Notice::SaveCheckpoint(decree) => self.checkpoints.want(decree),
+            Notice::DiskFull => self.laggards.lacks_space = true,
         }
     }
 

@@ -71,6 +71,8 @@ impl Engine {
             self.proposer.resend_at,
             self.checkpoints.deadline(),
             self.bootstrap_deadline(),
+            self.laggards.deadline(),
+            self.handover.deadline(),
         ];
         [by_role, invite, self.reads_deadline(), self.loss_deadline()]
             .into_iter()
@@ -84,9 +86,14 @@ impl Engine {
         let accepts = !self.has_log_backlog();
         let demotion = self.role != Role::Primary && self.proposer.is_primary && !self.remains_primary();
         demotion
+            || self.handover.wanted.is_some()
             || match self.role {
                 Role::Primary => {
-                    accepts && self.proposer.is_primary && self.has_room() && !self.proposer.queue.is_empty()
+                    accepts
+                        && self.proposer.is_primary
+                        && self.has_room()
+                        && !self.proposer.queue.is_empty()
+                        && !self.handover.holds_requests()
                 }
                 Role::Secondary if self.acceptor.cache.is_empty() => self.election.is_forced,
                 Role::Secondary | Role::Preparing if !accepts => false,

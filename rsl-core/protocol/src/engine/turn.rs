@@ -23,6 +23,7 @@ impl Engine {
         for input in inputs {
             self.sort_input(input, &mut messages, &mut commands);
         }
+        self.on_traffic();
         self.enter_configuration();
         // Commands come before anything that can end this replica's term as primary. The application then sees the aborts
         // of its requests before the notification that it is no longer primary [API-105].
@@ -32,9 +33,11 @@ impl Engine {
         self.on_cached_votes();
         self.on_messages(messages);
         self.review_loss();
+        self.run_handover();
         self.propose_or_demote();
         self.run_timers();
         self.invite_members();
+        self.watch_laggards();
         self.request_save();
         self.run_reads();
         before.check(self);
@@ -63,6 +66,9 @@ impl Engine {
             }
             Input::Message { from, message } => {
                 self.note_caller(&from, message.header());
+                if let Message::StatusResponse(response) = &message {
+                    self.note_laggard_answer(&from, response);
+                }
                 if !is_acceptable(&from, &message) {
                     tracing::debug!(id = ?message.id(), from = %from.address, "a message was dropped: its connection does not allow it");
                 } else if let Message::Vote(vote) = message {

@@ -13,6 +13,9 @@ pub const MAX_HOST_NAME: usize = 255;
 /// Longest cookie of a member set in bytes [WIRE-72].
 pub const MAX_MEMBER_SET_COOKIE: usize = 8192;
 
+/// The end of the host name of a member that does not vote. It is text, so that every format and every language carries it.
+pub const NON_VOTING: &str = "#non-voting";
+
 /// A member and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
@@ -26,7 +29,7 @@ pub struct Node {
     pub learn_port: u16,
     /// Port of the application. Up to version 3, messages carry it instead of the learn port [WIRE-70].
     pub app_port: u16,
-    /// Host name, at most 255 bytes, any bytes but no terminator.
+    /// Host name, at most 255 bytes, any bytes but no terminator. It may be an IPv6 address, and may end in [`NON_VOTING`].
     pub host_name: Bytes,
 }
 
@@ -35,6 +38,25 @@ impl Node {
     #[must_use]
     pub const fn effective_learn_port(&self) -> u16 {
         if self.learn_port == 0 { self.rsl_port.wrapping_add(1) } else { self.learn_port }
+    }
+
+    /// Whether it counts for majorities and may lead. A non-voting member executes everything all the same.
+    #[must_use]
+    pub fn is_voting(&self) -> bool {
+        !self.host_name.ends_with(NON_VOTING.as_bytes())
+    }
+
+    /// The same member with or without a vote.
+    #[must_use]
+    pub fn voting(&self, yes: bool) -> Node {
+        let mark = if yes { "" } else { NON_VOTING };
+        Node { host_name: [self.host(), mark.as_bytes()].concat().into(), ..self.clone() }
+    }
+
+    /// The host name without the mark of a non-voting member.
+    #[must_use]
+    pub fn host(&self) -> &[u8] {
+        self.host_name.strip_suffix(NON_VOTING.as_bytes()).unwrap_or(&self.host_name)
     }
 }
 
@@ -82,6 +104,9 @@ pub enum MemberSetError {
     /// Cookie longer than [`MAX_MEMBER_SET_COOKIE`] [HARD-11].
     #[error("the member set's cookie is longer than {MAX_MEMBER_SET_COOKIE} bytes")]
     CookieTooLong,
+    /// All members are non-voting.
+    #[error("no member of the set votes")]
+    NoVoter,
 }
 
 impl MemberSet {
@@ -117,7 +142,17 @@ impl MemberSet {
                 return Err(MemberSetError::IdNotNumeric { id: node.id, version });
             }
         }
-        Ok(())
+        self.voters().next().map(drop).ok_or(MemberSetError::NoVoter)
+    }
+
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.is_voting())
+    }
+
+    /// Whether the voting members that `count` are a majority.
+    pub fn has_majority(&self, count: impl Fn(MemberId) -> bool) -> bool {
+        2 * self.voters().filter(|node| count(node.id)).count() > self.voters().count()
     }
 
     /// The node of a member.

@@ -16,7 +16,9 @@ pub use decree::Decree;
 pub use identity::{DirectoryId, IdentifierError, SetClaim, SetId, SetProposal};
 pub use log_limit::LogLimit;
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
-pub use members::{Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, Node};
+pub use members::{
+    Configuration, MAX_HOST_NAME, MAX_MEMBER_SET_COOKIE, MemberSet, MemberSetError, NON_VOTING, Node,
+};
 pub use rare::RareBranch;
 pub use text::Escaped;
 pub use time::Instant;

@@ -63,6 +63,14 @@ branches! {
     RecordsAfterTorn,
     /// A start replaces a damaged promise file.
     PromiseRepaired,
+    /// Log files before the checkpoint stay served for a member that catches up.
+    LogsKept,
+    /// Timers wait for a long message.
+    LongMessage,
+    /// A member stands for election because the primary asks it to.
+    TookOver,
+    /// A directory follows as a non-voting member because a sound majority has answered.
+    FollowsWithoutVote,
 }
 
 thread_local! {

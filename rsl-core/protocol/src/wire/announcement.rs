@@ -69,6 +69,8 @@ impl Announcement {
     pub const LANES: u64 = 2;
     /// The feature bit of replicas that accept lanes on a trunk, which the replicas of two processes share [V7-28].
     pub const TRUNKS: u64 = 4;
+    /// The feature bit of replicas that know non-voting members, take over when asked, and describe their set on the learn port.
+    pub const OPERATIONS: u64 = 8;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]
@@ -83,7 +85,7 @@ impl Announcement {
         let highest_version = ProtocolVersion::V6.number();
         Announcement {
             highest_version,
-            features: Announcement::LINKS,
+            features: Announcement::LINKS | Announcement::OPERATIONS,
             incarnation,
             directory,
             claim,

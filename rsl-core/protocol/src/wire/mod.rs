@@ -9,6 +9,8 @@
 //! | `announcement.rs` | the trailer in which a replica describes itself |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
 //! | `numbered.rs` | status queries with a number, and what their answers add |
+//! | `signal.rs` | status queries that ask for patience or for a change of the primary |
+//! | [`admin`] | the requests of operators' tools |
 //! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |
 //! | [`codec`] | integers, ids, ballots, cookies, member sets; also used by files |
 //! | `checksum.rs` | the 64-bit checksum, incremental and combined |
@@ -19,6 +21,7 @@
 //! A message starts with version (u16), length (u32), checksum (u64), magic (u32), id (u16), sender, decree,
 //! configuration number (version 3 on), ballot, payload (version 6); the body follows. All little-endian [WIRE-58].
 
+pub mod admin;
 mod announcement;
 mod checksum;
 pub mod codec;
@@ -30,6 +33,7 @@ pub mod learn;
 mod message;
 mod numbered;
 pub mod packet;
+mod signal;
 mod traits;
 mod vote;
 
@@ -49,6 +53,7 @@ pub use message::{
 };
 pub(crate) use numbered::{Doubt, Numbered};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
+pub(crate) use signal::Signal;
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};
 

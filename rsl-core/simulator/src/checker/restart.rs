@@ -3,7 +3,7 @@
 use super::{Check, Checker, Facts, Pending, Violation};
 use crate::history::value_of;
 use crate::plan::member;
-use crate::soundness::nodes_of;
+use crate::soundness::voters_of;
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
 use rsl_core_protocol::wire::Vote;
@@ -106,7 +106,7 @@ impl Checker {
             return Ok(());
         }
         let members = self.history.configurations().filter(|(number, ..)| *number == configuration);
-        let mut others = members.flat_map(|(.., members)| nodes_of(members)).filter(|other| *other != node);
+        let mut others = members.flat_map(|(.., members)| voters_of(members)).filter(|other| *other != node);
         others.find(|other| !facts.heard.contains(other)).map_or(Ok(()), |silent| {
             Err(Violation::new(
                 "HARD-395",

@@ -48,6 +48,10 @@ pub(crate) enum Fault {
     Relinquish,
     /// The operator wants this replica as primary.
     Promote { node: usize },
+    /// The operator names the next primary, to the present one or to that node.
+    HandOver { node: usize, at_primary: bool },
+    /// A request that takes longer on a link than any timer waits.
+    LongRequest,
     /// The operator changes the member set.
     Reconfigure,
     /// The application asks for a checkpoint with a request.

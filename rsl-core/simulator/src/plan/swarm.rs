@@ -164,7 +164,36 @@ impl Plan {
             liar: None,
             loses_minority: rng.chance(500),
             exceeds_model: rng.chance(300),
+            non_voting: 0,
+            checks_changes: false,
+            preferred: None,
+            copy_takes: Duration::ZERO,
+            long_packet_takes: Duration::ZERO,
             faults: faults(rng, &kinds, nodes, delay, safety),
         }
+        .with_operations()
+    }
+
+    /// Adds slow links, non-voting members, checked changes and handovers.
+    fn with_operations(mut self) -> Plan {
+        let (rng, nodes, delay) =
+            (&mut Rng::new(self.seed, 14), self.models.len(), self.settings.election_delay);
+        self.non_voting = rng.pick(&[0, 0, 300, 600]);
+        self.checks_changes = rng.chance(300);
+        self.preferred = rng.chance(100).then(|| rng.index(nodes));
+        if rng.chance(100) {
+            self.copy_takes = rng.between(delay, delay * 3);
+        }
+        if rng.chance(100) {
+            (self.long_packet_takes, self.long_requests) = (rng.between(delay, delay * 3), false);
+            self.faults
+                .extend((0..1 + rng.below(3)).map(|_| (rng.between(delay, self.safety), Fault::LongRequest)));
+        }
+        for _ in 0..rng.pick(&[0, 0, 0, 4]) {
+            let fault = Fault::HandOver { node: rng.index(nodes), at_primary: rng.chance(500) };
+            self.faults.push((rng.between(delay, self.safety), fault));
+        }
+        self.faults.sort_by_key(|(at, _)| *at);
+        self
     }
 }

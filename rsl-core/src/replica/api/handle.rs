@@ -1,6 +1,5 @@
 //! The handle of a replica. The application calls it from any thread.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
@@ -9,8 +8,7 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
 
-use super::newcomers;
-use crate::engine::{Command, Input, Role, Status, StopReason};
+use crate::engine::{Command, Input, Notice, Role, Status, StopReason};
 use crate::replica::shared::{
     Answer, Cookie, Grouping, Life, LoopMessage, PeerHealth, Refused, Shared, Stats, Watcher,
 };
@@ -49,6 +47,11 @@ impl Replica {
     /// The state of the current run of the replica.
     pub(crate) fn shared(&self) -> Guard<Arc<Shared>> {
         self.current.load()
+    }
+
+    /// The same, to keep for long.
+    pub(crate) fn run(&self) -> Arc<Shared> {
+        self.current.load_full()
     }
 
     /// Makes the handle refer to the next run after a restart in place [PROTO-169].
@@ -116,7 +119,7 @@ impl Replica {
             return Err(Refused::ShuttingDown);
         }
         let read = shared.reads.submit_consistent(answer, timeout)?;
-        shared.mailbox.post(LoopMessage::Read(read));
+        shared.mailbox.post(LoopMessage::Notice(Notice::Read(read)));
         Ok(())
     }
 
@@ -171,45 +174,6 @@ impl Replica {
         Ok(())
     }
 
-    /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
-    /// `abort_change_configuration` returns the cookie.
-    ///
-    /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for them. One that answers votes as
-    /// soon as it has caught up. Any other one needs an answer from all members first [HARD-395].
-    ///
-    /// # Errors
-    /// `InvalidParameter` when the set cannot be used, the version is below 3 [HARD-568], or a legacy replica is added to a set
-    /// with several votes in flight; `NotPrimary`, or `ShuttingDown`.
-    pub fn change_configuration(&self, members: MemberSet, cookie: Cookie) -> Result<(), Refused> {
-        let version = self.shared().progress.version();
-        if let Err(error) = members.verify(version) {
-            tracing::warn!(%error, "configuration change refused");
-            return Err(Refused::InvalidParameter);
-        }
-        if !version.has_configuration() {
-            return Err(Refused::InvalidParameter);
-        }
-        let (number, present) = self.configuration();
-        let present: BTreeSet<MemberId> = present.nodes.iter().map(|node| node.id).collect();
-        let is_added = |node: &Node| !present.contains(&node.id);
-        if self.is_primary() && members.nodes.iter().any(is_added) {
-            // A member that stays may not have its right to vote yet, and the added ones cannot tell it what they never knew.
-            let peers =
-                self.replicas_information().into_iter().filter(|peer| peer.connected && !peer.is_primary);
-            let connected: BTreeSet<MemberId> = peers.map(|peer| peer.member).collect();
-            let asked = members.nodes.iter().filter(|node| is_added(node) || connected.contains(&node.id));
-            let answers = newcomers::ask(asked.cloned().collect(), version, &self.current.load_full());
-            self.ask(|done| LoopMessage::Introduce(answers, done)).unwrap_or(Err(Refused::ShuttingDown))?;
-            if self.configuration().0 != number {
-                // The caller has made its list from members that another change has replaced meanwhile.
-                return Err(Refused::NotPrimary);
-            }
-        }
-        self.shared().admission.change(Arc::new(members), version, cookie)?;
-        self.shared().mailbox.wake();
-        Ok(())
-    }
-
     /// Copies a checkpoint from a peer whose checkpoint is at least as new as the replica's own [API-101]. After
     /// `Ok`, exactly one `state_copied` with this cookie follows on a separate thread.
     ///
@@ -232,6 +196,13 @@ impl Replica {
     /// keeps trying for up to an election delay [HARD-332].
     pub fn attempt_promotion(&self) {
         self.command(Command::AttemptPromotion);
+    }
+
+    /// Hands leadership to a voting member, when called on the primary or on that member. Requests wait up to a second meanwhile,
+    /// and then end with `NotPrimary`. Nothing happens if the member does not follow, declines, or runs an earlier release;
+    /// [`leader`](Self::leader) shows the result.
+    pub fn hand_over_to(&self, member: MemberId) {
+        self.shared().mailbox.post(LoopMessage::Notice(Notice::HandOver(member)));
     }
 
     /// Relinquishes leadership. After a majority has accepted, the replica ends with `StopReason::Relinquished`
@@ -308,6 +279,12 @@ impl Replica {
         self.shared().is_running() && self.shared().progress.is_stable()
     }
 
+    /// Whether the set has several votes in flight, which is protocol version 7.
+    #[must_use]
+    pub fn is_pipelining(&self) -> bool {
+        self.shared().progress.is_pipelining()
+    }
+
     /// Whether a chosen decree waits for execution or is being executed [PROTO-138].
     #[must_use]
     pub fn is_any_request_pending_execution(&self) -> bool {
@@ -337,9 +314,9 @@ impl Replica {
     /// others.
     #[cfg(feature = "replicated")]
     pub(crate) fn copy_checkpoint(&self, decree: Decree) -> bool {
-        let has_others = self.configuration().1.nodes.len() > 1;
+        let has_others = self.configuration().1.voters().count() > 1;
         if has_others {
-            self.shared().mailbox.post(LoopMessage::CopyCheckpoint(decree));
+            self.shared().mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(decree)));
         }
         has_others
     }
@@ -397,7 +374,7 @@ impl Replica {
 
     /// Asks the loop. `None` means that the loop has ended, or that a loop itself asks: from the handler of a log line. The loop
     /// never waits for a callback.
-    fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
+    pub(crate) fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
         if is_loop_thread() {
             return None;
         }

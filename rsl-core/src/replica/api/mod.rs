@@ -1,10 +1,14 @@
 //! What the application calls, and what it implements.
 
 mod borrowed;
+mod changes;
 mod handle;
-mod newcomers;
+mod names;
 mod state_machine;
 
+#[cfg(feature = "replicated")]
+pub(crate) use changes::ask_one;
+pub use changes::{ChangeRefused, Check};
 pub use handle::Replica;
-pub(crate) use state_machine::addresses;
+pub(crate) use names::{LookUps, addresses};
 pub use state_machine::{CookieSink, Execution, StateMachine, StateReader, default_resolve};

@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::io::{Read, Seek, Write};
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
 use super::handle::Replica;
+use super::names::addresses;
 use crate::replica::shared::{Cookie, Refused};
 use crate::storage::SaveAnswer;
 use crate::types::{Decree, Node};
@@ -213,8 +213,9 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 }
 
-/// The built-in resolver. It keeps a known address; otherwise it takes the first IPv4 address of the host name
-/// [API-94] [HARD-569].
+/// The built-in resolver. It keeps a known address; otherwise it takes the first address of the host name
+/// [API-94] [HARD-569]. For an IPv6 address it sets a stand-in, which only this process understands. Inside `resolve_node` it waits
+/// a quarter of a second at most, and a later call has the result.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
     if node.rsl_port == 0 {
@@ -223,19 +224,7 @@ pub fn default_resolve(node: &mut Node) -> bool {
     if !node.ip.is_unspecified() {
         return true;
     }
-    let first = addresses(node).into_iter().find(|ip| !ip.is_unspecified());
-    first.map(|ip| node.ip = ip).is_some()
-}
-
-/// All addresses of a node's host name.
-pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
-    let Ok(host) = std::str::from_utf8(&node.host_name) else { return Vec::new() };
-    let Ok(found) = (host, node.rsl_port).to_socket_addrs() else { return Vec::new() };
-    let v4 = found.filter_map(|address| match address {
-        SocketAddr::V4(v4) => Some(*v4.ip()),
-        SocketAddr::V6(_) => None,
-    });
-    v4.collect()
+    addresses(node).first().map(|ip| node.ip = *ip).is_some()
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ pub(crate) fn announce(
     for announcement in announcements {
         match announcement {
             Announcement::Abort { token, why } => machine.abort_request(why, Cookie(token.0)),
+            Announcement::AbortChange { token, .. } if Cookie(token.0) == Cookie::OPERATOR => {}
             Announcement::AbortChange { token, why } => {
                 machine.abort_change_configuration(why, Cookie(token.0));
             }

@@ -111,7 +111,7 @@ impl<D: ExecutionDisk> Executor<D> {
             for token in tokens {
                 self.machine.abort_request(Refused::ShuttingDown, Cookie(token.0));
             }
-            if let Some(token) = change {
+            if let Some(token) = change.filter(is_of_application) {
                 self.machine.abort_change_configuration(Refused::ShuttingDown, Cookie(token.0));
             }
         }
@@ -291,6 +291,10 @@ pub(crate) fn execute_requests(
     save_state
 }
 
+fn is_of_application(token: &ChangeToken) -> bool {
+    Cookie(token.0) != Cookie::OPERATOR
+}
+
 /// Applies an executed reconfiguration. The application sees the new configuration inside the notification and
 /// afterwards [API-93].
 pub(crate) fn change_configuration(
@@ -300,5 +304,7 @@ pub(crate) fn change_configuration(
     change: Option<ChangeToken>,
 ) {
     *shared.configuration.lock() = configuration;
-    machine.notify_configuration_changed(change.map_or(Cookie::NONE, |token| Cookie(token.0)));
+    machine.notify_configuration_changed(
+        change.filter(is_of_application).map_or(Cookie::NONE, |token| Cookie(token.0)),
+    );
 }

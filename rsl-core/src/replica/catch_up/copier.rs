@@ -118,7 +118,7 @@ impl Copier {
 
     /// Tries the peers in random order. Tells the application the result in any case [API-101].
     fn run(&self, cookie: Cookie, mut sources: Sources, canceller: &LearnCanceller) {
-        let mut copied = None;
+        let (mut copied, _span) = (None, self.shared.span.enter());
         while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {
             let at = usize::try_from(random() >> 32).unwrap_or_default() % sources.peers.len();
             let peer = sources.peers.swap_remove(at);

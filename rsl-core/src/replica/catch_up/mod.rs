@@ -5,5 +5,5 @@ mod serving;
 mod transfers;
 
 pub(crate) use copier::{Copier, Sources, StateCopy};
-pub(crate) use serving::LearnFiles;
+pub(crate) use serving::Servers;
 pub(crate) use transfers::Transfers;

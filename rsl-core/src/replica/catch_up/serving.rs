@@ -1,8 +1,9 @@
 //! Serves the status, the log and the checkpoint to replicas that catch up.
 
 use std::fs::File;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -10,12 +11,18 @@ use bytes::Bytes;
 
 use crate::engine::{ConnectionId, Direction, Origin, StopReason};
 use crate::limits;
+use crate::net::BindRetry;
+use crate::net::admin::{Caller, LocalServer};
 use crate::net::lane::Lanes;
-use crate::net::learn::{LearnSource, Segment};
+use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
+use crate::replica::admin::Administration;
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
+use crate::settings::Setup;
+use crate::threads::event_loop::Place;
 use crate::types::{Decree, Instant, MemberId};
+use crate::wire::admin::{Answer, Request};
 use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
@@ -23,20 +30,63 @@ const STATUS_WAIT: Duration = Duration::from_secs(5);
 /// Connections of the learn port have numbers that no packet connection has.
 const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 
+/// The learn port, and the local socket for tools. Dropping this closes both.
+#[derive(Debug)]
+pub(crate) struct Servers {
+    _learn: LearnServer,
+    _local: Option<LocalServer>,
+}
+
+impl Servers {
+    /// With a `place`, an event loop accepts the connections of the learn port.
+    pub(crate) fn start(
+        setup: &Setup,
+        shared: &Arc<Shared>,
+        files: &Arc<Files>,
+        place: Option<Place>,
+    ) -> io::Result<Servers> {
+        let settings = LearnSettings {
+            bind_retry: BindRetry::LEARN,
+            receive_timeout: setup.config.receive_timeout(),
+            send_timeout: setup.config.send_timeout(),
+            ..LearnSettings::new(setup.listeners()[1])
+        };
+        let administration = Administration::new(shared, files);
+        let socket = administration.socket();
+        let source: Arc<dyn LearnSource> = Arc::new(LearnFiles {
+            files: Arc::clone(files),
+            shared: Arc::clone(shared),
+            administration,
+            lanes: setup.lanes.clone(),
+            next_connection: AtomicU64::new(FIRST_LEARN_CONNECTION),
+        });
+        let local = socket.map(|path| {
+            let explain = |error: io::Error| {
+                let text =
+                    format!("the socket {} of the setting admin: {error}; name another path", path.display());
+                io::Error::new(error.kind(), text)
+            };
+            LocalServer::start(&path, Arc::clone(&source)).map_err(explain)
+        });
+        let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
+        Ok(Servers {
+            _local: local.transpose()?,
+            _learn: LearnServer::start_at(settings, source, host, &AtomicBool::new(false))?,
+        })
+    }
+}
+
 /// The files that the learn server sends.
 #[derive(Debug)]
-pub(crate) struct LearnFiles {
+struct LearnFiles {
     files: Arc<Files>,
     shared: Arc<Shared>,
+    administration: Administration,
     lanes: Option<Arc<dyn Lanes>>,
     next_connection: AtomicU64,
 }
 
 impl LearnFiles {
-    pub(crate) fn new(files: Arc<Files>, shared: Arc<Shared>, lanes: Option<Arc<dyn Lanes>>) -> LearnFiles {
-        LearnFiles { files, shared, lanes, next_connection: AtomicU64::new(FIRST_LEARN_CONNECTION) }
-    }
-
     /// Counts a file that was sent. The network time is excluded [API-30].
     fn served(&self, length: u64, started: Instant) {
         self.shared.counters.log_read(length, self.shared.clock.now().since(started));
@@ -53,6 +103,14 @@ impl LearnSource for LearnFiles {
             answer,
         });
         receiver.recv_timeout(STATUS_WAIT).ok()
+    }
+
+    fn administer(&self, request: &Request, caller: Caller) -> Option<(Answer, Option<Segment>)> {
+        Some(self.administration.answer(request, caller))
+    }
+
+    fn span(&self) -> tracing::Span {
+        self.shared.span.clone()
     }
 
     fn tls(&self) -> Tls {
@@ -80,7 +138,13 @@ impl LearnSource for LearnFiles {
 
     fn members(&self) -> Vec<(MemberId, Ipv4Addr)> {
         let configuration = self.shared.configuration.lock();
-        configuration.members.nodes.iter().map(|node| (node.id, node.ip)).collect()
+        let resolved = self.shared.resolved.lock();
+        configuration
+            .members
+            .nodes
+            .iter()
+            .map(|node| (node.id, resolved.get(&node.id).unwrap_or(node).ip))
+            .collect()
     }
 
     fn panicked(&self, text: String) {

@@ -43,7 +43,7 @@ struct Failures(Mutex<LogLimit<(&'static str, SocketAddrV4)>>);
 impl Failures {
     fn tell(&self, now: Instant, from: SocketAddrV4, what: &'static str, error: &dyn std::fmt::Display) {
         if let Some(left_out) = self.0.lock().allows(now, (what, from)) {
-            tracing::warn!(%from, %error, left_out, "{what}");
+            tracing::warn!(from = %crate::net::address::real(from), %error, left_out, "{what}");
         }
     }
 }
@@ -138,7 +138,8 @@ impl Transfers {
     }
 
     pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        let shared = Arc::clone(&self.shared);
+        let (shared, span) = (Arc::clone(&self.shared), self.shared.span.clone());
+        let body = move || span.in_scope(body);
         self.group.spawn(&*self.spawner, name, Priority::Normal, body, move |text| {
             shared.stop(StopReason::Panicked(text));
         })

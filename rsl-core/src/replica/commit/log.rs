@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::batch::Batch;
 use super::device::Device;
+use crate::engine::Notice;
 use crate::engine::StopReason;
 use crate::format::{Progress, Record};
 use crate::replica::files::Files;
@@ -82,6 +83,8 @@ struct Writer {
     /// What the device is making durable.
     appended: Option<Result<Appended, LogWriteError>>,
     is_closed: bool,
+    /// When the free space was last looked at, and the bytes that were appended since.
+    room: (Instant, u64),
 }
 
 /// The log. Its own writer is the thread that runs the turns while the disk is fast, and else the second thread.
@@ -105,7 +108,8 @@ impl Log {
         shared: &Arc<Shared>,
     ) -> Arc<Log> {
         let (state, duty, written) = (Mutex::default(), Signal::default(), Condvar::new());
-        let writer = Mutex::new(Writer { files: log, appended: None, is_closed: false });
+        let writer =
+            Mutex::new(Writer { files: log, appended: None, is_closed: false, room: Default::default() });
         let log = Arc::new(Log {
             state,
             duty,
@@ -211,9 +215,22 @@ impl Log {
         let batches = std::mem::take(&mut state.queue);
         drop(state);
         let writer = &mut *self.writer.lock();
+        self.keep_room(&mut writer.room, batches.iter().map(Batch::len).sum());
         writer.appended = Some(self.append(&mut writer.files, batches).and_then(|appended| {
             appended.written.through.map_or(Ok(()), |_| flush(&mut writer.files)).map(|()| appended)
         }));
+    }
+
+    /// Frees space for `len` more bytes. It looks once a second, and before a quarter of the reserve is used up.
+    fn keep_room(&self, (looked_at, appended): &mut (Instant, u64), len: u64) {
+        let now = self.shared.clock.now();
+        *appended += len;
+        if now.since(*looked_at) >= Duration::from_secs(1) || *appended >= self.files.settings.reserve / 4 {
+            (*looked_at, *appended) = (now, 0);
+            if !self.shared.span.in_scope(|| self.files.make_room(len)) {
+                self.shared.mailbox.post(LoopMessage::Notice(Notice::DiskFull));
+            }
+        }
     }
 
     /// For the device: what was appended is durable, or has failed. After a failure the replica must not promise anything [PROTO-30].

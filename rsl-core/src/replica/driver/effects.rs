@@ -180,6 +180,7 @@ impl<C: Consensus> Driver<C> {
     }
 
     fn set_peers(&mut self, configuration: Configuration) {
+        self.shared.resolved.lock().clear();
         if let Some(identity) = &mut self.identity {
             identity.enter(&configuration);
         }

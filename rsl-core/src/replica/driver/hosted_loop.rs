@@ -34,7 +34,7 @@ impl<C: Consensus + 'static> HostedLoop<C> {
         let (membership, endings) =
             (self.membership.take(), Arc::clone(&threads.log.shared.runtime.0.endings));
         let ends = move || {
-            end(&threads);
+            threads.log.shared.span.in_scope(|| end(&threads));
             drop(threads);
             drop(membership);
         };
@@ -59,6 +59,7 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
 
     fn turn(&mut self) -> Turn {
         let Some(threads) = &self.threads else { return Turn::End };
+        let span = threads.log.shared.span.enter();
         let mut driver = threads.driver.lock();
         let mut turns = 0;
         let timeout = loop {
@@ -68,7 +69,7 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
                 assert!(!threads.log.submit(batch, false), "the event loop never writes");
             }
             if let Some(reason) = stop {
-                drop(driver);
+                drop((driver, span));
                 self.end_by(move |threads| threads.end(&reason));
                 return Turn::End;
             }

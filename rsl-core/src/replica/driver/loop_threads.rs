@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use super::hosted_loop::HostedLoop;
 use super::{Driver, Turned};
 use crate::engine::{Consensus, StopReason};
-use crate::net::learn::LearnServer;
+use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Duty, Log};
 use crate::replica::shared::Shared;
 use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
@@ -22,7 +22,7 @@ pub(crate) struct LoopThreads<C> {
     shared: Arc<Shared>,
     pub(crate) driver: Mutex<Driver<C>>,
     pub(crate) log: Arc<Log>,
-    learn_server: Mutex<Option<LearnServer>>,
+    servers: Mutex<Option<Servers>>,
     /// The thread that runs the turns.
     turning: Mutex<Option<ThreadId>>,
     /// `None` if the replica runs on threads that others use as well.
@@ -30,18 +30,13 @@ pub(crate) struct LoopThreads<C> {
 }
 
 impl<C: Consensus + 'static> LoopThreads<C> {
-    pub(crate) fn new(
-        driver: Driver<C>,
-        log: Arc<Log>,
-        learn_server: LearnServer,
-        own: Option<Counted>,
-    ) -> Arc<Self> {
-        let (shared, learn_server) = (Arc::clone(&driver.shared), Mutex::new(Some(learn_server)));
+    pub(crate) fn new(driver: Driver<C>, log: Arc<Log>, servers: Servers, own: Option<Counted>) -> Arc<Self> {
+        let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
         Arc::new(LoopThreads {
             shared,
             driver: Mutex::new(driver),
             log,
-            learn_server,
+            servers,
             turning: Mutex::default(),
             _own_threads: own,
         })
@@ -95,6 +90,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
 
     /// The body of both threads. One of them starts by running the turns.
     fn run(&self, runs_turns: bool) {
+        let _span = self.shared.span.enter();
         self.shared
             .config
             .polling
@@ -118,6 +114,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
     /// Writes the log until the replica ends, which returns true, or until the thread has something else to do: to run the
     /// turns, or, as a task, to wait.
     fn write_log(&self) -> bool {
+        let _span = self.shared.span.enter();
         loop {
             match self.log.wait_for_duty() {
                 Duty::RunTurns | Duty::Nothing => return false,
@@ -167,7 +164,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
         }
         callback_tasks.finish(&self.shared, reason.clone(), Some(last), unloader);
         // The ports close before the replica counts as ended.
-        drop(self.learn_server.lock().take());
+        drop(self.servers.lock().take());
     }
 
     /// Handles a panic of this thread. `began` tells whether it was the one that started with the turns.
@@ -185,6 +182,6 @@ impl<C: Consensus + 'static> LoopThreads<C> {
         self.log.end();
         let callback_tasks = self.driver.lock().callback_tasks.clone();
         callback_tasks.finish(&self.shared, reason, None, None);
-        drop(self.learn_server.lock().take());
+        drop(self.servers.lock().take());
     }
 }

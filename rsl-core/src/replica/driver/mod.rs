@@ -7,6 +7,7 @@ mod effects;
 mod health;
 mod hosted_loop;
 mod identity;
+mod lag;
 mod loop_threads;
 mod reports;
 mod returning;
@@ -20,6 +21,7 @@ use self::appends::Appends;
 use self::batch_delay::BatchDelay;
 use self::callers::Callers;
 pub(crate) use self::identity::IdentityState;
+use self::lag::Lag;
 pub(crate) use self::loop_threads::LoopThreads;
 use self::reports::Reports;
 use self::returning::Marks;
@@ -67,6 +69,7 @@ pub(crate) struct Driver<C> {
     /// `None` if the core models a library without identities.
     identity: Option<IdentityState>,
     marks: Marks,
+    lag: Lag,
     reports: Reports,
     /// When the files are checked for damage, if they are.
     scrub: Option<Schedule>,
@@ -134,6 +137,7 @@ impl<C: Consensus> Driver<C> {
             callers: Callers::default(),
             batch_delay: BatchDelay::default(),
             identity,
+            lag: Lag::default(),
             reports: Reports::default(),
             scrub: config.repair_damage.then(|| Schedule::new(config.scrub_interval, shared.clock.now())),
             inputs,
@@ -200,6 +204,7 @@ impl<C: Consensus> Driver<C> {
         self.net.turn(now, &mut events);
         self.take_events(now, &mut events);
         self.events = events;
+        self.net.take_moving().into_iter().for_each(|member| self.engine.notice(Notice::Traffic(member)));
         self.members.check_addresses(now, &mut self.net);
         self.look_for_vouch(now);
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
@@ -226,7 +231,10 @@ impl<C: Consensus> Driver<C> {
         if let Some((last, decree)) = output.reads {
             self.shared.reads.found(last, decree);
         }
-        self.shared.progress.set_version(self.engine.version());
+        let progress = &self.shared.progress;
+        self.lag.note(now, progress.is_stable(), self.engine.passed(), progress.executed());
+        progress.set_version(self.engine.version());
+        progress.set_pipelining(self.engine.is_pipelining());
         if self.shared.progress.set_role(self.engine.role()) {
             tracing::info!(role = ?self.engine.role(), "role");
             if self.engine.role() == Role::Preparing {
@@ -278,7 +286,10 @@ impl<C: Consensus> Driver<C> {
                 // The caller may have given up.
                 LoopMessage::Status(asker) => drop(asker.send(self.engine.status())),
                 LoopMessage::Health(asker) => drop(asker.send(self.health())),
-                LoopMessage::Metrics(asker) => drop(asker.send(Box::new(self.reading()))),
+                LoopMessage::Metrics(asker) => {
+                    self.shared.progress.answer_probe();
+                    drop(asker.send(Box::new(self.reading())));
+                }
                 LoopMessage::LearnQuery { from, message, answer } => {
                     self.callers.learn_queries.insert(from.connection, answer);
                     self.inputs.push(Input::Message { from, message });
@@ -289,6 +300,7 @@ impl<C: Consensus> Driver<C> {
                     if let Some(identity) = &mut self.identity {
                         identity.moved(node.id, node.rsl_port);
                     }
+                    self.shared.resolved.lock().insert(node.id, node);
                     has_resolved = true;
                 }
                 LoopMessage::Identity(file) => {
@@ -298,10 +310,10 @@ impl<C: Consensus> Driver<C> {
                     let token = self.callers.begin_bootstrap(done);
                     self.inputs.push(Input::Command(Command::Bootstrap { members, timeout, token }));
                 }
-                LoopMessage::Introduce(newcomers, done) => drop(done.send(self.introduce(&newcomers))),
-                LoopMessage::Read(read) => self.engine.notice(Notice::Read(read)),
-                LoopMessage::FilesDamaged => self.engine.notice(Notice::FilesDamaged),
-                LoopMessage::CopyCheckpoint(decree) => self.engine.notice(Notice::CopyCheckpoint(decree)),
+                LoopMessage::Introduce(members, probes, done) => {
+                    drop(done.send(self.introduce(&members, &probes)))
+                }
+                LoopMessage::Notice(notice) => self.engine.notice(notice),
                 LoopMessage::CopyState { cookie, caller } => {
                     let copy = self.copier.prepare(cookie, self.sources());
                     match caller {
@@ -385,7 +397,7 @@ impl<C: Consensus> Driver<C> {
         LoopReading {
             status: self.engine.status(),
             is_pipelining: self.engine.is_pipelining(),
-            wait: self.engine.waits_for(),
+            unready: self.unready(),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),

@@ -40,6 +40,7 @@ impl Reports {
         let from = from.map(|from| from.to_string());
         match report {
             Report::NoSuccessor => tracing::warn!("{text}"),
+            Report::CannotGain(_) | Report::CopiesAgain => tracing::warn!(member = from, left_out, "{text}"),
             Report::Contradicted { claim, .. } | Report::Unproved { claim, .. } => {
                 tracing::warn!(from, %claim, left_out, "{text}");
             }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use super::Driver;
-use crate::engine::{Consensus, Notice, StopReason};
-use crate::replica::shared::{Newcomer, Refused};
-use crate::types::{Instant, Position};
+use crate::engine::{Absence, Consensus, Notice, Probe, StopReason};
+use crate::types::{Instant, MemberId, MemberSet, Position};
 
 /// How often a replica that may not vote looks whether an operator has vouched for it.
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -67,14 +66,18 @@ impl<C: Consensus> Driver<C> {
         Ok(())
     }
 
-    /// Takes the answers of the members that the next change adds. Refuses one that cannot read the logs of the set.
-    pub(super) fn introduce(&mut self, newcomers: &[Newcomer]) -> Result<(), Refused> {
-        let legacy = newcomers.iter().find(|newcomer| !newcomer.knows_links && self.engine.is_pipelining());
-        if let Some(member) = legacy.map(|newcomer| newcomer.answer.header.member) {
-            tracing::error!(%member, "configuration change refused: a legacy member cannot join a set that has several votes in flight");
-            return Err(Refused::InvalidParameter);
+    /// Takes the answers of the members of the next change. Returns those that would not take part.
+    pub(super) fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        for (member, probe) in probes {
+            match probe {
+                Some((answer, _)) if answer.header.member == *member => {
+                    self.engine.notice(Notice::Newcomer(answer))
+                }
+                _ => {
+                    tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only after all other members have answered it")
+                }
+            }
         }
-        newcomers.iter().for_each(|newcomer| self.engine.notice(Notice::Newcomer(&newcomer.answer)));
-        Ok(())
+        self.engine.absent_from(members, probes)
     }
 }

@@ -26,7 +26,7 @@ const NONE: u64 = u64::MAX;
 pub(crate) struct Files {
     directory: Directory,
     index: Arc<LogIndex>,
-    settings: FileSettings,
+    pub(crate) settings: FileSettings,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
     /// For the metrics.
@@ -48,6 +48,8 @@ pub(crate) struct FileSettings {
     pub(crate) alert_space: u32,
     /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
     pub(crate) checkpoint_rate: ByteSize,
+    /// Old files go early when fewer bytes are free.
+    pub(crate) reserve: u64,
 }
 
 impl FileSettings {
@@ -92,6 +94,10 @@ impl Files {
     pub(crate) fn set_checkpoint(&self, decree: Decree) {
         let newer = |known: u64| (known == NONE || decree.0 > known).then_some(decree.0);
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
+    }
+
+    pub(crate) fn current_checkpoint(&self) -> Option<Decree> {
+        Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NONE).map(Decree)
     }
 
     /// Whether other replicas may copy the checkpoint of this decree.
@@ -150,7 +156,7 @@ impl Files {
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let mut source = RateLimited::new(source, self.settings.checkpoint_rate);
+        let mut source = RateLimited::new(self.making_room(source), self.settings.checkpoint_rate);
         let started = std::time::Instant::now();
         copy_checkpoint(&self.directory, request, &mut source).inspect(|info| {
             let mut checkpoints = self.checkpoints.lock();
@@ -228,7 +234,7 @@ impl Files {
     ) -> Result<Saved, PublishError> {
         let started = std::time::Instant::now();
         let mut writer = self.writer(request, next_vote, true)?;
-        match write(&mut RateLimited::new(&mut writer, self.settings.checkpoint_rate)) {
+        match write(&mut RateLimited::new(self.making_room(&mut writer), self.settings.checkpoint_rate)) {
             SaveAnswer::Saved => {}
             SaveAnswer::Refused => {
                 self.checkpoints.lock().refused += 1;
@@ -267,6 +273,7 @@ mod tests {
     #[test]
     fn checkpoints_raise_alerts() {
         let settings = FileSettings {
+            reserve: 0,
             retention: Retention::default(),
             member: MemberId::from_number(1),
             max_header: 0,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::directory::Files;
 use super::rate_limit::RateLimited;
+use crate::engine::Notice;
 use crate::format::{FileName, LogScanner, ReadAt, Step};
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::settings::ByteSize;
@@ -120,7 +121,7 @@ impl Files {
             tracing::error!(alert = true, path = %path.display(), reason, "a file is damaged; check the disk");
         }
         if !damaged.is_empty() {
-            shared.mailbox.post(LoopMessage::FilesDamaged);
+            shared.mailbox.post(LoopMessage::Notice(Notice::FilesDamaged));
         }
     }
 }

@@ -39,6 +39,7 @@ impl AddressCheck {
         for (member, from) in elsewhere {
             let Some(node) = members.members.get(member) else { continue };
             resolver.heard_from(node.clone(), from);
+            let from = crate::net::address::real_ip(from);
             self.elsewhere.retain(|_, (_, last)| now.since(*last) < 6 * PATIENCE);
             let (since, last) = self.elsewhere.entry(member).or_insert((now, now));
             *last = now;

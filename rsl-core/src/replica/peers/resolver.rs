@@ -10,16 +10,17 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::replica::api::{StateMachine, addresses};
+use crate::net::address::real_ip;
+use crate::replica::api::{LookUps, StateMachine, addresses};
 use crate::replica::shared::{LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
-use crate::types::{MemberId, Node};
+use crate::types::{LogLimit, MemberId, Node};
 
 /// An unresolved peer is resolved again after this time [WIRE-4].
-const RETRY: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two look-ups of the name of a peer that also has an address. The peer's messages and
 /// failures both cause look-ups.
-const NAME_PAUSE: Duration = Duration::from_secs(5);
+const NAME_PAUSE: Duration = Duration::from_secs(2);
 
 /// The peers whose address is needed.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ pub(crate) struct Resolver {
     state: Mutex<State>,
     pub(crate) changed: Signal,
     /// Two threads look peers up. The application gets one call at a time.
-    turn: Mutex<()>,
+    pub(crate) turn: Mutex<Option<Box<LookUps>>>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +42,9 @@ struct State {
     nodes: BTreeMap<MemberId, Node>,
     /// How many calls of [`Resolver::resolve_due`] the thread waits for.
     held: usize,
+    /// Limits the warnings about each peer.
+    said: LogLimit<MemberId>,
+    started: Option<Instant>,
     stopped: bool,
 }
 
@@ -77,7 +81,7 @@ struct Found {
 
 impl Resolver {
     /// Requests the address of `node`, a configured entry that does not answer. The resolver tries at once, and then
-    /// every 30 s until it succeeds.
+    /// every second until it succeeds.
     pub(crate) fn want(&self, node: Node) {
         self.put(node, Cause::Unreachable);
     }
@@ -85,7 +89,7 @@ impl Resolver {
     /// Reports that a message with the id of `node`, a configured entry, came from another address. The resolver
     /// checks whether the host name resolves to that address.
     pub(crate) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
-        if !node.host_name.is_empty() && !self.is_recent(node.id) {
+        if !node.host().is_empty() && !self.is_recent(node.id) {
             self.put(node, Cause::Seen(seen));
         }
     }
@@ -127,7 +131,8 @@ impl Resolver {
             let ip = state.found.get(&configured.id).map_or(configured.ip, |found| found.ip);
             Node { ip, ..configured.clone() }
         });
-        Node { learn_port: node.effective_learn_port(), ..node }
+        let ip = if real_ip(node.ip).is_ipv6() { configured.ip } else { node.ip };
+        Node { ip, learn_port: node.effective_learn_port(), ..node }
     }
 
     /// Ends the thread after the current call.
@@ -170,8 +175,10 @@ impl Resolver {
 
     /// Resolves a peer, and tells the loop.
     fn look_up(&self, machine: &dyn StateMachine, mailbox: &Mailbox, node: &Node, cause: Cause) {
-        let _turn = self.turn.lock();
-        let Some((mut resolved, named_at)) = self.resolve(machine, node, cause) else { return };
+        let mut turn = self.turn.lock();
+        let found = LookUps::during(&mut turn, || self.resolve(machine, node, cause));
+        let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
+        let Some((mut resolved, named_at)) = found else { return self.warn(node, failure) };
         let mut state = self.state.lock();
         // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
         // the peer has changed or the peer was removed.
@@ -184,6 +191,18 @@ impl Resolver {
         state.nodes.insert(node.id, resolved.clone());
         drop(state);
         mailbox.post(LoopMessage::Resolved(resolved));
+    }
+
+    fn warn(&self, node: &Node, failure: Option<String>) {
+        let mut state = self.state.lock();
+        let now = crate::types::Instant(0) + state.started.get_or_insert_with(Instant::now).elapsed();
+        let Some(left_out) = state.said.allows(now, node.id) else { return };
+        drop(state);
+        let (host, reason) = (
+            String::from_utf8_lossy(node.host()),
+            failure.as_deref().unwrap_or("the application has no address for it"),
+        );
+        tracing::warn!(member = %node.id, ?host, reason, left_out, "cannot resolve the host name of a member; trying again");
     }
 
     /// Finds the address of a peer. Also returns when its name was looked up in addition to its configured address.
@@ -200,7 +219,7 @@ impl Resolver {
         let is_by_name = node.ip.is_unspecified();
         let used = if is_by_name { resolved.ip } else { used };
         // The application returned another address, or there is only one address to choose from.
-        let is_decided = !is_by_name && resolved.ip != node.ip || node.host_name.is_empty();
+        let is_decided = !is_by_name && resolved.ip != node.ip || node.host().is_empty();
         let is_asked_for = seen.is_some() || found.is_some() && !is_by_name;
         if is_decided || !is_asked_for {
             return Some((resolved, named_at));
@@ -265,7 +284,7 @@ fn choose(configured: Ipv4Addr, named: &[Ipv4Addr], used: Ipv4Addr, seen: Option
 /// Asks the application, or the built-in resolver.
 fn ask(machine: &dyn StateMachine, node: &Node) -> Option<Node> {
     // The application gets the port in use and may change it.
-    let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.clone() };
+    let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };
     let usable = machine.resolve_node(&mut resolved);
     (usable && !resolved.ip.is_unspecified() && resolved.rsl_port != 0).then_some(resolved)
 }

@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 use super::health::PeerHealth;
 use super::reading::LoopReading;
 use super::result::{Cookie, Refused};
-use crate::engine::{AppendSeq, Input, Origin, ReadToken, SaveRequest, Status, StopReason};
+use crate::engine::{Absence, AppendSeq, Input, Notice, Origin, Probe, SaveRequest, Status, StopReason};
 use crate::format::Identity;
 use crate::runtime::ThreadGroup;
 use crate::storage::LogWriteError;
-use crate::types::{Decree, MemberSet, Node};
-use crate::wire::{Message, StatusResponse};
+use crate::types::{Decree, MemberId, MemberSet, Node};
+use crate::wire::Message;
 
 /// A message to the loop.
 #[derive(Debug)]
@@ -53,14 +53,10 @@ pub(crate) enum LoopMessage {
         /// The channel for the result. If it is dropped, the replica has ended.
         done: Sender<Result<(), Refused>>,
     },
-    /// The other members save a checkpoint after this decree; copy it.
-    CopyCheckpoint(Decree),
-    /// Replace the log files and checkpoints so far.
-    FilesDamaged,
-    /// The answers of the members that a change adds, and the channel for whether the change may follow.
-    Introduce(Vec<Newcomer>, Sender<Result<(), Refused>>),
-    /// Find the decree that a consistent read needs.
-    Read(ReadToken),
+    /// A notice for the engine.
+    Notice(Notice<'static>),
+    /// Proposed members with their answers, and the channel for those that would not take part.
+    Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
         /// StateCopied returns this cookie.
@@ -86,14 +82,6 @@ pub(crate) struct Written {
     pub(crate) took: Duration,
     /// The first member set, and whether it was written.
     pub(crate) members: Option<(SaveRequest, bool)>,
-}
-
-/// The answer of an added member.
-#[derive(Debug)]
-pub(crate) struct Newcomer {
-    pub(crate) answer: StatusResponse,
-    /// Whether it can read the votes of a set that has several in flight.
-    pub(crate) knows_links: bool,
 }
 
 /// Starts the thread of a copy.

@@ -15,6 +15,9 @@ pub(crate) struct Progress {
     passed: AtomicU64,
     saving: AtomicBool,
     leading: AtomicBool,
+    pipelining: AtomicBool,
+    /// Since when the loop has not answered a probe, in microseconds of the replica's clock; 0 means that it has.
+    probed: AtomicU64,
     role: AtomicU8,
     /// The current protocol version, as a number.
     version: AtomicU16,
@@ -91,6 +94,25 @@ impl Progress {
 
     pub(crate) fn set_version(&self, version: ProtocolVersion) {
         self.version.store(version.number(), Ordering::Release);
+    }
+
+    /// Whether the set has several votes in flight.
+    pub(crate) fn is_pipelining(&self) -> bool {
+        self.pipelining.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_pipelining(&self, yes: bool) {
+        self.pipelining.store(yes, Ordering::Relaxed);
+    }
+
+    /// Notes a question to the loop. Returns how long the oldest one has waited.
+    pub(crate) fn probe(&self, now: Instant) -> Duration {
+        let earlier = self.probed.compare_exchange(0, now.0, Ordering::SeqCst, Ordering::SeqCst).err();
+        earlier.map_or(Duration::ZERO, |since| now.since(Instant(since)))
+    }
+
+    pub(crate) fn answer_probe(&self) {
+        self.probed.store(0, Ordering::SeqCst);
     }
 
     /// Whether the role is stable primary or stable secondary [API-88].

@@ -11,7 +11,7 @@ use super::health::PeerHealth;
 use super::mailbox::LoopMessage;
 use super::run::{Life, Shared};
 use super::stats::Totals;
-use crate::engine::{CheckpointInfo, Role, Status, StopReason, Wait};
+use crate::engine::{CheckpointInfo, Role, Status, StopReason};
 use crate::net::NetStats;
 use crate::net::tls::Tls;
 use crate::storage::{Disk as _, OsDisk};
@@ -20,7 +20,7 @@ use crate::types::{Decree, Node, SetId};
 /// The longest time that a reading waits for the loops of all replicas.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// While a write to the log takes longer than this, nothing else asks the disk.
-pub(crate) const HANGS: Duration = Duration::from_secs(1);
+const HANGS: Duration = Duration::from_secs(1);
 
 /// The replicas that were started on a runtime and still have a handle.
 #[derive(Default)]
@@ -51,6 +51,8 @@ pub(crate) struct Reading {
     pub(crate) unwritten_bytes: u64,
     /// For how long the current write to the log has been under way.
     pub(crate) writing_for: Duration,
+    /// For how long the loop has not answered.
+    pub(crate) silent_for: Duration,
     pub(crate) free_space: Option<u64>,
     /// `None` if the loop has ended or did not answer in time.
     pub(crate) of_loop: Option<Box<LoopReading>>,
@@ -61,8 +63,8 @@ pub(crate) struct Reading {
 pub(crate) struct LoopReading {
     pub(crate) status: Status,
     pub(crate) is_pipelining: bool,
-    /// Why the replica does not vote.
-    pub(crate) wait: Option<Wait>,
+    /// Why the replica does not take part, or is far behind.
+    pub(crate) unready: Option<String>,
     pub(crate) health: Vec<PeerHealth>,
     pub(crate) net: NetStats,
     /// The connections whose packets take a lane.
@@ -121,22 +123,29 @@ impl Replicas {
         runs.iter().map(|(node, _)| format!("replica {} at {}:{}", node.id, node.ip, node.rsl_port)).collect()
     }
 
-    /// Reads them all.
+    /// Reads them all. Waits at most a second for their loops.
     pub(crate) fn read(&self) -> Vec<Reading> {
+        self.read_within(PATIENCE)
+    }
+
+    /// Without the part of a loop that does not answer in time.
+    pub(crate) fn read_within(&self, patience: Duration) -> Vec<Reading> {
         let ask = |(node, shared): (_, Arc<Shared>)| {
             let (sender, receiver) = channel();
+            let mut silent_for = Duration::ZERO;
             if shared.is_running() {
+                silent_for = shared.progress.probe(shared.clock.now());
                 shared.mailbox.post(LoopMessage::Metrics(sender));
             }
-            (node, shared, receiver)
+            (node, shared, receiver, silent_for)
         };
         let asked: Vec<_> = self.runs().into_iter().map(ask).collect();
-        let until = std::time::Instant::now() + PATIENCE;
-        let left = || until.saturating_duration_since(std::time::Instant::now());
-        asked
-            .into_iter()
-            .map(|(node, shared, receiver)| Reading::new(node, &shared, &receiver, left()))
-            .collect()
+        let until = std::time::Instant::now() + patience;
+        let read = |(node, shared, receiver, silent_for): (_, Arc<Shared>, Receiver<_>, _)| {
+            let of_loop = receiver.recv_timeout(until.saturating_duration_since(std::time::Instant::now()));
+            Reading::new(node, &shared, of_loop.ok().filter(|_| !patience.is_zero()), silent_for)
+        };
+        asked.into_iter().map(read).collect()
     }
 }
 
@@ -144,10 +153,9 @@ impl Reading {
     fn new(
         node: Arc<Node>,
         shared: &Shared,
-        receiver: &Receiver<Box<LoopReading>>,
-        patience: Duration,
+        of_loop: Option<Box<LoopReading>>,
+        silent_for: Duration,
     ) -> Reading {
-        let of_loop = receiver.recv_timeout(patience).ok();
         let writing_for = shared.progress.writing_for(shared.clock.now());
         let directory = of_loop.as_ref().filter(|_| writing_for < HANGS).map(|part| &part.directory);
         Reading {
@@ -163,6 +171,7 @@ impl Reading {
             pending_decrees: shared.progress.pending(),
             unwritten_bytes: shared.progress.unwritten(),
             writing_for,
+            silent_for,
             free_space: directory.and_then(|directory| OsDisk.free_space(directory).ok()),
             of_loop,
         }

@@ -1,5 +1,7 @@
 //! The state that the threads of a replica share.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
@@ -20,7 +22,7 @@ use crate::net::learn::LearnTimeouts;
 use crate::net::tls::Tls;
 use crate::runtime::Runtime;
 use crate::settings::{Config, Setup};
-use crate::types::{Configuration, Decree, Instant, Node, SetId};
+use crate::types::{Configuration, Decree, Instant, MemberId, Node, SetId};
 
 /// The replica's monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,10 @@ pub(crate) struct Shared {
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
     pub(crate) tls: Tls,
+    /// Names the replica in the log lines of its threads.
+    pub(crate) span: tracing::Span,
+    /// The peers as they were resolved last.
+    pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) admission: Admission,
     pub(crate) execution: ExecutionQueue,
@@ -130,6 +136,14 @@ impl Shared {
             runtime: setup.runtime.clone(),
             clock: Clock::start(),
             tls: setup.tls.clone(),
+            span: tracing::error_span!(
+                target: "rsl_core::replica_span",
+                parent: None,
+                "replica",
+                id = %setup.node.id,
+                address = %SocketAddrV4::new(setup.node.ip, setup.node.rsl_port)
+            ),
+            resolved: Mutex::default(),
             admission: Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()),
             execution: ExecutionQueue::new(config.execution_queue_limit().as_bytes()),
             reads: FastReads::new(config, config.queue_limit, Arc::clone(&progress)),

@@ -11,10 +11,25 @@ use crate::replica::files::write_identity;
 use crate::runtime::{OpenJournal, random};
 use crate::settings::Setup;
 use crate::storage::{
-    Directory, DirectoryError, EarlierRuns, IdentityAtStart, LockError, LogWriter, data_directory,
-    give_up_damaged_journal,
+    Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
+    data_directory, give_up_damaged_journal,
 };
 use crate::types::DirectoryId;
+
+/// Deletes old checkpoints if the disk is too full for the small files and the journal of a start.
+pub(crate) fn make_room_to_start(setup: &Setup) {
+    let config = &setup.config;
+    if let Ok(path) = data_directory(config.working_dir(), setup.node.id, config.member_id_in_working_dir()) {
+        let journal = config.journal.as_ref().and_then(|journal| setup.disk().free_space(journal).ok());
+        // The same free space is taken for the same volume.
+        let is_shared = journal.is_some() && journal == setup.disk().free_space(&path).ok();
+        Directory::make_room_to_start(
+            setup.disk(),
+            &path,
+            (1 << 20) + if is_shared { JOURNAL_SIZE } else { 0 },
+        );
+    }
+}
 
 /// The journal of the replica alone, or that of its runtime, if the setup names one.
 pub(crate) fn open_journal(setup: &Setup) -> Result<Option<Arc<OpenJournal>>, DirectoryError> {

@@ -3,21 +3,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use super::directory::{choose_device, open_directory, open_identity, open_journal};
+use super::directory::{choose_device, make_room_to_start, open_directory, open_identity, open_journal};
 use super::errors::StartError;
 use super::target::Target;
 use super::threads::{Home, spawn};
 use crate::engine::{Command, Consensus, Engine, Input, Options, StopReason};
 use crate::limits;
-use crate::net::learn::{LearnServer, LearnSettings};
-use crate::net::{BindRetry, NetSettings, PacketService};
+use crate::net::{NetSettings, PacketService};
 use crate::replica::api::{Replica, StateMachine};
 use crate::replica::apply::Reload;
-use crate::replica::catch_up::LearnFiles;
+use crate::replica::catch_up::Servers;
 use crate::replica::commit::Log;
 use crate::replica::driver::{IdentityState, Parts};
-use crate::replica::files::{FileSettings, Files};
+use crate::replica::files::{FileSettings, Files, reserve_for};
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::random;
 use crate::settings::Setup;
@@ -120,6 +120,8 @@ impl Reload for Launcher {
 fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Launcher { setup, machine, restore, .. } = launcher;
     let config = &setup.config;
+    let _span = shared.span.enter();
+    make_room_to_start(setup);
     let journal = open_journal(setup)?;
     let directory = match &journal {
         Some(journal) => journal.recover(|earlier| open_directory(setup, Some(earlier)))?,
@@ -157,9 +159,12 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
         alert_size: config.max_checkpoint_size().as_bytes(),
         alert_space: config.min_checkpoint_space_file_count(),
         checkpoint_rate: config.checkpoint_rate,
+        reserve: reserve_for(config.max_log_len),
     };
     let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
-    let learn_server = serve_learners(setup, shared, &files, learn_place)?;
+    files.make_room(0);
+    let servers = Servers::start(setup, shared, &files, learn_place)
+        .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
     let failed = |error: &dyn std::fmt::Display| StartError::Restore(error.to_string());
     let mut options = Options::default();
@@ -167,6 +172,9 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     options.progress = files.directory().progress().map_err(|error| failed(&error))?;
     (options.majority_timeout, options.steps_down_in_place) =
         (config.majority_timeout, config.step_down_in_place);
+    // Retention keeps as many files on the disk anyway.
+    options.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
+    options.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
     let Restored { recovered, log, saving_refused, .. } = restored;
     let configuration = recovered.voting_configuration.clone();
     let engine = C::start(
@@ -181,7 +189,7 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     let inputs =
         saving_refused.then_some(Input::Command(Command::AllowSaveState(false))).into_iter().collect();
     let parts = Parts { engine, net, identity, configuration, inputs };
-    spawn(launcher, shared, parts, Log::new(log, device, &files, shared), learn_server, home)
+    spawn(launcher, shared, parts, Log::new(log, device, &files, shared), servers, home)
 }
 
 fn retention(setup: &Setup) -> Retention {
@@ -254,11 +262,18 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
         send_timeout: config.send_timeout(),
         max_outstanding: config.max_outstanding_per_replica(),
         receive_memory: 8 * config.packet_limit(),
-        ..NetSettings::new(std::net::SocketAddrV4::new(setup.local_ip(), setup.node.rsl_port))
+        ..NetSettings::new(setup.listeners()[0])
     };
     let mut net = PacketService::start_at(settings, place.clone(), &AtomicBool::new(false))
         .map_err(|error| StartError::Listen(limits::explain(error)))?;
+    if setup.is_exposed() {
+        tracing::warn!(
+            "this replica listens on all addresses without TLS, so whoever reaches its ports can read its state; set listen, or use TLS"
+        );
+    }
     net.set_tls(setup.tls.clone());
+    // One or two lost packets are no reason to replace a connection.
+    net.set_stall_timeout(config.election_delay.min(config.send_timeout).max(Duration::from_secs(2)));
     let trunks = setup.trunks.as_ref().or(setup.runtime.0.trunks.as_ref());
     if let Some(lanes) = &setup.lanes {
         net.set_lanes(Arc::clone(lanes));
@@ -267,23 +282,4 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
     }
     net.set_polling(config.polling.is_some());
     Ok(net)
-}
-
-fn serve_learners(
-    setup: &Setup,
-    shared: &Arc<Shared>,
-    files: &Arc<Files>,
-    place: Option<Place>,
-) -> Result<LearnServer, StartError> {
-    let address = std::net::SocketAddrV4::new(setup.local_ip(), setup.node.effective_learn_port());
-    let settings = LearnSettings {
-        bind_retry: BindRetry::LEARN,
-        receive_timeout: setup.config.receive_timeout(),
-        send_timeout: setup.config.send_timeout(),
-        ..LearnSettings::new(address)
-    };
-    let source = LearnFiles::new(Arc::clone(files), Arc::clone(shared), setup.lanes.clone());
-    let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
-    LearnServer::start_at(settings, Arc::new(source), host, &AtomicBool::new(false))
-        .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))
 }

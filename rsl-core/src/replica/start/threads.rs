@@ -7,9 +7,9 @@ use super::errors::StartError;
 use super::launch::Launcher;
 use crate::engine::{Consensus, StopReason};
 use crate::limits;
-use crate::net::learn::LearnServer;
+use crate::replica::api::LookUps;
 use crate::replica::apply::{CallbackTasks, CallbackThread, Executor, ThreadGroups, answer_read};
-use crate::replica::catch_up::{Copier, Transfers};
+use crate::replica::catch_up::{Copier, Servers, Transfers};
 use crate::replica::commit::Log;
 use crate::replica::driver::{Driver, LoopThreads, Parts};
 use crate::replica::shared::Shared;
@@ -41,7 +41,8 @@ impl Callbacks<'_> {
         priority: Priority,
         mut body: impl FnMut() -> bool + Send + 'static,
     ) -> io::Result<Vec<Arc<Task>>> {
-        let shared = Arc::clone(self.shared);
+        let (shared, span) = (Arc::clone(self.shared), self.shared.span.clone());
+        let mut body = move || span.in_scope(&mut body);
         let panicked = move |text| shared.stop(StopReason::Panicked(text));
         match self.spawner {
             Some(spawner) => {
@@ -65,7 +66,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
     shared: &Arc<Shared>,
     parts: Parts<C>,
     log: Arc<Log>,
-    learn_server: LearnServer,
+    servers: Servers,
     home: Home,
 ) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
@@ -76,6 +77,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
     let callbacks =
         Callbacks { shared, spawner: given.or((!is_hosted).then_some(&native)).map(|spawner| &**spawner) };
     let (groups, files) = (ThreadGroups::default(), Arc::clone(&log.files));
+    *groups.resolving.turn.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
     let (sender, receiver) = mpsc::channel();
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
     let signal = Arc::clone(&callback_tasks.signal);
@@ -86,7 +88,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
         Home::Own(own) => (Some(own), None),
         Home::Shared(place) => (None, Some(place)),
     };
-    let threads = LoopThreads::new(driver, log, learn_server, own);
+    let threads = LoopThreads::new(driver, log, servers, own);
     let started = (|| {
         let (for_machine, for_shared, resolver) =
             (Arc::clone(machine), Arc::clone(shared), Arc::clone(&groups.resolving));

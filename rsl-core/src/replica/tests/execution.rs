@@ -137,6 +137,7 @@ fn empty_files() -> Arc<Files> {
     };
     let restored = restore(&directory, &settings, &mut Nothing).unwrap();
     let settings = FileSettings {
+        reserve: 0,
         retention: Retention::default(),
         member: node().id,
         max_header: 1 << 20,

@@ -283,8 +283,8 @@ async fn a_failed_backup_keeps_the_last_one() {
     flipped[second.len() - 10] ^= 1;
     directory.write("flipped", flipped);
     directory.write("short", &second[..second.len() - 1]);
-    for source in ["flipped", "short", "deleted"] {
-        changes::replace_backup(&directory.0.join(source), &backup).unwrap_err();
+    for source in ["flipped", "short"] {
+        crate::replica::write_backup(&mut std::fs::File::open(directory.0.join(source)).unwrap(), &backup).unwrap_err();
         assert_eq!(std::fs::read(&backup).unwrap(), first, "{source}");
         assert_eq!(backups.0.read_dir().unwrap().count(), 1, "{source}");
     }
@@ -292,7 +292,7 @@ async fn a_failed_backup_keeps_the_last_one() {
     // The last backup is never written to, so a crash cannot leave half of it.
     let kept = directory.0.join("kept");
     std::fs::hard_link(&backup, &kept).unwrap();
-    changes::replace_backup(&checkpoint, &backup).unwrap();
+    crate::replica::write_backup(&mut std::fs::File::open(&checkpoint).unwrap(), &backup).unwrap();
     assert_eq!([&kept, &backup].map(|file| std::fs::read(file).unwrap()), [first, second]);
 
     #[cfg(unix)]
@@ -301,7 +301,7 @@ async fn a_failed_backup_keeps_the_last_one() {
         let link = backups.0.join("link");
         symlink(&kept, &link).unwrap();
         std::fs::set_permissions(&kept, std::fs::Permissions::from_mode(0o600)).unwrap();
-        changes::replace_backup(&checkpoint, &link).unwrap();
+        crate::replica::write_backup(&mut std::fs::File::open(&checkpoint).unwrap(), &link).unwrap();
         assert_eq!(std::fs::read(&kept).unwrap(), std::fs::read(&backup).unwrap());
         assert_eq!(kept.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }

@@ -24,14 +24,23 @@ const ATTEMPTS: usize = 3;
 /// Everything in a journal.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// The unused files, then the others from the oldest on.
-    pub(super) files: Vec<PathBuf>,
+    /// The files of each process, from the oldest on. The unused files come first, like those of a process without runs.
+    pub(super) processes: Vec<Process>,
     /// The number of the newest file; 0 without one.
     pub(super) newest: u64,
     /// Whether damaged files were set aside at some time.
     pub(super) was_damaged: bool,
     /// The entries of the runs that have not ended in order, as they were written.
     pub(super) runs: BTreeMap<JournalKey, Vec<JournalEntry>>,
+}
+
+/// The files that one process has written. They vouch for each other, so they stay or go together.
+#[derive(Debug, Default)]
+pub(super) struct Process {
+    pub(super) files: Vec<PathBuf>,
+    /// The runs with records in them, and those that they say have ended.
+    pub(super) runs: BTreeSet<JournalKey>,
+    pub(super) ended: BTreeSet<JournalKey>,
 }
 
 impl Contents {
@@ -72,24 +81,31 @@ impl Contents {
             number > newest
                 || (!used.contains_key(&number) && used.get(&(number + 1)).is_some_and(begins_a_process))
         };
+        let mut process = Process::default();
         for (path, file) in unused {
             // A file that waits to be used again was never the last one of a process.
             if has_block_after(&*file, 0, ends_a_process)? {
                 return Err(damaged(&path, 0));
             }
-            contents.files.push(path);
+            process.files.push(path);
         }
         check_chain(&used, newest)?;
         for file in used.into_values() {
-            contents.files.push(file.path);
+            if begins_a_process(&file) {
+                contents.processes.push(std::mem::take(&mut process));
+            }
+            process.files.push(file.path);
             for entry in file.entries {
                 if entry.bytes.is_empty() {
                     contents.runs.remove(&entry.key);
+                    process.ended.insert(entry.key);
                 } else {
+                    process.runs.insert(entry.key);
                     contents.runs.entry(entry.key).or_default().push(entry);
                 }
             }
         }
+        contents.processes.push(process);
         Ok(contents)
     }
 

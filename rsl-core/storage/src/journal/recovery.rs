@@ -1,11 +1,11 @@
 //! Leads from a data directory to its journal, and repeats the writes that its logs lack.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use super::reader::{Contents, invalid};
+use super::reader::{Contents, Process, invalid};
 use crate::directory::read_promise;
 use crate::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::format::{
@@ -28,14 +28,14 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    /// Deletes the files at once if no run needs them.
+    /// Deletes the files at once that no run needs.
     pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
         let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
         earlier.delete_unneeded(disk)?;
         Ok(earlier)
     }
 
-    /// The directory of this run has all its records. Deletes the files when that is true for all.
+    /// The directory of this run has all its records.
     fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
         self.contents.runs.remove(&key);
         self.recovered.push(key);
@@ -48,14 +48,24 @@ impl EarlierRuns {
         std::mem::take(&mut self.recovered)
     }
 
+    /// Deletes the files of each process that no open run needs. A run may stay open for ever, if its directory was replaced.
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        // The newest first, and one at a time: a file without the one before it would look like damage.
-        while self.contents.runs.is_empty()
-            && let Some(path) = self.contents.files.last()
-        {
-            disk.remove(path)?;
-            self.contents.files.pop();
-            disk.sync_dir(&self.directory)?;
+        let Contents { processes, runs, .. } = &mut self.contents;
+        let is_needed = |process: &Process| process.runs.iter().any(|key| runs.contains_key(key));
+        let kept: BTreeSet<JournalKey> = processes
+            .iter()
+            .filter(|process| is_needed(process))
+            .flat_map(|process| process.runs.iter().copied())
+            .collect();
+        for process in processes.iter_mut().rev().filter(|process| !is_needed(process)) {
+            // The newest first, and one at a time: a file without the one before it would look like damage.
+            while let Some(path) = process.files.last() {
+                disk.remove(path)?;
+                process.files.pop();
+                disk.sync_dir(&self.directory)?;
+            }
+            // The files that stay would open these runs again.
+            self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
         }
         Ok(())
     }

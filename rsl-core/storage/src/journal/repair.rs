@@ -26,10 +26,10 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     disk.create_dir(journal)?;
     let _lock = disk.lock(journal)?;
     let damage = match Contents::read(disk, journal) {
-        Ok(contents) if contents.newest == 0 && !contents.files.is_empty() => {
-            format!("{}: the file has no block", contents.files[0].display())
-        }
-        Ok(_) => return Ok(None),
+        Ok(contents) => match contents.processes.iter().flat_map(|process| &process.files).next() {
+            Some(file) if contents.newest == 0 => format!("{}: the file has no block", file.display()),
+            _ => return Ok(None),
+        },
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error.into()),
     };

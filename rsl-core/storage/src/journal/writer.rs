@@ -116,7 +116,14 @@ impl Journal {
         if contents.newest == 0 {
             sync_name(&*disk, directory)?;
         }
-        let name = contents.files.iter().filter_map(|path| name_of(path)).max().unwrap_or(0) + 1;
+        let name = contents
+            .processes
+            .iter()
+            .flat_map(|process| &process.files)
+            .filter_map(|path| name_of(path))
+            .max()
+            .unwrap_or(0)
+            + 1;
         let has_id = journal_id(contents.newest) != 0;
         let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
         let file = create(&*disk, directory, name, size)?;

@@ -3,7 +3,8 @@
 //! | evidence | why nothing is missing |
 //! |---|---|
 //! | the primary knew this run before it proposed the configuration | nobody has voted there before the loss |
-//! | all other members have answered, and every majority has a sound one | what was chosen, or still can be, is in an answer |
+//! | all other voting members have answered, and every majority has a sound one | what was chosen, or still can be, is in an answer |
+//! | it is non-voting, and a sound majority has answered | no later configuration, where it may have voted, has begun |
 //! | nobody has a history | the set or the configuration is new |
 //! | an operator vouches | |
 
@@ -53,15 +54,15 @@ impl Engine {
         if loss.known_from.is_some_and(|first| first <= self.configuration.number) {
             return Ok(RareBranch::AdmittedAsKnown);
         }
-        let members = self.configuration.members.nodes.iter().map(|node| node.id);
-        let is_silent =
-            |member: &MemberId| *member != self.settings.member && !loss.answers.contains_key(member);
-        let silent: Vec<MemberId> = members.filter(is_silent).collect();
+        let is_silent = |member: &MemberId| !loss.answers.contains_key(member);
+        let silent: Vec<MemberId> = self.voters().filter(is_silent).collect();
         let has_all = silent.is_empty() && !loss.answers.is_empty();
-        // With an operator's word, nobody waits for what only a silent member holds.
-        let counts =
-            |answer: &&Answer| !loss.is_vouched || self.now.since(answer.heard_at) < self.election.delay;
-        if loss.answers.values().filter(counts).any(|answer| self.is_ahead(&answer.newest)) {
+        // With an operator's word, nobody waits for what only a silent member holds. Nobody does for a non-voting member.
+        let counts = |(member, answer): &(&MemberId, &Answer)| {
+            (!loss.is_vouched && self.is_voter(**member))
+                || self.now.since(answer.heard_at) < self.election.delay
+        };
+        if loss.answers.iter().filter(counts).any(|(_, answer)| self.is_ahead(&answer.newest)) {
             return Err(if has_all || loss.is_vouched { Wait::Learning } else { Wait::Answers { silent } });
         }
         let has_listened = loss.listened >= LISTENING;
@@ -75,9 +76,13 @@ impl Engine {
             // The change may be chosen, and the answers say nothing about the next configuration.
             return Err(Wait::Change);
         }
-        let lost = loss.members_with(|answer| answer.doubt.is_some());
+        let mut lost = loss.members_with(|answer| answer.doubt.is_some());
+        lost.retain(|member| self.is_voter(*member));
+        if !self.votes && self.voting_peers - silent.len() - lost.len() >= self.quorum() {
+            return Ok(RareBranch::FollowsWithoutVote);
+        }
         let is_whole = self.holds_all(loss);
-        if silent.is_empty() && lost.len() + usize::from(!is_whole) < self.majority() {
+        if self.votes && silent.is_empty() && lost.len() + usize::from(!is_whole) < self.quorum() {
             return Ok(if is_whole { RareBranch::RelearnedAll } else { RareBranch::Returned });
         }
         if !self.sees_no_history(loss) {
@@ -90,6 +95,8 @@ impl Engine {
         if loss.heard_of > self.configuration.number || self.is_called_by_stranger(loss) {
             return Err(Wait::OtherSet);
         }
+        // A non-voting member may be the last witness of a history.
+        let silent: Vec<MemberId> = self.peers.keys().copied().filter(is_silent).collect();
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),
             (false, true) if self.founders_suffice(loss) => Ok(RareBranch::BeganWithMajority),
@@ -97,10 +104,6 @@ impl Engine {
             (false, true) => Err(Wait::Founders { silent }),
             (_, false) => Err(Wait::Learning),
         }
-    }
-
-    fn majority(&self) -> usize {
-        self.configuration.members.nodes.len() / 2 + 1
     }
 
     /// The files of this directory prove more than it holds.
@@ -121,7 +124,7 @@ impl Engine {
     }
 
     /// Nothing is known of a vote after the state that this directory begins with: that of a new configuration, or of a
-    /// checkpoint which an operator has given to all members. The caller has checked that no answer is ahead.
+    /// checkpoint which an operator has given to all members.
     fn sees_no_history(&self, loss: &Loss) -> bool {
         let is_at_start = if self.accepted.ballot() == Ballot::EMPTY {
             // The first vote of a configuration makes the one before it defunct.
@@ -130,7 +133,9 @@ impl Engine {
             let checkpoint = self.checkpoints.current().0;
             checkpoint > Decree::ZERO && self.accepted.decree().follows(checkpoint)
         };
-        let had_one = |answer: &Answer| answer.doubt.is_some_and(|doubt| doubt.has_history);
+        let had_one = |answer: &Answer| {
+            answer.doubt.is_some_and(|doubt| doubt.has_history) || self.is_ahead(&answer.newest)
+        };
         is_at_start && !self.has_history(loss) && !loss.answers.values().any(had_one)
     }
 
@@ -143,7 +148,8 @@ impl Engine {
         self.configuration.number <= 1
             && self.accepted.ballot() == Ballot::EMPTY
             && self.acceptor.cache.is_empty()
-            && loss.answers.len() + 1 >= self.majority()
+            && self.voters().filter(|member| loss.answers.contains_key(member)).count()
+                >= self.others_needed()
             && loss.answers.values().all(|answer| is_harmless(answer.promised))
     }
 

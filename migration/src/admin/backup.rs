@@ -1,0 +1,179 @@
+//! `rsl checkpoint`, `rsl backup` and `rsl restore`.
+
+use std::io::{IsTerminal as _, Read as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use migration::host::{Member, MemberList};
+use rsl_core::replica::{restore_directory, write_backup};
+use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
+use rsl_core::types::{Decree, MemberId, MemberSet};
+use rsl_core::wire::admin::{Answer, Request};
+use serde_json::json;
+
+use super::contact::Contact;
+use super::set::{Set, Step};
+use super::{Common, Done, finish, line, member_id};
+
+/// Have a running set save a checkpoint with everything that it has acknowledged.
+///
+/// One member saves it: a secondary if one takes commands, because a member executes nothing while it saves. Exit code 0: saved;
+/// 1: not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct CheckpointArgs {
+    #[command(flatten)]
+    common: Common,
+    /// The member that saves it.
+    #[arg(long, value_name = "ID", value_parser = member_id)]
+    on: Option<MemberId>,
+}
+
+impl CheckpointArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        self.common.run("checkpoint", |set| {
+            let saved = self.take(set)?.said;
+            let text =
+                line(format_args!("member {} has a checkpoint of decree {}", saved.member, saved.checkpoint));
+            Ok(Done(text, json!({ "member": saved.member.to_string(), "decree": saved.checkpoint.0 })))
+        })
+    }
+
+    /// Returns the member that has the checkpoint.
+    fn take(&self, set: &mut Set) -> Result<Contact, String> {
+        let primary = set.primary()?;
+        let is_fit = |contact: &Contact| {
+            !contact.leads() && contact.said.unready.is_empty() && contact.takes_commands().is_ok()
+        };
+        let secondary = || {
+            set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint)
+        };
+        let saver = self.on.or_else(|| Some({ secondary }()?.id())).unwrap_or(primary.id());
+        save(set, saver, primary.said.passed)
+    }
+}
+
+/// Has a member save the state after `decree` or a later one, and waits for that.
+pub(super) fn save(set: &mut Set, id: MemberId, decree: Decree) -> Result<Contact, String> {
+    let decree = decree.max(Decree(1));
+    set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
+    set.wait(set.timeout, |set| {
+        let member = set.contact(id)?;
+        if member.said.checkpoint >= decree {
+            return Ok(Step::Done(member));
+        }
+        // A save that was due earlier may have taken the place of this one.
+        member.command(&Request::Checkpoint(decree))?;
+        Ok(Step::Waits(format!(
+            "member {id} has not saved yet; if its application declines, its log says so"
+        )))
+    })
+}
+
+/// Copy the state of a running set to a file.
+///
+/// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. Exit
+/// code 0: written; 1: not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct BackupArgs {
+    #[command(flatten)]
+    checkpoint: CheckpointArgs,
+    /// The backup.
+    file: PathBuf,
+    /// Copy the newest checkpoint that there is. That needs no majority, and lacks the later requests.
+    #[arg(long)]
+    existing: bool,
+}
+
+impl BackupArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        self.checkpoint.common.run("backup", |set| {
+            let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
+            let Some((Answer::File(size), stream)) = source.command(&Request::Backup)? else {
+                return Err(format!("member {} has sent no file", source.id()));
+            };
+            set.progress(format_args!("copying {size} bytes from member {}", source.id()));
+            let is_seen = !self.checkpoint.common.json && std::io::stderr().is_terminal();
+            let bar = if is_seen { ProgressBar::new(size) } else { ProgressBar::hidden() };
+            ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}").into_iter().for_each(|style| bar.set_style(style));
+            let written = write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file);
+            bar.finish_and_clear();
+            let (file, decree) = (self.file.display(), written.map_err(|error| format!("{}: {error}", self.file.display()))?);
+            let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": source.id().to_string() });
+            Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
+        })
+    }
+
+    fn newest(&self, set: &mut Set) -> Result<Contact, String> {
+        let is_fit = |contact: &Contact| {
+            let is_named = self.checkpoint.on.is_none_or(|id| id == contact.id());
+            is_named && contact.said.checkpoint > Decree::ZERO && contact.takes_commands().is_ok()
+        };
+        let newest =
+            set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint);
+        newest.ok_or_else(|| "no member that takes commands from here has a checkpoint".to_owned())
+    }
+}
+
+/// A stream that must not end early. Checkpoints of versions 1 and 2 would not show that.
+struct Exactly<R>(std::io::Take<R>);
+
+impl<R: std::io::Read> std::io::Read for Exactly<R> {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        match self.0.read(into)? {
+            0 if self.0.limit() > 0 && !into.is_empty() => {
+                Err(std::io::Error::other("the member has ended the copy early"))
+            }
+            count => Ok(count),
+        }
+    }
+}
+
+/// Make the directories of a new set from a backup.
+///
+/// Each member gets a directory below --into, named after its id. The new set has an identity of its own, so members of the old
+/// one cannot disturb it. Start the members as usual. Exit code 0: made; 1: not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// A file of `rsl backup`, or any checkpoint.
+    file: PathBuf,
+    /// The members of the new set: id@ip:port[:learnport][/hostname],...
+    #[arg(long, value_name = "LIST")]
+    members: MemberList,
+    /// Where the directories are made. They must be empty or missing.
+    #[arg(long, value_name = "DIR")]
+    into: PathBuf,
+    /// Make only the directory of this member. Every member needs the same file and the same list.
+    #[arg(long, value_parser = member_id)]
+    id: Option<MemberId>,
+    /// Print one JSON object with "ok".
+    #[arg(long)]
+    json: bool,
+}
+
+impl RestoreArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        finish("restore", self.json, self.restore())
+    }
+
+    fn restore(&self) -> Result<Done, String> {
+        let backup = CheckpointReader::open(&OsDisk, &self.file)
+            .map_err(|error| format!("{}: {error}", self.file.display()))?;
+        let header = backup.header();
+        // It belongs to the application, like the state.
+        let cookie = header.configuration.as_ref().map(|old| old.members.cookie.clone()).unwrap_or_default();
+        let members =
+            MemberSet { nodes: self.members.0.iter().map(Member::node).collect::<Result<_, _>>()?, cookie };
+        if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
+            return Err(format!("--id {id} is not among --members"));
+        }
+        let mut made = Vec::new();
+        for node in members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id)) {
+            let own = data_directory(&self.into, node.id, true).map_err(|error| error.to_string())?;
+            restore_directory(&self.file, &own, members.clone()).map_err(|error| error.to_string())?;
+            made.push(own.display().to_string());
+        }
+        let text = line(format_args!("the state after decree {} is in {}", header.executed, made.join(", ")));
+        Ok(Done(text, json!({ "decree": header.executed.0, "directories": made })))
+    }
+}

@@ -1,0 +1,115 @@
+//! One replica, and the way on which it takes an operator's requests.
+
+use std::io::Read;
+use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rsl_core::net::admin::{self, Way};
+use rsl_core::replica::Tls;
+use rsl_core::types::MemberId;
+use rsl_core::wire::admin::{Answer, Description, Request};
+
+use crate::ask;
+
+/// How long a replica may take to describe itself, and to answer anything else.
+const QUICK: Duration = Duration::from_secs(3);
+const SLOW: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+enum Place {
+    Port(SocketAddrV4),
+    Socket(PathBuf),
+}
+
+/// A replica that has answered.
+#[derive(Clone, Debug)]
+pub(super) struct Contact {
+    place: Place,
+    pub(super) said: Description,
+}
+
+impl Place {
+    fn with<T>(&self, call: impl FnOnce(Way<'_>) -> T) -> T {
+        match self {
+            Place::Port(port) => call(Way::Port(*port, &Tls::process())),
+            Place::Socket(path) => call(Way::Socket(path)),
+        }
+    }
+
+    fn contact(self) -> Result<Contact, String> {
+        Ok(Contact { said: self.with(|way| ask::describe(way, QUICK))?, place: self })
+    }
+}
+
+impl Contact {
+    /// The replica that an operator has named.
+    pub(super) fn open(name: &str) -> Result<Contact, String> {
+        let path = Path::new(name);
+        if !path.exists() && !name.contains(['/', '\\']) {
+            return Contact::at(name.trim());
+        }
+        let socket = if path.is_dir() { path.join("admin.sock") } else { path.to_owned() };
+        let hint = "its replica must run with the setting admin, and under this user";
+        Place::Socket(socket.clone()).contact().map_err(|why| format!("{}: {why}; {hint}", socket.display()))
+    }
+
+    /// The replica at `HOST:PORT`.
+    pub(super) fn at(address: &str) -> Result<Contact, String> {
+        let (port, answer) = ask::find(address, QUICK).map_err(|why| {
+            let is_refused = Tls::process().is_enabled() && why.contains("TLS");
+            if is_refused { format!("{why}; it must accept this certificate") } else { why }
+        })?;
+        if !ask::describes(&answer) {
+            return Err(format!(
+                "{address} runs the legacy library or an earlier release, which takes no commands"
+            ));
+        }
+        Place::Port(port).contact()
+    }
+
+    /// What it says now.
+    pub(super) fn again(&self) -> Result<Contact, String> {
+        self.place.clone().contact()
+    }
+
+    pub(super) const fn id(&self) -> MemberId {
+        self.said.member
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.said.primary == self.said.member
+    }
+
+    /// Where it takes commands from here.
+    fn entrance(&self) -> Result<Place, String> {
+        let (id, admin) = (self.id(), &self.said.admin);
+        if admin.is_empty() {
+            return Err(format!("administration is off at member {id}: start it with the setting admin"));
+        }
+        if admin == "tls" || matches!(self.place, Place::Socket(_)) {
+            return Ok(self.place.clone());
+        }
+        // Other machines have the same path.
+        let is_same = |local: &Contact| (local.id(), &local.said.members) == (id, &self.said.members);
+        Place::Socket(admin.into()).contact().ok().filter(is_same).map(|local| local.place).ok_or_else(|| {
+            format!("member {id} takes commands only through its socket {admin}: run this on its machine, as its user")
+        })
+    }
+
+    pub(super) fn takes_commands(&self) -> Result<(), String> {
+        self.entrance().map(drop)
+    }
+
+    /// Sends a request. `None`: it is not the primary.
+    pub(super) fn command(&self, request: &Request) -> Result<Option<(Answer, Box<dyn Read>)>, String> {
+        let asked = self.entrance()?.with(|way| admin::ask(way, request, SLOW));
+        match asked.map_err(|error| {
+            format!("member {} has not answered, so the result is not known: {error}", self.id())
+        })? {
+            (Answer::Failed(why), _) => Err(why),
+            (Answer::NotPrimary, _) => Ok(None),
+            answered => Ok(Some(answered)),
+        }
+    }
+}

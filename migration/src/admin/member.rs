@@ -1,0 +1,304 @@
+//! `rsl member` and `rsl transfer`.
+
+use std::net::Ipv4Addr;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use comfy_table::{ContentArrangement, Table, presets};
+use migration::host::Member;
+use rsl_core::types::{Decree, MemberId, Node};
+use rsl_core::wire::admin::{Edit, Request};
+use serde_json::{Value, json};
+
+use super::backup::save;
+use super::set::{Set, Step};
+use super::{Common, Done, line, member_id};
+use crate::ask::host;
+
+/// How long a member may take to become primary, and the pause before it is asked again.
+const TRANSFER: Duration = Duration::from_secs(15);
+const ASK_AGAIN: Duration = Duration::from_secs(3);
+
+/// List, add, promote or remove the members of a running set.
+///
+/// Changes need the setting `admin` at the primary; see docs/ADMINISTRATION.md. Exit code 0: done; 1: refused, or not known.
+#[derive(Debug, clap::Args)]
+pub(crate) struct MemberArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Show the members, their votes and their state. It needs no permission.
+    List(Common),
+    /// Add a member. It joins without a vote, and gets one when it has caught up.
+    ///
+    /// Start its replica first, without a list of members. The same command continues one that was interrupted.
+    Add {
+        #[command(flatten)]
+        common: Common,
+        /// The new member: ID@HOST:PORT[:LEARNPORT]. An IPv6 address stands in brackets.
+        #[arg(value_name = "NEW", value_parser = new_member)]
+        node: Node,
+        /// Leave it without a vote.
+        #[arg(long)]
+        non_voting: bool,
+        /// Give it its vote at once: for sets with legacy members or earlier releases.
+        #[arg(long, conflicts_with = "non_voting")]
+        voting: bool,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Give a non-voting member its vote, when it has caught up.
+    Promote(Change),
+    /// Remove a member. Its replica stays inactive until it is ended.
+    Remove(Change),
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    #[command(flatten)]
+    common: Common,
+    /// The id of the member.
+    #[arg(value_parser = member_id)]
+    id: MemberId,
+    #[command(flatten)]
+    force: Force,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+struct Force {
+    /// Make the change although members do not answer, and wait for nobody. Without a majority the set stops until one runs.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Takes the form of `--members`, and a host name in the place of the address.
+fn new_member(text: &str) -> Result<Node, String> {
+    let text = text.trim();
+    let parts = text.split_once('@').and_then(|(id, rest)| Some((id, rest.split_once(':')?)));
+    let is_name = |host: &str| {
+        host.parse::<Ipv4Addr>().is_err() && host.contains(char::is_alphabetic) && !host.starts_with('[')
+    };
+    let text = match parts {
+        Some((id, (host, ports))) if is_name(host) => format!("{id}@0.0.0.0:{ports}/{host}"),
+        _ => text.to_owned(),
+    };
+    text.parse::<Member>().map_err(|error| error.to_string())?.node()
+}
+
+impl MemberArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        match self.command {
+            Command::List(common) => common.run("member list", |set| Ok(list(set))),
+            Command::Add { common, node, non_voting, voting, force: Force { force } } => {
+                common.run("member add", |set| {
+                    let wants_vote = node.is_voting() && !non_voting;
+                    add(set, node.voting(voting), force)?;
+                    if !force {
+                        catch_up(set, node.id)?;
+                    }
+                    if wants_vote && !voting {
+                        change(set, Edit::Promote(node.id), force)?;
+                    }
+                    Ok(changed(
+                        set,
+                        format_args!(
+                            "member {} is added{}",
+                            node.id,
+                            if wants_vote { "" } else { " without a vote" }
+                        ),
+                    ))
+                })
+            }
+            Command::Promote(Change { common, id, force: Force { force } }) => {
+                common.run("member promote", |set| {
+                    set.primary()?;
+                    if !set.node(id)?.is_voting() {
+                        if !force {
+                            catch_up(set, id)?;
+                        }
+                        change(set, Edit::Promote(id), force)?;
+                    }
+                    Ok(changed(set, format_args!("member {id} votes")))
+                })
+            }
+            Command::Remove(Change { common, id, force: Force { force } }) => {
+                common.run("member remove", |set| {
+                    change(set, Edit::Remove(id), force)?;
+                    Ok(changed(set, format_args!("member {id} is removed, and its replica can be ended")))
+                })
+            }
+        }
+    }
+}
+
+fn add(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
+    let primary = set.primary()?;
+    if !node.is_voting() && set.members.get(node.id) == Some(&node) {
+        return Ok(());
+    }
+    if primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id) {
+        // A new member starts from one.
+        save(set, primary.id(), primary.said.passed)?;
+    }
+    change(set, Edit::Add(node), force).map_err(|why| match why.ends_with("non-voting members") {
+        true => format!("{why} (--voting adds it with its vote at once)"),
+        false => why,
+    })
+}
+
+/// Makes one change. Unless it is forced, waits for the primary of the new members.
+fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
+    let what = match &edit {
+        Edit::Add(node) => {
+            format!("adding member {}{}", node.id, if node.is_voting() { "" } else { " without a vote" })
+        }
+        Edit::Promote(id) => format!("giving member {id} its vote"),
+        _ => "removing the member".to_owned(),
+    };
+    set.progress(what);
+    set.command_primary(&Request::Change { edit, force })?;
+    set.survey();
+    if force {
+        Ok(())
+    } else {
+        set.primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
+    }
+}
+
+/// Waits until the primary hears from a member, and that member is ready.
+fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
+    set.wait(set.timeout, |set| {
+        let primary = set.primary()?.said;
+        let follows = primary.member == id || primary.followers.iter().any(|(member, _)| *member == id);
+        Ok(match set.contact(id).map(|member| member.said) {
+            Ok(said) if !said.unready.is_empty() => Step::Waits(format!(
+                "member {id} is at decree {} of {}: {}",
+                said.accepted, primary.accepted, said.unready
+            )),
+            // This machine may not reach it.
+            _ if follows => Step::Done(()),
+            Ok(_) => Step::Waits(format!("the primary has no acknowledgement of member {id} yet")),
+            Err(why) => Step::Waits(format!("member {id} loads its state or is down: {why}")),
+        })
+    })
+}
+
+fn changed(set: &Set, text: impl std::fmt::Display) -> Done {
+    let members: Vec<Value> = set.members.nodes.iter().map(entry).collect();
+    Done(line(text), json!({ "configuration": set.configuration, "members": members }))
+}
+
+fn entry(node: &Node) -> Value {
+    json!({
+        "id": node.id.to_string(),
+        "address": format!("{}:{}", host(node), node.rsl_port),
+        "learnPort": node.effective_learn_port(),
+        "voting": node.is_voting(),
+    })
+}
+
+fn list(set: &mut Set) -> Done {
+    let all = set.survey();
+    let primary = all.values().flatten().find(|contact| contact.leads()).map(|contact| contact.said.clone());
+    let mut table = Table::new();
+    table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
+    table.set_header(["id", "address", "vote", "decree", "state"]);
+    let mut members = Vec::new();
+    for node in &set.members.nodes {
+        let acknowledged = primary.iter().flat_map(|said| &said.followers).find(|(id, _)| *id == node.id);
+        let (decree, is_ready, state) = match (&all[&node.id], acknowledged) {
+            (Ok(contact), _) if !contact.said.unready.is_empty() => {
+                (Some(contact.said.accepted), false, contact.said.unready.clone())
+            }
+            (Ok(contact), _) => (
+                Some(contact.said.accepted),
+                true,
+                if contact.leads() { "primary" } else { "secondary" }.to_owned(),
+            ),
+            (Err(_), Some((_, decree))) => (Some(*decree), true, "secondary, says the primary".to_owned()),
+            (Err(why), None) => (None, false, why.clone()),
+        };
+        let (address, vote) =
+            (format!("{}:{}", host(node), node.rsl_port), if node.is_voting() { "yes" } else { "no" });
+        let shown = decree.map(|decree| decree.to_string()).unwrap_or_default();
+        table.add_row([line(node.id), line(address), vote.to_owned(), shown, line(&state)]);
+        let mut member = entry(node);
+        (member["decree"], member["ready"], member["state"]) =
+            (json!(decree.map(|decree| decree.0)), is_ready.into(), state.into());
+        members.push(member);
+    }
+    let primary = primary.map(|said| said.member.to_string());
+    let fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
+    Done(format!("{table}\nconfiguration {}", set.configuration), fields)
+}
+
+/// Make a named member the primary of a running set.
+///
+/// Requests wait for up to a second, and no replica restarts. It needs the setting `admin` at the primary or at that member. Exit
+/// code 0: it leads; 1: it does not.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TransferArgs {
+    #[command(flatten)]
+    common: Common,
+    /// The id of the next primary.
+    #[arg(value_parser = member_id)]
+    id: MemberId,
+}
+
+impl TransferArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let (id, mut asked) = (self.id, None::<Instant>);
+        self.common.run("transfer", |set| {
+            set.wait(TRANSFER, |set| {
+                let next = set.contact(id);
+                if next.as_ref().is_ok_and(|next| next.leads()) {
+                    return Ok(Step::Done(()));
+                }
+                if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
+                    if !set.node(id)?.is_voting() {
+                        return Err(format!("member {id} has no vote: promote it first"));
+                    }
+                    match next {
+                        Ok(next) if !next.said.unready.is_empty() => {
+                            return Ok(Step::Waits(format!(
+                                "member {id} is not ready: {}",
+                                next.said.unready
+                            )));
+                        }
+                        Ok(next) if next.takes_commands().is_ok() => {
+                            drop(next.command(&Request::Transfer(id))?)
+                        }
+                        _ => set.command_primary(&Request::Transfer(id))?,
+                    }
+                    asked = Some(Instant::now());
+                }
+                Ok(Step::Waits(format!(
+                    "member {id} has not taken over: it is down, is busy, or its application declines to lead"
+                )))
+            })?;
+            Ok(Done(line(format_args!("member {id} is the primary")), json!({ "primary": id.to_string() })))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_member_has_an_address_or_a_name() {
+        let shown = |text| new_member(text).map(|node| entry(&node).to_string());
+        let expected = |address: &str, port: u16| {
+            Ok(json!({"id": "4", "address": address, "learnPort": port, "voting": true}).to_string())
+        };
+        assert_eq!(shown(" 4@10.0.0.4:4000 "), expected("10.0.0.4:4000", 4001));
+        assert_eq!(shown("4@rsl-3.set:4000:5000"), expected("rsl-3.set:4000", 5000));
+        assert_eq!(shown("4@[FD00:0::4]:4000"), expected("[fd00::4]:4000", 4001));
+        for wrong in ["4@10.0.0:4000", "4@fd00::4:4000", "4@host", "host:4000", "4@[::1]"] {
+            assert!(shown(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The list of commands in `rsl --help`, and shell completions.
+
+use std::process::ExitCode;
+
+use clap::Command;
+use migration::output;
+
+/// The commands by who needs them.
+const GROUPS: [(&str, &[&str]); 5] = [
+    (
+        "Run a set",
+        &["status", "monitor", "member", "transfer", "checkpoint", "backup", "settings", "completions"],
+    ),
+    ("Look at files, and recover from a loss", &["inspect", "verify", "restore", "recover", "vouch"]),
+    ("Swap the legacy library for this one", &["check-upgrade", "upgrade", "convert"]),
+    ("Try it", &["demo", "bench"]),
+    ("Test a host, or work on the library", &["conformance", "replica", "legacy-model", "decode"]),
+];
+
+/// Gives the program a help text that lists its commands in groups.
+pub(crate) fn grouped(command: Command) -> Command {
+    let mut list = String::new();
+    for (heading, names) in GROUPS {
+        list += &format!("{heading}:\n");
+        for name in names {
+            let about = command.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string);
+            let about = about.unwrap_or_default();
+            list += &format!("  {name:<14}{}\n", about.split(". ").next().unwrap_or_default());
+        }
+        list.push('\n');
+    }
+    let template =
+        format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}");
+    command.help_template(template + "\n\n`rsl help COMMAND` describes a command.")
+}
+
+/// Print the completions for a shell.
+///
+/// For bash: `source <(rsl completions bash)`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    shell: clap_complete::Shell,
+}
+
+impl Args {
+    pub(crate) fn run(self, mut command: Command) -> ExitCode {
+        clap_complete::generate(self.shell, &mut command, "rsl", &mut output::Stdout);
+        ExitCode::SUCCESS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let command = crate::Cli::command();
+        let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut commands: Vec<&str> = shown.map(Command::get_name).collect();
+        let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(commands, grouped);
+    }
+}

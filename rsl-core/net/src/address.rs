@@ -1,0 +1,112 @@
+//! IPv6. The wire format, the engine and the public types know IPv4 addresses only. So an IPv6 address has a stand-in inside the
+//! process, from 0.0.0.0/8 where no host is, and sockets translate it. A stand-in is never sent or stored.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
+
+use parking_lot::Mutex;
+
+/// The number of callers that are remembered although no name or setting leads to them.
+const MAX_CALLERS: usize = 4096;
+/// The number of addresses in 0.0.0.0/8, without the first.
+const STAND_INS: u32 = (1 << 24) - 1;
+
+/// One for the process, because functions without a replica, such as `default_resolve`, return addresses too.
+static TABLE: Mutex<Table> = Mutex::new(Table::new());
+
+#[derive(Debug)]
+struct Table {
+    stand_ins: BTreeMap<Ipv6Addr, Ipv4Addr>,
+    addresses: BTreeMap<Ipv4Addr, Ipv6Addr>,
+    /// Those that have only connected to this process, oldest first.
+    callers: VecDeque<Ipv6Addr>,
+    last: u32,
+}
+
+impl Table {
+    const fn new() -> Table {
+        Table { stand_ins: BTreeMap::new(), addresses: BTreeMap::new(), callers: VecDeque::new(), last: 0 }
+    }
+
+    fn stand_in(&mut self, address: Ipv6Addr, is_caller: bool) -> Ipv4Addr {
+        if !is_caller {
+            self.callers.retain(|caller| *caller != address);
+        }
+        if let Some(known) = self.stand_ins.get(&address) {
+            return *known;
+        }
+        self.callers.extend(is_caller.then_some(address));
+        if self.callers.len() > MAX_CALLERS
+            && let Some(oldest) = self.callers.pop_front().and_then(|oldest| self.stand_ins.remove(&oldest))
+        {
+            self.addresses.remove(&oldest);
+        }
+        let stand_in = loop {
+            self.last = self.last % STAND_INS + 1;
+            if !self.addresses.contains_key(&self.last.into()) {
+                break self.last.into();
+            }
+        };
+        self.stand_ins.insert(address, stand_in);
+        self.addresses.insert(stand_in, address);
+        stand_in
+    }
+}
+
+fn internal(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
+    match ip.to_canonical() {
+        IpAddr::V4(ip) => ip,
+        IpAddr::V6(ip) => TABLE.lock().stand_in(ip, is_caller),
+    }
+}
+
+/// An IPv4 address itself, or the stand-in of an IPv6 address.
+#[must_use]
+pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
+    internal(ip, false)
+}
+
+/// Like [`stand_in`], for an end of a socket. Anybody can connect, so these are forgotten in time.
+pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
+    SocketAddrV4::new(internal(address.ip(), true), address.port())
+}
+
+/// The address that `ip` stands for, which is usually itself.
+#[must_use]
+pub fn real_ip(ip: Ipv4Addr) -> IpAddr {
+    let known = (ip.octets()[0] == 0).then(|| TABLE.lock().addresses.get(&ip).copied());
+    known.flatten().map_or(IpAddr::V4(ip), IpAddr::V6)
+}
+
+/// Like [`real_ip`], with a port.
+#[must_use]
+pub fn real(address: SocketAddrV4) -> SocketAddr {
+    SocketAddr::new(real_ip(*address.ip()), address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_comes_back_from_its_stand_in() {
+        for text in ["10.0.0.1", "0.0.0.0", "::", "::1", "fd00::7"] {
+            let ip: IpAddr = text.parse().unwrap();
+            assert_eq!(real_ip(stand_in(ip)), ip);
+        }
+        assert_eq!(stand_in("::ffff:10.0.0.1".parse().unwrap()), Ipv4Addr::new(10, 0, 0, 1));
+    }
+
+    #[test]
+    fn callers_are_forgotten_and_members_are_not() {
+        let (mut table, member) = (Table::new(), Ipv6Addr::LOCALHOST);
+        let first = table.stand_in(member, true);
+        assert_eq!(table.stand_in(member, false), first);
+        table.last = STAND_INS - 10;
+        for number in 2..3 * MAX_CALLERS as u128 {
+            let other = table.stand_in(number.into(), true);
+            assert!(other != first && other.octets()[0] == 0 && !other.is_unspecified());
+        }
+        assert_eq!((table.addresses[&first], table.addresses.len()), (member, MAX_CALLERS + 1));
+    }
+}

@@ -1,0 +1,328 @@
+//! The requests of operators' tools and their answers. A connection carries one of each: `RSLADMIN`, a length of four bytes, a byte
+//! for the kind, and its fields.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
+use super::{DecodeError, EncodeError};
+use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
+
+/// The first bytes. No message of the learn port begins so.
+pub const MAGIC: &[u8; 8] = b"RSLADMIN";
+/// The size of the magic and the length.
+pub const HEAD: usize = 12;
+/// The longest answer: the description of the largest set.
+pub const MAX_ANSWER: u32 = 32 << 20;
+/// Ids and members have the layout of this version.
+const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
+
+/// What a tool asks of one replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Request {
+    /// Answers with a [`Description`]. It needs no permission: the learn port serves the whole state anyway.
+    Describe,
+    /// Changes the members. It is answered when the change is chosen.
+    Change {
+        /// What changes.
+        edit: Edit,
+        /// Also if no majority of the new set takes part.
+        force: bool,
+    },
+    /// Begins to hand leadership to this member.
+    Transfer(MemberId),
+    /// Begins to save a checkpoint of this decree or a later one.
+    Checkpoint(Decree),
+    /// Sends the newest checkpoint.
+    Backup,
+}
+
+/// One change of the members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Edit {
+    /// Adds a member, with or without a vote.
+    Add(Node),
+    /// Gives a member its vote.
+    Promote(MemberId),
+    /// Removes a member.
+    Remove(MemberId),
+}
+
+/// What a replica answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Answer {
+    /// To [`Request::Describe`].
+    Description(Description),
+    /// The request is done, or begun.
+    Done,
+    /// Nothing was done, because this replica is not the primary.
+    NotPrimary,
+    /// The request has failed, for this reason.
+    Failed(String),
+    /// So many bytes of a file follow.
+    File(u64),
+}
+
+/// A replica and its set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Description {
+    /// The replica.
+    pub member: MemberId,
+    /// The number of the configuration that it has executed.
+    pub configuration: u32,
+    /// The members of that.
+    pub members: MemberSet,
+    /// The primary that it is or follows. Empty if there is none.
+    pub primary: MemberId,
+    /// Its newest accepted decree.
+    pub accepted: Decree,
+    /// The last decree that it knows to be chosen.
+    pub passed: Decree,
+    /// The decree of its newest checkpoint, 0 without one.
+    pub checkpoint: Decree,
+    /// Why it is not ready. Empty if it is.
+    pub unready: String,
+    /// Its setting `admin`. Empty if that is off.
+    pub admin: String,
+    /// On a primary: the members that have acknowledged a vote lately, with the decree.
+    pub followers: Vec<(MemberId, Decree)>,
+}
+
+/// The size of the request or answer that begins with `head`.
+///
+/// # Errors
+/// If it is none, or is longer than `limit`.
+pub fn size(head: &[u8; HEAD], limit: u32) -> Result<usize, DecodeError> {
+    let [magic @ .., a, b, c, d] = *head;
+    let length = u32::from_le_bytes([a, b, c, d]);
+    if magic != *MAGIC || length > limit {
+        return Err(DecodeError::BadLength(length));
+    }
+    usize::try_from(length).map(|length| HEAD + length).map_err(|_| DecodeError::BadLength(length))
+}
+
+fn frame(
+    kind: u8,
+    fields: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
+) -> Result<Bytes, EncodeError> {
+    let mut out = BytesMut::from(&MAGIC[..]);
+    out.put_u32_le(0);
+    out.put_u8(kind);
+    fields(&mut out)?;
+    let length = (out.len() - HEAD) as u64;
+    let length = u32::try_from(length).map_err(|_| EncodeError::TooLong { what: "answer", length })?;
+    out[MAGIC.len()..HEAD].copy_from_slice(&length.to_le_bytes());
+    Ok(out.freeze())
+}
+
+/// Returns the kind, and a reader of the fields.
+fn open(bytes: &Bytes) -> Result<(u8, Reader<'_>), DecodeError> {
+    let mut reader = Reader::new(bytes);
+    reader.skip("magic and length", HEAD as u64)?;
+    Ok((reader.u8("kind")?, reader))
+}
+
+fn put_text(text: &str, out: &mut BytesMut) {
+    out.put_u64_le(text.len() as u64);
+    out.put_slice(text.as_bytes());
+}
+
+fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
+    let length = reader.u64("length of a text")?;
+    Ok(String::from_utf8_lossy(&reader.take("text", length)?).into_owned())
+}
+
+impl Request {
+    /// Its bytes.
+    ///
+    /// # Errors
+    /// If a host name is too long.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        let change = |kind, force: bool, member: &dyn Fn(&mut BytesMut) -> Result<(), EncodeError>| {
+            frame(kind, |out| {
+                out.put_u8(force.into());
+                member(out)
+            })
+        };
+        match self {
+            Request::Describe => frame(1, |_| Ok(())),
+            Request::Change { edit: Edit::Add(node), force } => {
+                let set = MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() };
+                change(2, *force, &|out| encode_member_set(&set, LAYOUT, CookieLimit::Enforced, out))
+            }
+            Request::Change { edit: Edit::Promote(id), force } => {
+                change(3, *force, &|out| put_member_id(*id, LAYOUT, out))
+            }
+            Request::Change { edit: Edit::Remove(id), force } => {
+                change(4, *force, &|out| put_member_id(*id, LAYOUT, out))
+            }
+            Request::Transfer(id) => frame(5, |out| put_member_id(*id, LAYOUT, out)),
+            Request::Checkpoint(decree) => frame(6, |out| {
+                out.put_u64_le(decree.0);
+                Ok(())
+            }),
+            Request::Backup => frame(7, |_| Ok(())),
+        }
+    }
+
+    /// Decodes as many bytes as [`size`] has said.
+    ///
+    /// # Errors
+    /// If they are malformed, or of an unknown kind.
+    pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
+        let (kind, mut reader) = open(bytes)?;
+        let force = matches!(kind, 2..=4) && reader.u8("force")? != 0;
+        Ok(match kind {
+            1 => Request::Describe,
+            2 => {
+                let node = reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes.pop();
+                Request::Change { edit: Edit::Add(node.ok_or(DecodeError::BadLength(0))?), force }
+            }
+            3 => Request::Change { edit: Edit::Promote(reader.member_id(LAYOUT)?), force },
+            4 => Request::Change { edit: Edit::Remove(reader.member_id(LAYOUT)?), force },
+            5 => Request::Transfer(reader.member_id(LAYOUT)?),
+            6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
+            7 => Request::Backup,
+            other => return Err(DecodeError::UnknownId(other.into())),
+        })
+    }
+}
+
+impl Answer {
+    /// Its bytes.
+    ///
+    /// # Errors
+    /// If a member set cannot be encoded.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        match self {
+            Answer::Description(description) => frame(1, |out| description.put(out)),
+            Answer::Done => frame(2, |_| Ok(())),
+            Answer::NotPrimary => frame(3, |_| Ok(())),
+            Answer::Failed(why) => frame(4, |out| {
+                put_text(why, out);
+                Ok(())
+            }),
+            Answer::File(length) => frame(5, |out| {
+                out.put_u64_le(*length);
+                Ok(())
+            }),
+        }
+    }
+
+    /// Decodes as many bytes as [`size`] has said. Fields of later releases at the end are ignored.
+    ///
+    /// # Errors
+    /// If they are malformed, or of an unknown kind.
+    pub fn decode(bytes: &Bytes) -> Result<Answer, DecodeError> {
+        let (kind, mut reader) = open(bytes)?;
+        Ok(match kind {
+            1 => Answer::Description(Description::read(&mut reader)?),
+            2 => Answer::Done,
+            3 => Answer::NotPrimary,
+            4 => Answer::Failed(text(&mut reader)?),
+            5 => Answer::File(reader.u64("length")?),
+            other => return Err(DecodeError::UnknownId(other.into())),
+        })
+    }
+}
+
+impl Description {
+    fn put(&self, out: &mut BytesMut) -> Result<(), EncodeError> {
+        put_member_id(self.member, LAYOUT, out)?;
+        out.put_u32_le(self.configuration);
+        encode_member_set(&self.members, LAYOUT, CookieLimit::OwnLog, out)?;
+        put_member_id(self.primary, LAYOUT, out)?;
+        [self.accepted, self.passed, self.checkpoint].iter().for_each(|decree| out.put_u64_le(decree.0));
+        put_text(&self.unready, out);
+        put_text(&self.admin, out);
+        out.put_u64_le(self.followers.len() as u64);
+        for (member, decree) in &self.followers {
+            put_member_id(*member, LAYOUT, out)?;
+            out.put_u64_le(decree.0);
+        }
+        Ok(())
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Description, DecodeError> {
+        let mut description = Description {
+            member: reader.member_id(LAYOUT)?,
+            configuration: reader.u32("configuration")?,
+            members: reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
+            primary: reader.member_id(LAYOUT)?,
+            accepted: Decree(reader.u64("accepted decree")?),
+            passed: Decree(reader.u64("passed decree")?),
+            checkpoint: Decree(reader.u64("checkpoint")?),
+            unready: text(reader)?,
+            admin: text(reader)?,
+            followers: Vec::new(),
+        };
+        for _ in 0..reader.u64("number of followers")? {
+            description.followers.push((reader.member_id(LAYOUT)?, Decree(reader.u64("decree")?)));
+        }
+        Ok(description)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks that the bytes give the value back, and that each shorter part is an error.
+    fn round_trip<T: PartialEq + std::fmt::Debug>(
+        value: &T,
+        bytes: &Bytes,
+        decode: fn(&Bytes) -> Result<T, DecodeError>,
+    ) {
+        assert_eq!(size(bytes.first_chunk().unwrap(), MAX_ANSWER), Ok(bytes.len()));
+        assert_eq!(&decode(bytes).unwrap(), value);
+        assert!((0..bytes.len()).all(|end| decode(&bytes.slice(..end)).is_err()), "{value:?}");
+    }
+
+    #[test]
+    fn requests_and_answers_come_back_whole_or_not_at_all() {
+        let id: MemberId = "a b".parse().unwrap();
+        let node = Node {
+            id,
+            ip: [10, 0, 0, 1].into(),
+            rsl_port: 1,
+            learn_port: 7,
+            app_port: 0,
+            host_name: "h".into(),
+        };
+        let edits = [Edit::Add(node.voting(false)), Edit::Promote(id), Edit::Remove(id)];
+        let changes =
+            edits.into_iter().zip([true, false, true]).map(|(edit, force)| Request::Change { edit, force });
+        for request in changes.chain([
+            Request::Describe,
+            Request::Transfer(id),
+            Request::Checkpoint(Decree(9)),
+            Request::Backup,
+        ]) {
+            round_trip(&request, &request.encode().unwrap(), Request::decode);
+        }
+        let description = Description {
+            member: id,
+            configuration: 2,
+            members: MemberSet { nodes: vec![node], cookie: "c".into() },
+            accepted: Decree(5),
+            passed: Decree(4),
+            unready: "why".into(),
+            admin: "tls".into(),
+            followers: vec![(id, Decree(3))],
+            ..Description::default()
+        };
+        for answer in [
+            Answer::Description(description),
+            Answer::Done,
+            Answer::NotPrimary,
+            Answer::Failed("é".into()),
+            Answer::File(8),
+        ] {
+            round_trip(&answer, &answer.encode().unwrap(), Answer::decode);
+        }
+        assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
+        assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
+    }
+}

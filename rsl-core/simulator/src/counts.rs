@@ -1,0 +1,120 @@
+//! What happened how often in a run.
+
+/// What happened how often.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Engine turns.
+    pub turns: u64,
+    /// Messages decoded.
+    pub messages: u64,
+    /// Replicas started.
+    pub starts: u64,
+    /// Replicas that died, by kill or power failure, at any moment.
+    pub crashes: u64,
+    /// Faults other than crashes.
+    pub faults: u64,
+    /// Decrees executed first.
+    pub decrees: u64,
+    /// Requests in the history.
+    pub requests: u64,
+    /// Requests executed on behalf of their client.
+    pub acknowledged: u64,
+    /// Requests aborted.
+    pub aborted: u64,
+    /// Promotions.
+    pub promotions: u64,
+    /// Vote transfers that brought something.
+    pub learned: u64,
+    /// Checkpoints saved.
+    pub saved: u64,
+    /// Checkpoints copied.
+    pub copied: u64,
+    /// Replicas that restarted to load a copied checkpoint.
+    pub reloads: u64,
+    /// Primaries that gave up when told to.
+    pub relinquished: u64,
+    /// Replicas that were ended in good order.
+    pub unloaded: u64,
+    /// Checkpoints copied for the application.
+    pub installed: u64,
+    /// Executions of configuration changes, on all replicas.
+    pub reconfigured: u64,
+    /// Log files started.
+    pub logs: u64,
+    /// Stored pages that were damaged.
+    pub harmed: u64,
+    /// Starts that a damaged disk did not allow.
+    pub refused: u64,
+    /// Replicas that started without a part of their history, to learn it anew.
+    pub relearned: u64,
+    /// Replicas that started with a damaged log.
+    pub repaired: u64,
+    /// Disks that were lost, as a whole or their log files alone.
+    pub lost: u64,
+    /// New sets that an operator has made from copies of directories.
+    pub new_sets: u64,
+    /// Runs that ended beyond the fault model, where the set may stop.
+    pub beyond: u64,
+    /// Members that stayed down while the others had to make progress.
+    pub absent: u64,
+    /// Replicas of ours that came to know the identity of their set.
+    pub settled: u64,
+    /// Reads at any replica.
+    pub reads: u64,
+    /// Reads that had to see everything before them.
+    pub consistent: u64,
+    /// Models that died of an assertion of the old library.
+    pub legacy_deaths: u64,
+    /// Cookies that a model delivered twice.
+    pub legacy_cookies: u64,
+    /// Models that an operator had to restart, because they came no further in a healed cluster.
+    pub legacy_restarts: u64,
+    /// Restarts of models that would have forgotten a promise or a vote, or that die of an assertion.
+    pub legacy_forgets: u64,
+    /// Restarts of models that found the remains of a torn record.
+    pub legacy_remains: u64,
+}
+
+impl Counts {
+    /// All counts with their names.
+    #[must_use]
+    pub const fn named(&self) -> [(&'static str, u64); 35] {
+        [
+            ("turns", self.turns),
+            ("messages", self.messages),
+            ("starts", self.starts),
+            ("crashes", self.crashes),
+            ("faults", self.faults),
+            ("decrees", self.decrees),
+            ("requests", self.requests),
+            ("acknowledged", self.acknowledged),
+            ("aborted", self.aborted),
+            ("promotions", self.promotions),
+            ("learned", self.learned),
+            ("saved", self.saved),
+            ("copied", self.copied),
+            ("reloads", self.reloads),
+            ("relinquished", self.relinquished),
+            ("unloaded", self.unloaded),
+            ("installed", self.installed),
+            ("reconfigured", self.reconfigured),
+            ("logs", self.logs),
+            ("harmed", self.harmed),
+            ("refused", self.refused),
+            ("relearned", self.relearned),
+            ("repaired", self.repaired),
+            ("lost", self.lost),
+            ("new sets", self.new_sets),
+            ("beyond the model", self.beyond),
+            ("absent", self.absent),
+            ("settled", self.settled),
+            ("reads", self.reads),
+            ("consistent reads", self.consistent),
+            ("legacy deaths", self.legacy_deaths),
+            ("legacy cookies", self.legacy_cookies),
+            ("legacy restarts", self.legacy_restarts),
+            ("legacy forgets", self.legacy_forgets),
+            ("legacy remains", self.legacy_remains),
+        ]
+    }
+}

@@ -1,0 +1,185 @@
+//! Answers the requests of `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::engine::Notice;
+use crate::net::admin::Caller;
+use crate::net::learn::Segment;
+use crate::replica::api::{ChangeRefused, Check, Replica};
+use crate::replica::files::Files;
+use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
+use crate::settings::Admin;
+use crate::types::MemberId;
+use crate::wire::admin::{Answer, Description, Edit, Request};
+
+/// The name of the local socket in the data directory.
+const SOCKET: &str = "admin.sock";
+/// How long a change may take until it is executed here, and the pause between two looks.
+const CHANGE: Duration = Duration::from_secs(20);
+const LOOK: Duration = Duration::from_millis(5);
+
+/// Answers for one run of a replica.
+#[derive(Debug)]
+pub(crate) struct Administration {
+    replica: Replica,
+    files: Arc<Files>,
+    /// Held during a change. The next one has to begin with its result.
+    changing: Mutex<()>,
+}
+
+impl Administration {
+    pub(crate) fn new(shared: &Arc<Shared>, files: &Arc<Files>) -> Administration {
+        Administration {
+            replica: Replica::new(Arc::clone(shared)),
+            files: Arc::clone(files),
+            changing: Mutex::default(),
+        }
+    }
+
+    /// The local socket, if the settings ask for one.
+    pub(crate) fn socket(&self) -> Option<PathBuf> {
+        let path = match self.replica.shared().config.admin.as_ref()? {
+            Admin::Socket => self.files.directory().path().join(SOCKET),
+            Admin::SocketAt(path) => path.clone(),
+            Admin::Tls => return None,
+        };
+        Some(std::path::absolute(&path).unwrap_or(path))
+    }
+
+    pub(crate) fn answer(&self, request: &Request, caller: Caller) -> (Answer, Option<Segment>) {
+        let shared = self.replica.run();
+        let _span = shared.span.enter();
+        if *request == Request::Describe {
+            return (
+                self.describe().map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
+                None,
+            );
+        }
+        if let Err(why) = permit(shared.config.admin.as_ref(), caller) {
+            tracing::debug!(?request, why, "a request of a tool was refused");
+            return (failed(why), None);
+        }
+        tracing::info!(?request, ?caller, "administration");
+        let answer = match request {
+            Request::Change { edit, force } => {
+                self.change(edit, if *force { Check::Nothing } else { Check::Newcomers })
+            }
+            Request::Transfer(member) if self.replica.is_primary() || *member == shared.node.id => {
+                self.replica.hand_over_to(*member);
+                Answer::Done
+            }
+            Request::Transfer(_) => Answer::NotPrimary,
+            Request::Checkpoint(decree) => {
+                shared.mailbox.post(LoopMessage::Notice(Notice::SaveCheckpoint(*decree)));
+                Answer::Done
+            }
+            Request::Backup => match self.newest_checkpoint() {
+                Ok(file) => return (Answer::File(file.length), Some(file)),
+                Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
+            },
+            _ => failed("this release does not know that request"),
+        };
+        (answer, None)
+    }
+
+    fn describe(&self) -> Option<Description> {
+        let (shared, reading) = (self.replica.run(), self.replica.ask(LoopMessage::Metrics)?);
+        let (configuration, members) = self.replica.configuration();
+        let (status, now) = (&reading.status, shared.clock.now());
+        let lately = shared.config.election_delay.max(2 * shared.config.heartbeat_interval);
+        let votes = status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < lately);
+        let is_tls = shared.config.admin == Some(Admin::Tls);
+        let socket = self.socket().map(|path| path.to_string_lossy().into_owned());
+        Some(Description {
+            member: shared.node.id,
+            configuration,
+            members: (*members).clone(),
+            primary: self.replica.leader().map_or(MemberId::EMPTY, |node| node.id),
+            accepted: status.accepted.decree,
+            passed: status.passed,
+            checkpoint: status.log_range.checkpointed_decree,
+            unready: reading.unready.clone().unwrap_or_default(),
+            admin: if is_tls { "tls".to_owned() } else { socket.unwrap_or_default() },
+            followers: votes.map(|(member, vote)| (*member, vote.decree)).collect(),
+        })
+    }
+
+    /// Proposes a change, and waits until it is executed.
+    fn change(&self, edit: &Edit, check: Check) -> Answer {
+        let Some(_turn) = self.changing.try_lock() else {
+            return failed("another change of the members is under way");
+        };
+        let (number, members) = match self.replica.propose_edit(edit, Cookie::OPERATOR, check) {
+            Ok(proposed) => proposed,
+            Err(ChangeRefused::Refused(Refused::NotPrimary)) => return Answer::NotPrimary,
+            Err(ChangeRefused::Refused(Refused::InvalidParameter)) => {
+                return failed("protocol versions 1 and 2 cannot change members");
+            }
+            Err(why @ (ChangeRefused::NoMajority(_) | ChangeRefused::Newcomers(_))) => {
+                return failed(format_args!("{why} (--force makes the change all the same)"));
+            }
+            Err(why) => return failed(why),
+        };
+        let begun = Instant::now();
+        while begun.elapsed() < CHANGE && !self.replica.shared().mailbox.is_closed() {
+            let (now, found) = self.replica.configuration();
+            if now > number && *found != members {
+                return failed("another change of the members came first");
+            } else if now > number {
+                // A new configuration has to elect a primary. The last one does not wait for the election delay.
+                self.replica.attempt_promotion();
+                return Answer::Done;
+            }
+            std::thread::sleep(LOOK);
+        }
+        failed(
+            "the change was proposed, and it is not known whether it will be chosen: see `rsl member list`",
+        )
+    }
+
+    fn newest_checkpoint(&self) -> io::Result<Segment> {
+        let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
+        let file = File::open(self.files.checkpoint_path(decree))?;
+        Ok(Segment { length: file.metadata()?.len(), file, offset: 0 })
+    }
+}
+
+fn failed(why: impl std::fmt::Display) -> Answer {
+    Answer::Failed(why.to_string())
+}
+
+/// Whether this caller may do more than look.
+const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static str> {
+    match (setting, caller) {
+        (Some(Admin::Socket | Admin::SocketAt(_)), Caller::Local) | (Some(Admin::Tls), Caller::Certified) => {
+            Ok(())
+        }
+        (Some(Admin::Tls), _) => {
+            Err("administration needs TLS and a certificate with the alternative name URI:rsl:admin")
+        }
+        (Some(_), _) => Err("this member is administered through its local socket only"),
+        (None, _) => Err("administration is off: start the member with the setting admin"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_chosen_way_is_open() {
+        let allowed = |setting: Option<Admin>| {
+            [Caller::Local, Caller::Certified, Caller::Other]
+                .map(|caller| permit(setting.as_ref(), caller).is_ok())
+        };
+        assert_eq!(allowed(None), [false; 3]);
+        assert_eq!(allowed(Some(Admin::Socket)), [true, false, false]);
+        assert_eq!(allowed(Some(Admin::Tls)), [false, true, false]);
+    }
+}

@@ -1,0 +1,117 @@
+//! The built-in look-up of host names.
+//!
+//! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to say nothing. So inside
+//! such a call a look-up runs on a thread of its own, and a later call takes its result.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use crate::net::address::stand_in;
+use crate::threads::Threads;
+use crate::types::Node;
+
+/// How long a call waits for the look-up that it has started.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// A result that nobody has taken for this long is out of date.
+const FRESH: Duration = Duration::from_secs(5);
+
+type Found = Result<Vec<IpAddr>, String>;
+
+thread_local! {
+    /// The look-ups of the replica whose `resolve_node` runs on this thread. A box needs no destructor while it is absent.
+    static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
+}
+
+/// The look-ups of one replica.
+#[derive(Debug)]
+pub(crate) struct LookUps {
+    threads: Arc<Threads>,
+    /// The address that the replica listens on. Peers know it by its address, so it calls them in the same family.
+    own: IpAddr,
+    running: BTreeMap<String, Receiver<(Found, Instant)>>,
+    /// Why the last one has no address.
+    pub(crate) failure: Option<String>,
+}
+
+impl LookUps {
+    pub(crate) fn new(threads: &Arc<Threads>, own: IpAddr) -> Box<LookUps> {
+        Box::new(LookUps { threads: Arc::clone(threads), own, running: BTreeMap::new(), failure: None })
+    }
+
+    /// Runs `call`, whose look-ups are those in `place`.
+    pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
+        struct Lent<'a>(&'a mut Option<Box<LookUps>>);
+        impl Drop for Lent<'_> {
+            fn drop(&mut self) {
+                CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, self.0));
+            }
+        }
+        CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, place));
+        let _lent = Lent(place);
+        call()
+    }
+
+    fn addresses(&mut self, host: &str) -> Vec<IpAddr> {
+        let own = self.own;
+        let is_usable =
+            |ip: &IpAddr| ip.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified());
+        let usable = self.find(host).and_then(|all| {
+            let usable: Vec<IpAddr> = all.iter().copied().filter(is_usable).collect();
+            match all.first() {
+                Some(other) if usable.is_empty() => Err(format!(
+                    "it has only addresses such as {other}, and this replica listens on {own}; for IPv4 and IPv6, set listen to ::"
+                )),
+                _ => Ok(usable),
+            }
+        });
+        self.failure = usable.as_ref().err().cloned();
+        usable.unwrap_or_default()
+    }
+
+    fn find(&mut self, host: &str) -> Found {
+        if let Ok(ip) = host.parse() {
+            return Ok(vec![ip]);
+        }
+        let earlier = self.running.get(host).map(|running| running.recv_timeout(Duration::ZERO));
+        let result = match earlier {
+            Some(Ok((_, at))) if at.elapsed() >= FRESH => self.start(host)?,
+            Some(result) => result,
+            None => self.start(host)?,
+        };
+        if result != Err(RecvTimeoutError::Timeout) {
+            self.running.remove(host);
+        }
+        result.map_or_else(|_| Err("the name server has not answered yet".to_owned()), |(found, _)| found)
+    }
+
+    fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
+        let ((sender, receiver), name) = (mpsc::channel(), host.to_owned());
+        // The replica may have ended by then.
+        let body = move || drop(sender.send((look_up(&name), Instant::now())));
+        let thread = std::thread::Builder::new().name("rsl name".to_owned());
+        self.threads.start(thread, body).map_err(|error| format!("no thread to look it up: {error}"))?;
+        let result = receiver.recv_timeout(PATIENCE);
+        self.running.insert(host.to_owned(), receiver);
+        Ok(result)
+    }
+}
+
+/// The addresses of a name, those of IPv4 first.
+fn look_up(host: &str) -> Found {
+    let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
+    let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
+    found.sort_by_key(IpAddr::is_ipv6);
+    Ok(found)
+}
+
+/// All addresses of a node's host name. One of IPv6 has a [stand-in](crate::net::address).
+pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
+    let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
+    let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));
+    let found = found.unwrap_or_else(|| look_up(host).unwrap_or_default());
+    found.into_iter().filter(|ip| !ip.is_unspecified()).map(stand_in).collect()
+}

@@ -1,0 +1,56 @@
+//! How far the execution trails the chosen decrees, in time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::types::{Decree, Instant};
+
+/// The time between two marks, and their largest number.
+const STEP: Duration = Duration::from_millis(250);
+const MAX_MARKS: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Lag {
+    /// Decrees that wait for execution, and when each was chosen.
+    marks: VecDeque<(Decree, Instant)>,
+    /// What the replica had learned when it began to follow. That may be of any age.
+    learned: Decree,
+}
+
+impl Lag {
+    /// Notes the progress after a turn. `follows`: the replica was primary or secondary before it.
+    pub(super) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
+        if !follows {
+            self.learned = passed;
+        }
+        while self.marks.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
+        let is_due = self.marks.back().is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= STEP);
+        if passed > executed && is_due && self.marks.len() < MAX_MARKS {
+            self.marks.push_back((passed, now));
+        }
+    }
+
+    /// Whether a decree has waited for longer than `limit`.
+    pub(super) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
+        let oldest = self.marks.iter().find(|(decree, _)| *decree > executed);
+        executed < self.learned || oldest.is_some_and(|(_, at)| now.since(*at) > limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_of_the_oldest_waiting_decree_counts() {
+        let (mut lag, limit, at) =
+            (Lag::default(), Duration::from_secs(3), |second| Instant(0) + Duration::from_secs(second));
+        lag.note(at(0), false, Decree(50), Decree(10));
+        assert!(lag.exceeds(limit, at(0), Decree(49)), "a learned decree may be old");
+        for second in 1..=20 {
+            lag.note(at(second), true, Decree(50 + second * 1000), Decree(50));
+        }
+        let exceeds = |executed| lag.exceeds(limit, at(20), Decree(executed));
+        assert_eq!([50, 16_049, 16_050, 20_050].map(exceeds), [true, true, false, false]);
+    }
+}

@@ -1,0 +1,61 @@
+//! Keeps room on the disk for the log. Old checkpoints and logs go before a write fails for lack of space.
+
+use std::io::{self, Read, Write};
+
+use super::directory::Files;
+use crate::settings::ByteSize;
+
+/// The free space is looked at after so many bytes of a checkpoint.
+const STEP: usize = 1 << 20;
+
+/// The free space that a replica keeps with log files of this size.
+pub(crate) fn reserve_for(max_log_len: ByteSize) -> u64 {
+    (2 * max_log_len.as_bytes()).clamp(4 << 20, 64 << 20)
+}
+
+impl Files {
+    /// Deletes old files until `bytes` can be written beside the reserve. Returns false if that much is not to be had.
+    pub(crate) fn make_room(&self, bytes: u64) -> bool {
+        let wanted = self.settings.reserve + bytes;
+        self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest())
+    }
+
+    /// Makes room while the bytes of a checkpoint pass. Its size is not known before.
+    pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
+        MakingRoom { stream, files: self, unchecked: STEP }
+    }
+}
+
+pub(super) struct MakingRoom<'a, T> {
+    stream: T,
+    files: &'a Files,
+    unchecked: usize,
+}
+
+impl<T> MakingRoom<'_, T> {
+    fn count(&mut self, bytes: usize) {
+        self.unchecked += bytes;
+        if self.unchecked >= STEP {
+            self.unchecked = 0;
+            // A checkpoint may use the reserve: when it is complete, its predecessor and the logs before it can go.
+            self.files.make_room(bytes as u64);
+        }
+    }
+}
+
+impl<T: Write> Write for MakingRoom<'_, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.count(bytes.len());
+        self.stream.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+impl<T: Read> Read for MakingRoom<'_, T> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(into).inspect(|count| self.count(*count))
+    }
+}

@@ -1,0 +1,83 @@
+//! Checkpoints and backups.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use super::handle::blocking;
+use super::machine::{CHECKPOINT_REQUEST, Reply, cookie_of};
+use super::settings::member_set;
+use super::{Application, Member, Replicated, WriteError};
+use crate::replica::{BackupError, Replica, restore_directory, write_backup};
+use crate::storage::data_directory;
+use crate::types::{Decree, MemberId};
+
+/// The pause between two questions whether a checkpoint has arrived.
+const LOOK: Duration = Duration::from_millis(100);
+
+impl<A: Application> Replicated<A> {
+    /// Takes a checkpoint of the present state and returns its file. The others save it and the leader copies it from them, so
+    /// that it can execute requests meanwhile. Only the leader can do this. While the disk or the application fails to save, the
+    /// replicas try again, and the call waits.
+    ///
+    /// # Errors
+    /// Like [`write`](Self::write).
+    pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
+        let Reply::Checkpoint(decree, term) = self.submit(CHECKPOINT_REQUEST, cookie_of)?.await? else {
+            unreachable!("only commands have an answer")
+        };
+        // Dropped with this future.
+        let (_caller, waits) = mpsc::channel();
+        let replica = self.0.replica.clone();
+        let thread = std::thread::Builder::new().name("rsl call".to_owned());
+        if let Err(error) = thread.spawn(move || renew_copy(&replica, decree, &waits)) {
+            tracing::error!(%error, "no thread to watch the copy of a checkpoint");
+        }
+        match self.0.machine.checkpoint_of(decree, term).await {
+            Some(path) => Ok(path),
+            None if self.has_ended() => Err(WriteError::Stopped),
+            None => Err(WriteError::Unknown(self.leader())),
+        }
+    }
+
+    /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is
+    /// replaced only when the new one is complete, verified and durable, so its directory needs room for both.
+    ///
+    /// # Errors
+    /// Like [`write`](Self::write), and when the file cannot be written.
+    pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), WriteError> {
+        let (checkpoint, path) = (self.checkpoint().await?, path.into());
+        let copied = blocking(move || write_backup(&mut File::open(checkpoint)?, &path).map(drop)).await;
+        copied.and_then(|copied| copied).map_err(WriteError::Backup)
+    }
+}
+
+/// Has the leader copy a checkpoint of `decree` for as long as the caller waits. The engine forgets the request when any copy ends,
+/// also one that has failed or has brought an older checkpoint.
+fn renew_copy(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) {
+    while waits.recv_timeout(LOOK) == Err(mpsc::RecvTimeoutError::Timeout) {
+        let Some(status) = replica.status() else { return };
+        if !replica.is_primary() || status.log_range.checkpointed_decree >= decree {
+            return;
+        }
+        if status.copy_at.is_none() {
+            replica.copy_checkpoint(decree);
+        }
+    }
+}
+
+/// Makes the directory of a member of a new set from a backup. Every member of the new set is made from the same backup, with
+/// the same members, and then started with the same [`Settings`](super::Settings). The new set gets an identity of its own, so
+/// that it cannot be taken for the old one.
+///
+/// # Errors
+/// When the directory has files already, or the backup is damaged.
+pub fn restore_backup(
+    backup: &Path,
+    directory: &Path,
+    id: MemberId,
+    members: &[Member],
+) -> Result<(), BackupError> {
+    restore_directory(backup, &data_directory(directory, id, true)?, member_set(members))
+}

@@ -1,0 +1,123 @@
+//! The settings that say where a replica listens: for the other members, and for operators.
+
+use std::ffi::OsStr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
+
+use super::Setup;
+use super::value::{Bad, Value};
+use crate::net::address::stand_in;
+use crate::types::MemberId;
+
+/// Where a replica listens. Port 0 stands for that of its member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+pub(crate) struct Listen(SocketAddr);
+
+impl Value for Listen {
+    const FORM: &str = "an address, such as 10.0.0.1, :: or [::1]:4000";
+
+    fn parse(text: &str) -> Result<Option<Listen>, Bad> {
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        let address = text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, 0)));
+        address.map(|address| Some(Listen(address))).map_err(|_| Bad::Form)
+    }
+}
+
+/// How operators reach a replica.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
+pub(crate) enum Admin {
+    /// Through a socket in the data directory.
+    Socket,
+    SocketAt(PathBuf),
+    Tls,
+}
+
+impl Value for Admin {
+    const FORM: &str = "socket, tls, or the path of a socket, with a slash";
+    const ALONE: Option<&str> = Some("socket");
+
+    fn parse(text: &str) -> Result<Option<Admin>, Bad> {
+        match text.to_lowercase().as_str() {
+            "socket" => Ok(Some(Admin::Socket)),
+            "tls" => Ok(Some(Admin::Tls)),
+            _ if text.contains('/') => Ok(Some(Admin::SocketAt(text.into()))),
+            _ => Err(Bad::Form),
+        }
+    }
+
+    fn read(text: &OsStr) -> Result<Option<Admin>, Bad> {
+        text.to_str().map_or_else(|| Ok(Some(Admin::SocketAt(text.into()))), |text| Admin::parse(text.trim()))
+    }
+}
+
+impl Setup {
+    /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2] [WIRE-3].
+    pub(crate) fn local_ip(&self) -> IpAddr {
+        let host = String::from_utf8_lossy(self.node.host()).to_lowercase();
+        match (self.config.listen, host.parse()) {
+            (Some(Listen(address)), _) => address.ip(),
+            _ if self.config.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
+            (None, Ok(IpAddr::V6(ip))) if self.node.ip.is_unspecified() => ip.into(),
+            // Another name may lead to loopback here, and to the network elsewhere.
+            _ if self.node.ip.is_unspecified() && host == "localhost" && !self.config.legacy_main_thread => {
+                Ipv4Addr::LOCALHOST.into()
+            }
+            _ => self.node.ip.into(),
+        }
+    }
+
+    /// The addresses of the packet port and of the learn port. They keep their distance.
+    pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
+        let port = self.config.listen.map(|Listen(address)| address.port()).filter(|port| *port != 0);
+        let shift = port.map_or(0, |port| port.wrapping_sub(self.node.rsl_port));
+        let ports = [self.node.rsl_port, self.node.effective_learn_port()];
+        ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
+    }
+
+    /// Whether anybody on any network could take part, although no setting has asked for that.
+    pub(crate) fn is_exposed(&self) -> bool {
+        let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
+        self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()
+    }
+}
+
+impl Value for MemberId {
+    const FORM: &str = "the id of a member";
+
+    fn parse(text: &str) -> Result<Option<MemberId>, Bad> {
+        text.parse().map(Some).map_err(|_| Bad::Form)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::address::real;
+    use crate::settings::Config;
+    use crate::types::{Node, ProtocolVersion};
+
+    #[test]
+    fn a_replica_listens_where_its_name_or_the_setting_says() {
+        let listens = |ip: [u8; 4], host: &'static str, listen: &str| {
+            let id = MemberId::from_number(1);
+            let node = Node {
+                id,
+                ip: ip.into(),
+                rsl_port: 4000,
+                learn_port: 4005,
+                app_port: 0,
+                host_name: host.into(),
+            };
+            let setup = Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node);
+            let setup = setup.set("listen", listen).unwrap();
+            let [packets, learn] = setup.listeners().map(real);
+            format!("{packets} {}{}", learn.port(), if setup.is_exposed() { " exposed" } else { "" })
+        };
+        assert_eq!(listens([10, 0, 0, 1], "localhost", ""), "10.0.0.1:4000 4005");
+        assert_eq!(listens([0; 4], "LocalHost", ""), "127.0.0.1:4000 4005");
+        assert_eq!(listens([0; 4], "a.example", ""), "0.0.0.0:4000 4005 exposed");
+        assert_eq!(listens([0; 4], "fd00::1#non-voting", ""), "[fd00::1]:4000 4005");
+        assert_eq!(listens([0; 4], "a.example", "[::]"), "[::]:4000 4005");
+        assert_eq!(listens([10, 0, 0, 1], "", " 0.0.0.0:5000 "), "0.0.0.0:5000 5005");
+    }
+}
