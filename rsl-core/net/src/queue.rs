@@ -309,4 +309,21 @@ mod tests {
         let whole = [&frame.header[..], &frame.message[..]].concat();
         assert_eq!(whole, crate::wire::encode_packet(&vote.encode().unwrap()).unwrap());
     }
+
+    /// The timeout follows the progress. Bytes that a new connection takes again are none [WIRE-23].
+    #[test]
+    fn only_new_bytes_extend_the_deadline() {
+        let (mut queue, second) = (SendQueue::default(), Duration::from_secs(1));
+        [1, 2].into_iter().for_each(|decree| queue.push(packet(decree, 10)));
+        let write = |queue: &mut SendQueue, count, at: u32| {
+            queue.advance(count, &mut Vec::new());
+            (queue.take_progress(Instant(0) + at * second, 5 * second), queue.deadline().unwrap().since(Instant(0)).as_secs())
+        };
+        assert_eq!(write(&mut queue, 10, 1), (false, 6), "the first bytes only fill the buffers");
+        assert_eq!(write(&mut queue, 10, 2), (true, 7));
+        queue.rewind();
+        assert_eq!(write(&mut queue, 20, 3), (false, 7));
+        assert_eq!(write(&mut queue, 1, 4), (true, 9));
+        assert_eq!(queue.expire(Instant(0) + 8 * second), 0, "the packets after it wait as long");
+    }
 }

@@ -32,6 +32,8 @@ struct State {
     /// The number of bytes of the next write that are stored before it fails.
     torn: Option<usize>,
     changes: u64,
+    /// The size of the disk, if it tells how much is free.
+    capacity: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,6 +84,10 @@ fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 }
 
 impl State {
+    fn used(&self) -> u64 {
+        self.names.values().map(|&id| self.files[id].live.len() as u64).sum()
+    }
+
     fn change(&mut self) -> io::Result<()> {
         self.changes += 1;
         match &mut self.fail_after {
@@ -182,6 +188,13 @@ impl MemDisk {
     /// Makes every change after the next `count` fail, as on a full disk. `None` means that no change fails.
     pub fn fail_after(&self, count: Option<u64>) {
         self.state().fail_after = count;
+    }
+
+    /// Sizes the disk so that `bytes` are free.
+    #[cfg(test)]
+    pub(super) fn leave_free(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity = Some(state.used() + bytes);
     }
 
     /// Makes the next write fail after `bytes` bytes.
@@ -322,6 +335,11 @@ impl Disk for MemDisk {
         let files =
             state.names.iter().filter_map(|(path, &id)| entry(path, true, state.files[id].live.len() as u64));
         Ok(directories.chain(files).collect())
+    }
+
+    fn free_space(&self, _: &Path) -> io::Result<u64> {
+        let state = self.state();
+        Ok(state.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(state.used())))
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {

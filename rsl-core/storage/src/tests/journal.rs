@@ -259,3 +259,26 @@ fn a_journaled_log_ends_with_its_last_record() {
     log.without_zeroes();
     assert_eq!(disk.after_power_failure(|_, _| 0).get(&log_name(0)).unwrap().len(), 512);
 }
+
+/// A run whose directory does not start keeps the files of its own process, and no others.
+#[test]
+fn an_open_run_keeps_only_its_own_files() {
+    let disk = disk();
+    let (mut journal, _) = open_journal(&disk);
+    let mut absent = Member::start(&disk, &journal, 1, None);
+    absent.write(&mut journal, 1, false);
+    journal.commit().unwrap();
+    drop((absent, journal));
+    for decree in 1..=5 {
+        let (mut journal, mut earlier) = open_journal(&disk);
+        let mut member = Member::start(&disk, &journal, 2, Some(&mut earlier));
+        earlier.take_recovered().into_iter().for_each(|key| journal.leave(key));
+        member.write(&mut journal, decree, false);
+        journal.commit().unwrap();
+        assert_eq!(journal_files(&disk).len(), 2);
+    }
+    let disk = disk.after_power_failure(|_, _| 0);
+    let (_journal, mut earlier) = open_journal(&disk);
+    assert_eq!([1, 2].map(|number| last_decree(&disk, number, Some(&mut earlier))), [1, 5]);
+    assert_eq!(journal_files(&disk).len(), 1);
+}

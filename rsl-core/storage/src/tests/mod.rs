@@ -31,6 +31,7 @@ mod os;
 mod promises;
 mod replaced;
 mod restart;
+mod room;
 mod scenarios;
 mod shortfall;
 mod zeroes;

@@ -14,6 +14,7 @@ mod linked_learning;
 mod logging;
 mod membership;
 mod misreports;
+mod operations;
 mod proposer;
 mod reads;
 mod returning;

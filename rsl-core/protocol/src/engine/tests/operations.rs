@@ -1,0 +1,178 @@
+//! Non-voting members, checked changes, handovers, readiness, long messages, and logs that are kept for a member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::harness::*;
+use crate::engine::{Absence, CheckpointInfo, Command, Notice, Report, Role, Unready};
+use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
+use crate::wire::{Message, Numbered, Signal, StatusResponse};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Members 1 to `count`, of which the first `voters` vote.
+fn with_voters(voters: u64, count: u64) -> Cluster {
+    let mut set = MemberSet::clone(&members(1..=count));
+    set.nodes.iter_mut().zip(1..).for_each(|(node, number)| *node = node.voting(number <= voters));
+    let set = Configuration { members: Arc::new(set), ..configuration(1..=count) };
+    let mut cluster = Cluster::with(&set, 1..=count, |_, _| {});
+    cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+    cluster
+}
+
+fn is_executed(cluster: &Cluster, member: u64, token: u64) -> bool {
+    cluster.replicas[&member].ended().contains(&(token, None))
+}
+
+#[test]
+fn non_voting_members_follow_and_count_for_nothing() {
+    let mut cluster = with_voters(3, 6);
+    let primary = cluster.primary().unwrap();
+    cluster.replicas.get_mut(&primary).unwrap().replicate(1, "one");
+    cluster.run(5 * SECOND);
+    let passed = |cluster: &Cluster, member| cluster.replicas[&member].engine.status().passed.0;
+    assert!(passed(&cluster, 6) + 1 >= passed(&cluster, primary) && passed(&cluster, 6) > 1);
+
+    cluster.cut = vec![4, 5, 6, primary % 3 + 1];
+    cluster.replicas.get_mut(&primary).unwrap().replicate(2, "two of six");
+    cluster.run_until(SECOND, |cluster| is_executed(cluster, primary, 2));
+
+    cluster.cut = (1..=3).filter(|member| *member != primary).collect();
+    cluster.replicas.get_mut(&primary).unwrap().replicate(3, "four of six");
+    cluster.replicas.get_mut(&4).unwrap().command(Command::AttemptPromotion);
+    cluster.run(120 * SECOND);
+    assert!(!is_executed(&cluster, primary, 3));
+    assert_eq!(cluster.primary(), None);
+    cluster.check_agreement();
+}
+
+#[test]
+fn a_sole_voter_needs_no_other_member() {
+    let mut cluster = with_voters(1, 3);
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.roles(), [(1, Role::Primary), (2, Role::Secondary), (3, Role::Secondary)]);
+    cluster.cut = vec![2, 3];
+    cluster.run(60 * SECOND);
+    cluster.replicas.get_mut(&1).unwrap().replicate(1, "alone");
+    assert!(is_executed(&cluster, 1, 1));
+}
+
+#[test]
+fn leadership_goes_to_the_named_member_and_returns_to_the_preferred_one() {
+    let mut cluster = with_voters(5, 5);
+    cluster.run(5 * SECOND);
+    let first = cluster.primary().unwrap();
+    let (second, third) = (first % 5 + 1, (first + 1) % 5 + 1);
+    for (told, next) in [(first, second), (third, third)] {
+        cluster.replicas.get_mut(&told).unwrap().engine.notice(Notice::HandOver(id(next)));
+        cluster.run_until(SECOND / 2, |cluster| cluster.primary() == Some(next));
+        cluster.run(SECOND);
+    }
+    assert!(cluster.replicas.values().all(|replica| replica.stopped.is_none()));
+    cluster.replicas.get_mut(&first).unwrap().engine.handover.is_preferred = true;
+    cluster.run(9 * SECOND);
+    assert_eq!(cluster.primary(), Some(third));
+    cluster.run_until(4 * SECOND, |cluster| cluster.primary() == Some(first));
+}
+
+#[test]
+fn requests_wait_one_second_for_a_successor_that_declines() {
+    let mut cluster = with_voters(3, 3);
+    cluster.run(5 * SECOND);
+    let primary = cluster.primary().unwrap();
+    cluster.replicas.get_mut(&(primary % 3 + 1)).unwrap().may_lead = false;
+    let replica = cluster.replicas.get_mut(&primary).unwrap();
+    replica.engine.notice(Notice::HandOver(id(primary % 3 + 1)));
+    replica.replicate(1, "held");
+    cluster.run(SECOND / 2);
+    assert!(!is_executed(&cluster, primary, 1));
+    cluster.run_until(SECOND, |cluster| is_executed(cluster, primary, 1));
+}
+
+/// [HARD-323]
+#[test]
+fn timers_wait_while_a_long_message_moves() {
+    let (mut primary, mut secondary) = (TestReplica::primary(|_| {}), TestReplica::secondary(at(5, 3, 2), ballot(3, 2)));
+    let mut idle = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+    primary.replicate(1, "long");
+    primary.sent.clear();
+    for _ in 0..600 {
+        for replica in [&mut primary, &mut secondary] {
+            replica.engine.notice(Notice::Traffic(id(2)));
+            replica.engine.notice(Notice::Traffic(id(3)));
+            replica.give(Vec::new());
+            replica.wait(SECOND);
+        }
+        idle.receive(2, Message::StatusQuery(Signal::Busy.mark(header(at(5, 3, 2), 2))));
+        idle.wait(SECOND);
+    }
+    let roles = |replicas: [&TestReplica; 3]| replicas.map(|replica| replica.engine.role());
+    assert_eq!(roles([&primary, &secondary, &idle]), [Role::Primary, Role::Secondary, Role::Secondary]);
+    assert!(primary.sent.iter().all(|(_, message)| matches!(message, Message::StatusQuery(_))), "it is not sent again");
+    assert!(primary.sent.iter().any(|(_, message)| Signal::of(message.header()) == Some(Signal::Busy)));
+    [&mut primary, &mut secondary, &mut idle].into_iter().for_each(|replica| replica.wait(13 * SECOND));
+    assert_eq!(roles([&primary, &secondary, &idle]), [Role::Initializing; 3]);
+}
+
+#[test]
+fn a_member_is_ready_while_it_acknowledges_votes() {
+    let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
+    assert_eq!(replica.engine.unready(replica.now), Some(Unready::NoVotes));
+    replica.receive(2, Message::Vote(vote(at(6, 3, 2), 2, "")));
+    assert_eq!(replica.engine.unready(replica.now + 5 * SECOND), None);
+    assert_eq!(replica.engine.unready(replica.now + 12 * SECOND), Some(Unready::NoVotes));
+    replica.wait(12 * SECOND);
+    assert_eq!(replica.engine.unready(replica.now), Some(Unready::NoMajority { silent: vec![id(2), id(3)] }));
+}
+
+fn answer(member: u64, configuration: u32, state: Role) -> StatusResponse {
+    let query = Numbered::Inquiry(0).query(crate::types::ProtocolVersion::V6).position();
+    let Message::StatusResponse(mut answer) = status_response(Position::new(Decree::ZERO, Ballot::EMPTY), query, member, 0) else {
+        unreachable!()
+    };
+    (answer.header.configuration, answer.state) = (configuration, state as u32);
+    answer
+}
+
+#[test]
+fn a_primary_names_the_proposed_members_that_would_not_vote() {
+    let mut primary = TestReplica::primary(|_| {});
+    let probes = [
+        (id(4), None),
+        (id(5), Some((answer(9, 0, Role::Inactive), None))),
+        (id(6), Some((answer(6, 1, Role::Secondary), None))),
+        (id(7), Some((answer(7, 0, Role::Inactive), None))),
+    ];
+    let absent = |primary: &TestReplica| primary.engine.absent_from(&members(1..=7), &probes);
+    let expected = [Absence::NotFollowing, Absence::Silent, Absence::OtherMember(id(9)), Absence::OtherSet, Absence::NoCheckpoint];
+    let expected: Vec<_> = (3..).map(id).zip(expected).collect();
+    assert_eq!(absent(&primary), expected);
+    primary.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(4), size: 512 }));
+    assert_eq!(absent(&primary), expected[..4]);
+}
+
+/// [XFER-42]
+#[test]
+fn logs_stay_for_a_member_that_catches_up_until_it_follows_or_they_grow_too_large() {
+    for follows in [true, false] {
+        let mut replica = TestReplica::secondary_with(crate::engine::Settings { max_log_len: 1, ..settings(1) }, at(5, 3, 2), ballot(3, 2));
+        let mut decree = 5;
+        // Every vote has a file of its own, of one page. Twice the checkpoint is ten pages.
+        let mut advance = |replica: &mut TestReplica, count: u64| {
+            for _ in 0..count {
+                decree += 1;
+                replica.receive(2, Message::Vote(vote(at(decree, 3, 2), 2, "")));
+            }
+            replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(decree - 1), size: 5 * 512 }));
+            replica.engine.status().log_range.min_decree_in_log.0
+        };
+        assert_eq!(advance(&mut replica, 5), 10);
+        replica.receive(3, Message::StatusQuery(header(at(5, 3, 2), 3)));
+        assert_eq!(advance(&mut replica, 10), 10);
+        if follows {
+            replica.receive(3, Message::StatusResponse(answer(3, 1, Role::Secondary)));
+        }
+        assert_eq!(advance(&mut replica, 1), 21);
+        assert_eq!(replica.reports.contains(&Report::CannotGain(id(3))), !follows);
+    }
+}
