@@ -27,7 +27,19 @@ impl Member {
     fn start(program: &Path, id: u16, directory: &Path) -> Member {
         let mut command = Command::new(program);
         command.arg(id.to_string()).current_dir(directory).stdout(Stdio::null()).stderr(Stdio::null());
-        Member(command.spawn().unwrap())
+        Member(command.stdin(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Sends SIGTERM, and expects the exit code 0.
+    #[cfg(unix)]
+    fn terminate(&mut self) {
+        assert!(Command::new("kill").arg(self.0.id().to_string()).status().unwrap().success());
+        let end = Instant::now() + PATIENCE;
+        while self.0.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < end, "it goes on");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert_eq!(self.0.wait().unwrap().code(), Some(0));
     }
 }
 
@@ -93,6 +105,12 @@ fn the_http_store_survives_its_leader() {
             assert!(Instant::now() < end, "member {leader} does not come back");
         }
     }
+    #[cfg(unix)]
+    {
+        let leader = put("/keys/colour", "green");
+        members[usize::from(leader - 1)].terminate();
+        assert_ne!(put("/keys/colour", "blue"), leader);
+    }
 }
 
 #[test]
@@ -100,4 +118,21 @@ fn the_http_store_survives_its_leader() {
 fn the_other_examples_compile() {
     built("locks");
     built("sqlite");
+}
+
+/// Their input stays open, as in a terminal. The HTTP store has its own test, because it would need the same ports.
+#[test]
+#[cfg(unix)]
+#[ignore = "long: compiles SQLite"]
+fn the_other_examples_end_in_order_on_sigterm() {
+    for (name, port) in [("locks", 4210), ("sqlite", 4310)] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut member = Member::start(&built(name), 1, directory.path());
+        let end = Instant::now() + PATIENCE;
+        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+            assert!(Instant::now() < end, "{name} does not start");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        member.terminate();
+    }
 }

@@ -26,7 +26,11 @@ fn main() -> ExitCode {
             Trial::test(name, move || three_languages(version, tls)).with_ignored_flag(true)
         },
     );
-    libtest_mimic::run(&arguments, trials.into()).exit_code()
+    let mut trials = Vec::from(trials);
+    if cfg!(unix) {
+        trials.push(Trial::test("sigterm", sigterm).with_ignored_flag(true));
+    }
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 /// Trial: each host is killed under load, copies a checkpoint of another one, leads, drops a member and takes it back.
@@ -64,6 +68,23 @@ fn three_languages(version: u16, tls: bool) -> Result<(), Failed> {
     }
     set.settle()?;
     set.judge()
+}
+
+/// Trial: each host unloads on SIGTERM, and ends with 0.
+fn sigterm() -> Result<(), Failed> {
+    let dir = tempfile::Builder::new().prefix("rsl-three-").tempdir()?;
+    let mut set = Set::start(6, false, dir.path())?;
+    for place in 0..3 {
+        let host = set.cluster.host(place);
+        let (pid, events) = (host.pid().ok_or("it does not run")?, host.settings().events());
+        native::run(std::process::Command::new("kill").arg(pid.to_string()))?;
+        // The cluster starts a host again only after the exit code 0.
+        set.until("the host to end", |set| Ok(set.cluster.host(place).pid() != Some(pid)))?;
+        if !std::fs::read_to_string(&events)?.contains("ShutDown") {
+            return Err(format!("no ShutDown in {}", events.display()).into());
+        }
+    }
+    Ok(())
 }
 
 struct Set {

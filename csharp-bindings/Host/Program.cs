@@ -14,6 +14,9 @@ namespace RSLHost
         private const int BadArguments = 2, ControlPortTaken = 3, LibraryFailed = 4, InitializeFailed = 5, TlsFailed = 6, Crash = 42;
         private const int MaxLine = 32 << 20;
 
+        /// <summary>How long a signal waits for the start, which may itself wait for minutes for a port.</summary>
+        private static readonly TimeSpan StartPatience = TimeSpan.FromSeconds(2);
+
         private static int Main(string[] words)
         {
             Output.Install();
@@ -85,6 +88,17 @@ namespace RSLHost
 
         private static int RunMachine(Arguments arguments, HostMachine machine, TcpListener listener)
         {
+            var isRunning = new ManualResetEvent(false);
+            var stop = Signals.Install();
+            Start(() =>
+            {
+                stop.WaitOne();
+                if (isRunning.WaitOne(StartPatience))
+                {
+                    machine.UnloadThisOne();
+                }
+                End(0);
+            });
             machine.PrimaryCookie = arguments.Cookie;
             machine.MayLead = !arguments.CannotBecome;
             machine.Event(string.Format(
@@ -108,6 +122,7 @@ namespace RSLHost
                 Say("INIT FAILED");
                 return InitializeFailed;
             }
+            isRunning.Set();
             if (listener != null)
             {
                 var commands = new Commands(machine, arguments.Id);

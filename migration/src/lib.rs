@@ -14,6 +14,7 @@ pub mod output;
 pub mod random_requests;
 pub mod recover;
 pub mod replica;
+pub mod signals;
 pub mod text_input;
 pub mod tls;
 pub mod verify;

@@ -197,7 +197,31 @@ void Say(const std::string& line) {
     fflush(stdout);
 }
 
+std::atomic<bool> stopWanted(false);
+// The machine, once its start is complete.
+std::atomic<host::Machine*> running(nullptr);
+
+extern "C" void OnSignal(int) { stopWanted = true; }
+
+// Makes SIGINT and SIGTERM unload the machine, which ends the process with 0. A handler must not call the library, so a thread does.
+// A start may wait for minutes for a port: the process ends without one that does not complete within two seconds.
+void UnloadOnSignal() {
+    signal(SIGINT, OnSignal);
+    signal(SIGTERM, OnSignal);
+    std::thread([] {
+        for (int looks = 0; looks < 20; looks += stopWanted) {
+            std::this_thread::sleep_for(std::chrono::milliseconds(100));
+            if (stopWanted && running != nullptr) {
+                running.load()->UnloadThisOne();
+                break;
+            }
+        }
+        std::_Exit(0);
+    }).detach();
+}
+
 int Run(const Options& o) {
+    UnloadOnSignal();
     const RSLNodeCollection members = o.members.empty() ? RSLNodeCollection() : host::ParseMembers(o.members);
     const RSLNode self = Self(o, members);
     const host::Bytes cookie = host::ParseHex(o.cookie);
@@ -242,6 +266,7 @@ int Run(const Options& o) {
         Say("INIT FAILED");
         return 5;
     }
+    running = &machine;
     static host::Commands commands(machine, o.id);
     if (!o.control.empty()) {
         host::Serve(listener, commands);
@@ -251,7 +276,7 @@ int Run(const Options& o) {
         RSLMemberSet set(members, NULL, 0);
         Say(std::string("BOOTSTRAP ") + host::CodeName(machine.Bootstrap(&set, static_cast<unsigned int>(o.bootstrapTimeout))));
     }
-    // The library, or a command, ends the process.
+    // The library, a command or a signal ends the process.
     for (;;) {
         std::this_thread::sleep_for(std::chrono::hours(1));
     }

@@ -88,7 +88,7 @@ impl Args {
         let mut template = self.template()?;
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        ctrlc::set_handler(move || flag.store(true, Ordering::Relaxed)).map_err(|error| error.to_string())?;
+        migration::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
 
         let place = WorkDir::create("rsl-demo-", self.dir.as_ref())?;
         if self.tls {

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,9 +33,9 @@ use rsl_core::replica::{Config, ConfigError, Replica, Setup, StartError, StateMa
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use tracing_subscriber::EnvFilter;
 
-use crate::host::{Member, MemberList};
+use crate::host::{Dialect, Member, MemberList};
 use crate::tls::TlsArgs;
-use crate::{output, text_input};
+use crate::{output, signals, text_input};
 use commands::Commands;
 use logs::{LogFile, TraceWriter};
 use machine::{HostMachine, Switches};
@@ -45,6 +46,9 @@ const USAGE: u8 = 2;
 const CONTROL_PORT_TAKEN: u8 = 3;
 const INIT_FAILED: u8 = 5;
 const TLS_FAILED: u8 = 6;
+
+/// How long a signal waits for the start to complete.
+const START_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Run one replica of a test service that follows the host contract. It prints READY after its start and accepts
 /// commands on the control port. Exit code 0 means that it must be started again with the same arguments.
@@ -148,6 +152,7 @@ impl Args {
     /// Runs the replica and returns why it stopped. A failure before READY returns an exit code and
     /// a message.
     fn run_until_end(&self, start: Start) -> Result<Option<StopReason>, (u8, String)> {
+        let stopping = unload_on_signal().map_err(|why| (1, why))?;
         let usage = |why: String| (USAGE, why);
         let node = self.node().map_err(usage)?;
         let nodes: Result<Vec<Node>, String> = self.members().map(to_node).collect();
@@ -199,13 +204,9 @@ impl Args {
                 return Err((INIT_FAILED, title.to_owned()));
             }
         };
-        // Service managers stop a program with Ctrl-C or, on Windows, also with Ctrl-Break, console
-        // close, logoff or shutdown. The process has only one replica, so the handler is installed
-        // only once.
-        let stopping = replica.clone();
-        ctrlc::set_handler(move || stopping.unload()).map_err(|error| {
-            (1, format!("no thread or pipe to wait for signals (see `ulimit -u`, `ulimit -n`): {error}"))
-        })?;
+        // The thread that waits for signals lives as long as the process.
+        let _ = stopping.send(replica.clone());
+        drop(stopping);
         if let Some(listener) = listener {
             let commands = Arc::new(Commands::new(replica.clone(), machine));
             control::serve(listener, commands).map_err(|error| (1, error.to_string()))?;
@@ -284,6 +285,19 @@ impl Args {
         set.map_err(io::Error::other)?;
         Ok(writer)
     }
+}
+
+/// Makes SIGINT and SIGTERM unload the replica that is sent to the result. A start cannot be cancelled, and may wait for
+/// minutes for a port. So if it does not complete soon, the process ends without it: there are no requests to abort yet.
+fn unload_on_signal() -> Result<Sender<Replica>, String> {
+    let (sender, started) = mpsc::channel::<Replica>();
+    signals::on_stop(move || match started.recv_timeout(START_PATIENCE) {
+        Ok(replica) => replica.unload(),
+        Err(RecvTimeoutError::Timeout) => std::process::exit(0),
+        // The process is ending already.
+        Err(RecvTimeoutError::Disconnected) => {}
+    })?;
+    Ok(sender)
 }
 
 /// Lets a filter name the modules of the nested crates by their public paths, such as `rsl_core::net`.

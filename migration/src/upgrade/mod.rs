@@ -177,8 +177,7 @@ impl Args {
         }
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        ctrlc::set_handler(move || flag.store(true, Ordering::Relaxed))
-            .map_err(|error| Failure::Run(error.to_string()))?;
+        migration::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
         let place = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
         if self.tls {
             let certificates = place.path.join("certificates");

@@ -92,6 +92,21 @@ async fn status(State(store): Service) -> Json<Value> {
     Json(json!({ "leads": store.is_leader(), "leader": leader, "members": members }))
 }
 
+/// Waits for Ctrl-C, or for the SIGTERM of a service manager.
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            interrupt = tokio::signal::ctrl_c() => interrupt,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
@@ -100,7 +115,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .map(|m| m.with_client_address(format!("http://localhost:800{id}")))
     };
     let members = [member("1")?, member("2")?, member("3")?];
-    let store = Replicated::start(Settings::new("data", &id, &members)?, Store::default).await?;
+    let mut stop = std::pin::pin!(stop_signal());
+    let store = tokio::select! {
+        started = Replicated::start(Settings::new("data", &id, &members)?, Store::default) => started?,
+        stopped = &mut stop => return Ok(stopped?),
+    };
 
     let routes = Router::new()
         .route("/keys/{key}", get(read).put(put).delete(delete))
@@ -111,8 +130,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         served = async { axum::serve(listener, routes).await } => served?,
         // A replica that cannot go on ends the process, so that it is started again.
         reason = store.ended() => return Err(format!("the replica has ended: {reason:?}").into()),
-        _ = tokio::signal::ctrl_c() => {}
+        stopped = stop => stopped?,
     }
+    // A leader hands over first.
     store.shutdown().await;
     Ok(())
 }

@@ -91,12 +91,31 @@ impl Application for Locks {
     }
 }
 
+/// Waits for Ctrl-C, or for the SIGTERM of a service manager.
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            interrupt = tokio::signal::ctrl_c() => interrupt,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:42{id}0"));
     let members = [member("1")?, member("2")?, member("3")?];
-    let locks = Replicated::start(Settings::new("locks-data", &id, &members)?, Locks::default).await?;
+    let mut stop = std::pin::pin!(stop_signal());
+    let locks = tokio::select! {
+        started = Replicated::start(Settings::new("locks-data", &id, &members)?, Locks::default) => started?,
+        stopped = &mut stop => return Ok(stopped?),
+    };
 
     let clock = locks.clone();
     tokio::spawn(async move {
@@ -109,6 +128,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         }
     });
+    tokio::select! {
+        typed = console(&locks) => typed?,
+        stopped = stop => stopped?,
+    }
+    // A leader hands over first.
+    locks.shutdown().await;
+    // A return would wait for the next line of input.
+    std::process::exit(0)
+}
+
+/// Executes what is typed, until the input ends.
+async fn console(locks: &Replicated<Locks>) -> Result<(), Box<dyn Error>> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -130,6 +161,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Err(error) => println!("{error}"),
         }
     }
-    locks.shutdown().await;
     Ok(())
 }

@@ -74,6 +74,21 @@ impl Application for Database {
     }
 }
 
+/// Waits for Ctrl-C, or for the SIGTERM of a service manager.
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        tokio::select! {
+            interrupt = tokio::signal::ctrl_c() => interrupt,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
@@ -83,9 +98,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let members = [member("1")?, member("2")?, member("3")?];
     let settings = Settings::new("sqlite-data", &id, &members)?;
     let copy = std::env::temp_dir().join(format!("sqlite-copy-{id}-{}", std::process::id()));
-    let database =
-        Replicated::start(settings, move || Database::create(existing.as_ref(), copy.clone())).await?;
+    let create = move || Database::create(existing.as_ref(), copy.clone());
+    let mut stop = std::pin::pin!(stop_signal());
+    let database = tokio::select! {
+        started = Replicated::start(settings, create) => started?,
+        stopped = &mut stop => return Ok(stopped?),
+    };
 
+    tokio::select! {
+        typed = console(&database) => typed?,
+        stopped = stop => stopped?,
+    }
+    // A leader hands over first.
+    database.shutdown().await;
+    // A return would wait for the next line of input.
+    std::process::exit(0)
+}
+
+/// Executes what is typed, until the input ends.
+async fn console(database: &Replicated<Database>) -> Result<(), Box<dyn Error>> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(sql) = lines.next_line().await? {
         if sql.trim_start().to_lowercase().starts_with("select") {
@@ -100,6 +131,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         }
     }
-    database.shutdown().await;
     Ok(())
 }
