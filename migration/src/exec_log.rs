@@ -5,7 +5,13 @@
 //! match the original.
 
 use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
 use std::str::FromStr;
+
+/// The maximum length of a line.
+const LONGEST_LINE: u64 = 64 * 1024;
 
 /// One executed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +66,22 @@ pub fn parse(text: &str) -> Result<Vec<Row>, String> {
     let complete = text.rfind('\n').map_or("", |end| &text[..end]);
     let numbered = complete.lines().enumerate();
     numbered.map(|(at, line)| line.parse().map_err(|why| format!("line {}: {why}", at + 1))).collect()
+}
+
+/// Truncates a log of a host after its last line break.
+pub(crate) fn cut_torn_line(path: &Path) -> io::Result<()> {
+    // The log may not exist yet, or be a pipe.
+    if !path.is_file() {
+        return Ok(());
+    }
+    let mut file = OpenOptions::new().read(true).write(true).open(path)?;
+    let size = file.metadata()?.len();
+    let start = size.saturating_sub(LONGEST_LINE);
+    file.seek(SeekFrom::Start(start))?;
+    let mut end = Vec::new();
+    (&file).take(LONGEST_LINE).read_to_end(&mut end)?;
+    let whole = start + end.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1);
+    if whole < size { file.set_len(whole) } else { Ok(()) }
 }
 
 /// The one history that all replicas executed.

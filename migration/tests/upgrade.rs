@@ -364,3 +364,18 @@ fn a_soak_is_drawn_from_its_seed_and_its_reports_are_written() {
     assert_eq!(junit.matches("<testcase ").count(), steps + checks.len(), "{junit}");
     assert!(junit.contains("failures=\"0\""), "{junit}");
 }
+
+/// An old host that is given as a command gets only the options of the host contract.
+#[test]
+fn a_foreign_old_host_gets_no_options_of_ours() {
+    let dir = tempfile::tempdir().unwrap();
+    let (script, plan) = (dir.path().join("old.sh"), dir.path().join("plan.toml"));
+    let text = r#"case "$*" in *--pipelining*|*--scrub-interval*|*" 1h"*) echo "unknown option" >&2; exit 2;; *--maxLogs*) ;; *) exit 2;; esac
+        exec "$@""#;
+    std::fs::write(&script, text).unwrap();
+    let steps = "[[step]]\ndo = \"restart\"\nreplica = \"secondary\"\nkill = true\n";
+    let arguments = r#"arguments = ["--pipelining", "--scrub-interval", "1h", "--maxLogs", "9"]"#;
+    std::fs::write(&plan, format!("title = \"Old\"\nreplicas = 3\n{arguments}\n{steps}")).unwrap();
+    let old = format!("sh '{}' '{RSL}' legacy-model {PLACEHOLDERS}", script.display());
+    play(&[plan.to_str().unwrap(), "--old", &old]);
+}

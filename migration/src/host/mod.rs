@@ -6,6 +6,7 @@
 //! injects faults between them.
 
 mod cluster;
+mod contract;
 mod control;
 mod error;
 mod loopback;
@@ -19,6 +20,7 @@ mod stream;
 mod template;
 
 pub use cluster::{Cluster, office};
+pub(crate) use contract::Dialect;
 pub use control::Control;
 pub use error::HostError;
 pub use member::{Member, MemberList};

@@ -14,6 +14,12 @@ impl Template {
         Template::named_beside(&own, text)
     }
 
+    /// Like [`named`](Self::named), but a command stands for [an old host](Self::of_old_host).
+    pub fn named_old(text: &str) -> Result<Template, HostError> {
+        let template = Template::named(text)?;
+        Ok(if text == "rsl" || NAMES.contains(&text) { template } else { template.of_old_host() })
+    }
+
     /// Like `named`, but looks for the other hosts relative to the `rsl` binary at `own`.
     fn named_beside(own: &Path, text: &str) -> Result<Template, HostError> {
         match text {

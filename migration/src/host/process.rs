@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::template::Values;
 use super::{Control, HostError, Member, Template};
+use crate::exec_log::cut_torn_line;
 
 /// Everything a host is started with. A restart uses the same settings.
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub struct HostSettings {
     pub control_port: u16,
     /// Where event lines, the exec log and the output of the process go; must exist.
     pub log_dir: PathBuf,
-    /// Extra arguments, appended after the template's.
+    /// Extra arguments, appended after the template's. An [old host](Template::of_old_host) gets only some.
     pub extra: Vec<String>,
 }
 
@@ -84,13 +85,17 @@ struct Output {
 struct OutputState {
     /// The last lines of standard output.
     lines: Vec<String>,
+    /// The last lines of standard error.
+    errors: Vec<String>,
     ready: bool,
     /// Both streams are closed.
     ended: bool,
 }
 
-/// The number of output lines kept for error messages.
+/// The number of lines of each stream that are kept for error messages.
 const KEPT_LINES: usize = 100;
+/// How long the last lines of a process that has ended are waited for. A child of the host may keep the pipes open.
+const LAST_LINES: Duration = Duration::from_millis(200);
 
 impl Host {
     /// Starts the process. Use [`wait_ready`](Self::wait_ready) to wait until it is ready.
@@ -143,6 +148,10 @@ impl Host {
         let members = Member::list(&self.settings.members);
         let self_member = self.settings.member.to_string();
         let (events, execlog) = (self.settings.events(), self.settings.exec_log());
+        // A host that was stopped may have left a torn line, and the old host would append to it.
+        for path in [&events, &execlog] {
+            cut_torn_line(path).map_err(|source| file_error(path, source))?;
+        }
         let arguments = self.template.arguments(&Values {
             id: &self.settings.member.id,
             dir: &self.settings.dir,
@@ -154,7 +163,7 @@ impl Host {
             execlog: &execlog,
         });
         let mut command = Command::new(self.template.program());
-        command.args(arguments).args(&self.settings.extra);
+        command.args(arguments).args(self.template.dialect.select(&self.settings.extra));
         command.envs(self.template.environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|source| HostError::Start {
@@ -164,8 +173,9 @@ impl Host {
         })?;
         let output = Arc::new(Output::default());
         if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-            let output = Arc::clone(&output);
-            let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, |_| {}));
+            let (output, of_errors) = (Arc::clone(&output), Arc::clone(&output));
+            let note = move |line| keep(&mut of_errors.state.lock().errors, line);
+            let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, note));
             std::thread::spawn(move || {
                 copy_lines(stdout, log, |line| output.note(line));
                 // Report the end only once the log has both streams. The copying thread does not
@@ -185,12 +195,12 @@ impl Host {
         let mut state = running.output.state.lock();
         while !state.ready && !state.ended {
             if running.output.changed.wait_until(&mut state, deadline).timed_out() {
-                let output = state.lines.join(" | ");
+                let output = state.text();
                 drop(state);
                 return Err(self.not_ready(timeout, output));
             }
         }
-        let (ready, output) = (state.ready, state.lines.join(" | "));
+        let (ready, output) = (state.ready, state.text());
         drop(state);
         if ready {
             return Ok(());
@@ -222,6 +232,7 @@ impl Host {
                 Ok(Watch::Restarted)
             }
             Some(status) => {
+                self.running.iter().for_each(|running| running.output.wait_for_end());
                 let output = self.last_output();
                 self.kill();
                 Err(HostError::Ended { id: self.id().to_owned(), status, output })
@@ -248,9 +259,9 @@ impl Host {
         }
     }
 
-    /// The last lines the process printed on standard output.
+    /// The last lines the process printed on standard output and on standard error.
     pub fn last_output(&self) -> String {
-        self.running.as_ref().map(|running| running.output.state.lock().lines.join(" | ")).unwrap_or_default()
+        self.running.as_ref().map(|running| running.output.state.lock().text()).unwrap_or_default()
     }
 
     /// Kills the process at once (SIGKILL; TerminateProcess on Windows) and waits until it is gone.
@@ -259,11 +270,7 @@ impl Host {
             // Fails only for a process that has ended already.
             let _ = running.child.kill();
             let _ = running.child.wait();
-            // Wait for the last lines to reach the log, but only briefly: a child of the host may
-            // keep the pipe open.
-            let deadline = Instant::now() + Duration::from_millis(200);
-            let mut state = running.output.state.lock();
-            while !state.ended && !running.output.changed.wait_until(&mut state, deadline).timed_out() {}
+            running.output.wait_for_end();
         }
     }
 }
@@ -278,17 +285,40 @@ impl Output {
     fn note(&self, line: String) {
         let mut state = self.state.lock();
         state.ready |= line == "READY";
-        if state.lines.len() == KEPT_LINES {
-            state.lines.remove(0);
-        }
-        state.lines.push(line);
+        keep(&mut state.lines, line);
         self.changed.notify_all();
+    }
+
+    /// Waits briefly until the last lines are here and in the log.
+    fn wait_for_end(&self) {
+        let deadline = Instant::now() + LAST_LINES;
+        let mut state = self.state.lock();
+        while !state.ended && !self.changed.wait_until(&mut state, deadline).timed_out() {}
     }
 
     fn end(&self) {
         self.state.lock().ended = true;
         self.changed.notify_all();
     }
+}
+
+impl OutputState {
+    /// Both streams in one line.
+    fn text(&self) -> String {
+        let lines = if self.lines.is_empty() { "none".to_owned() } else { self.lines.join(" | ") };
+        if self.errors.is_empty() {
+            lines
+        } else {
+            format!("{lines}; on standard error: {}", self.errors.join(" | "))
+        }
+    }
+}
+
+fn keep(lines: &mut Vec<String>, line: String) {
+    if lines.len() == KEPT_LINES {
+        lines.remove(0);
+    }
+    lines.push(line);
 }
 
 /// Copies a stream of the process to the log until it closes. Writes whole lines, so that the two
@@ -385,6 +415,29 @@ mod tests {
         assert_eq!(host.wait_exit(LONG).unwrap().code(), Some(7));
         let error = host.watch().unwrap_err().to_string();
         assert!(error.contains("exit status: 7") && error.contains("READY"), "{error}");
+    }
+
+    #[test]
+    fn the_standard_error_of_a_host_that_fails_is_shown() {
+        let (_dir, mut refusing) = host("echo unknown option >&2; echo READY >&2; exit 2");
+        let error = refusing.wait_ready(LONG).unwrap_err().to_string();
+        assert!(error.contains("standard error: unknown option"), "{error}");
+        let (_dir, mut dying) = host("echo READY; echo out of memory >&2; exit 7");
+        dying.wait_exit(LONG).unwrap();
+        printed(&dying, "out of memory\n");
+        let error = dying.watch().unwrap_err().to_string();
+        assert!(error.contains("standard error: out of memory"), "{error}");
+    }
+
+    /// The old host appends to its logs without looking at them.
+    #[test]
+    fn a_torn_line_is_cut_before_the_next_start() {
+        let (_dir, mut host) = host("printf \"2 0 1 578be62969f42978 1 a1\\n3 0 1 c6f\" >> $5");
+        host.wait_exit(LONG).unwrap();
+        host.restart().unwrap();
+        host.wait_exit(LONG).unwrap();
+        let text = std::fs::read_to_string(host.settings().exec_log()).unwrap();
+        assert_eq!(crate::exec_log::parse(&text).map(|rows| rows.len()), Ok(2), "{text}");
     }
 
     #[test]

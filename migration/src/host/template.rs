@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::HostError;
+use super::{Dialect, HostError};
 use crate::text_input;
 
 /// A program and its arguments with placeholders, in shell syntax: `/opt/old/host --id {id} --dir
@@ -18,6 +18,8 @@ pub struct Template {
     others: Vec<Template>,
     /// Environment variables for the program.
     pub(super) environment: Vec<(String, OsString)>,
+    /// Which of the extra arguments of its settings a host gets.
+    pub(super) dialect: Dialect,
 }
 
 /// The values of the placeholders.
@@ -71,6 +73,7 @@ impl Template {
             dir_map: Vec::new(),
             others: Vec::new(),
             environment: Vec::new(),
+            dialect: Dialect::Any,
         })
     }
 
@@ -81,7 +84,14 @@ impl Template {
 
     /// The template of `rsl legacy-model`, given the path of the `rsl` binary.
     pub fn rsl_legacy_model(rsl: &Path) -> Self {
-        Self::ours(rsl, &["legacy-model"])
+        Self { dialect: Dialect::Model, ..Self::ours(rsl, &["legacy-model"]) }
+    }
+
+    /// Marks the program as a host over the legacy library. Of the [extra arguments](super::HostSettings::extra) it gets none
+    /// that only the hosts of this project know.
+    #[must_use]
+    pub fn of_old_host(self) -> Self {
+        Self { dialect: Dialect::Old, ..self }
     }
 
     /// The template of a host that takes the arguments `first`, followed by those of the host
@@ -96,6 +106,7 @@ impl Template {
             dir_map: Vec::new(),
             others: Vec::new(),
             environment: Vec::new(),
+            dialect: Dialect::Any,
         }
     }
 

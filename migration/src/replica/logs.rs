@@ -1,7 +1,7 @@
 //! The logs that a host writes: callbacks, executed requests and the library's log entries.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,10 +10,8 @@ use parking_lot::Mutex;
 use rsl_core::replica::{LogThread, LogWork};
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::exec_log::cut_torn_line;
 use crate::output::escape_line;
-
-/// The maximum length of a line.
-const LONGEST_LINE: u64 = 64 * 1024;
 
 /// An optional append-only text file.
 #[derive(Debug, Default)]
@@ -24,10 +22,7 @@ impl LogFile {
     /// left by a killed host, which the next line would otherwise be joined to.
     pub(super) fn open(path: Option<&Path>) -> io::Result<LogFile> {
         let open = |path: &Path| {
-            // The path may be a pipe, which cannot be truncated.
-            if std::fs::metadata(path).is_ok_and(|found| found.is_file()) {
-                cut_torn_line(path)?;
-            }
+            cut_torn_line(path)?;
             OpenOptions::new().create(true).append(true).open(path)
         };
         Ok(LogFile(path.map(open).transpose()?.map(Mutex::new)))
@@ -179,18 +174,6 @@ impl Write for TraceWriter {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// Truncates the file after its last line break.
-fn cut_torn_line(path: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new().read(true).write(true).open(path)?;
-    let size = file.metadata()?.len();
-    let start = size.saturating_sub(LONGEST_LINE);
-    file.seek(SeekFrom::Start(start))?;
-    let mut end = Vec::new();
-    (&file).take(LONGEST_LINE).read_to_end(&mut end)?;
-    let whole = start + end.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1);
-    if whole < size { file.set_len(whole) } else { Ok(()) }
 }
 
 fn time_of_day(now: SystemTime) -> String {

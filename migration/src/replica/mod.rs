@@ -39,7 +39,7 @@ use crate::{output, signals, text_input};
 use commands::Commands;
 use logs::{LogFile, TraceWriter};
 use machine::{HostMachine, Switches};
-use params::SettingArgs;
+use params::{GivenOptions, SettingArgs};
 
 /// Exit codes of the contract.
 const USAGE: u8 = 2;
@@ -54,6 +54,9 @@ const START_PATIENCE: Duration = Duration::from_secs(2);
 /// commands on the control port. Exit code 0 means that it must be started again with the same arguments.
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    // First, because the fields after it take their values out of the matches.
+    #[command(flatten)]
+    given: GivenOptions,
     /// The replica's member id.
     #[arg(long)]
     id: String,
@@ -130,8 +133,17 @@ impl Args {
     }
 
     /// Like `run`, but with the legacy model as the consensus core. Use it for rehearsals and
-    /// comparisons, never for a service.
+    /// comparisons, never for a service. Like the old host, it refuses the options that the legacy library has nothing for.
     pub fn run_legacy_model(self) -> ExitCode {
+        if let Some(option) = self.given.0.iter().find(|option| !Dialect::Model.knows(option)) {
+            output::print_error(format_args!(
+                "rsl legacy-model: unknown option --{option}: the old host does not have it. Give it to `rsl replica` only"
+            ));
+            output::print_error(
+                "usage: rsl legacy-model --id ID --dir DIR --version 1..6 --members LIST [options of the host contract]",
+            );
+            return ExitCode::from(USAGE);
+        }
         self.run_core("rsl legacy-model", legacy::start)
     }
 

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches};
 use rsl_core::settings::{self, ALL, ConfigError, Setting, Setup};
 
@@ -92,6 +93,36 @@ impl clap::Args for SettingArgs {
 
     fn augment_args_for_update(command: Command) -> Command {
         SettingArgs::augment_args(command)
+    }
+}
+
+/// The names of all options on the command line of a host, without their dashes. It adds no option itself.
+#[derive(Clone, Debug, Default)]
+pub(super) struct GivenOptions(pub(super) Vec<String>);
+
+impl FromArgMatches for GivenOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<GivenOptions, clap::Error> {
+        let host = <super::Args as clap::Args>::augment_args(Command::new("host"));
+        let is_given =
+            |arg: &&Arg| matches.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine);
+        Ok(GivenOptions(
+            host.get_arguments().filter(is_given).filter_map(Arg::get_long).map(str::to_owned).collect(),
+        ))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = GivenOptions::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for GivenOptions {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
     }
 }
 

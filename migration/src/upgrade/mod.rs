@@ -158,9 +158,9 @@ impl Args {
             return Ok(true);
         }
         let mut hosts = Hosts {
-            old: template(&self.old, &self.old_dir_map)
+            old: mapped(Template::named_old(&self.old), &self.old_dir_map)
                 .map_err(|why| Failure::Usage(format!("--old: {why}")))?,
-            new: template(&self.new, &self.new_dir_map)
+            new: mapped(Template::named(&self.new), &self.new_dir_map)
                 .map_err(|why| Failure::Usage(format!("--new: {why}")))?,
             commands: [self.old.clone(), self.new.clone()],
             tls: Tls::plain(),
@@ -291,8 +291,11 @@ fn write(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::Run(format!("{}: {error}", path.display())))
 }
 
-fn template(text: &str, maps: &[String]) -> Result<Template, String> {
-    let template = Template::named(text).map_err(|error| error.to_string())?;
+fn mapped(
+    template: Result<Template, migration::host::HostError>,
+    maps: &[String],
+) -> Result<Template, String> {
+    let template = template.map_err(|error| error.to_string())?;
     maps.iter()
         .try_fold(template, |template, map| template.with_dir_map(map))
         .map_err(|error| error.to_string())

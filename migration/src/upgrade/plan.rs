@@ -201,7 +201,7 @@ pub(super) struct Plan {
     /// The initial host of each replica. The default is the old host.
     #[serde(default)]
     pub(super) hosts: Vec<Side>,
-    /// Arguments for every host.
+    /// Arguments for every host. The old host gets none that only the hosts of this project know.
     #[serde(default)]
     pub(super) arguments: Vec<String>,
     /// How long a replica is down while its program is replaced. If this exceeds the election delay
