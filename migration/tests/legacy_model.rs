@@ -101,3 +101,50 @@ fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
         watch(&mut cluster, Duration::from_millis(20)).expect("it lives");
     }
 }
+
+/// Legacy answers on the learn port from threads of its own, so a pause does not show there [PROTO-171].
+#[test]
+fn the_paused_model_answers_status_queries_and_stands_still() {
+    let rsl = Path::new(env!("CARGO_BIN_EXE_rsl"));
+    let dir = tempfile::tempdir().unwrap();
+    let (all, _leases) = HostSettings::three_on_loopback(dir.path(), 6, &[]).unwrap();
+    let mut cluster = Cluster::start(&Template::rsl_legacy_model(rsl), all, READY).unwrap();
+    let primary = twenty(&mut cluster);
+    let address = |place| cluster.host(place).settings().member.learn_address().to_string();
+    let (paused, other) = (address(primary), address((primary + 1) % 3));
+    cluster.control(primary).unwrap().ask("pause", PATIENCE).unwrap();
+    let before = status(rsl, &paused);
+    assert_eq!(before["role"], "primary", "{before}");
+    // The others elect a successor. The questions do not make the paused one run.
+    let deadline = Instant::now() + PATIENCE;
+    while status(rsl, &other)["ballot"] == before["ballot"] {
+        let now = status(rsl, &paused);
+        assert_eq!((&now["role"], &now["decree"]), (&before["role"], &before["decree"]), "{now}");
+        assert!(Instant::now() < deadline, "nobody takes over");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    cluster.control(primary).unwrap().ask("resume", PATIENCE).unwrap();
+    while status(rsl, &paused)["ballot"] == before["ballot"] {
+        assert!(Instant::now() < deadline + PATIENCE, "it does not follow");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// An unknown option is an error of usage, as with the old host.
+#[test]
+fn the_model_refuses_options_that_the_old_host_does_not_know() {
+    let dir = tempfile::tempdir().unwrap();
+    let lease = lease(1).unwrap();
+    let member = Member::on_loopback("1", lease[0].first()).to_string();
+    for option in
+        ["--pipelining", "--zeroed-log", "--new-service", "--election-delay=3s", "--ssl-member-names"]
+    {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_rsl"));
+        // A start would fail, because the parent of the directory is missing.
+        command.args(["legacy-model", "--id", "1", "--version", "6", "--members", &member, option, "--dir"]);
+        let output = command.arg(dir.path().join("missing/data")).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{option}: {said}");
+        assert!(said.contains(option.split('=').next().unwrap()) && said.contains("--members"), "{said}");
+    }
+}

@@ -276,6 +276,20 @@ enum Asked {
     AcceptPrepare(Prepare, rsl_core_protocol::engine::Origin),
 }
 
+impl LegacyModel {
+    /// Takes inputs without a turn of the main thread, as legacy takes the status queries of the learn port [XFER-6].
+    pub fn take_aside(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
+        self.now = now;
+        self.out = std::mem::take(effects);
+        for input in inputs {
+            if !self.stopped {
+                self.take(input);
+            }
+        }
+        *effects = std::mem::take(&mut self.out);
+    }
+}
+
 impl Consensus for LegacyModel {
     const HAS_IDENTITY: bool = false;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::inspect::dir::WorkingDir;
 use crate::output;
 use legacy_model::{LegacyModel, NoStart};
-use rsl_core::engine::{Consensus, Effect, Input, Recovered, Role, Settings, Status, StopReason};
+use rsl_core::engine::{Consensus, Direction, Effect, Input, Recovered, Role, Settings, Status, StopReason};
 use rsl_core::replica::{Config, Replica, Setup, StartError, StateMachine};
 use rsl_core::storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored, data_directory};
 use rsl_core::types::{Instant, MemberId, ProtocolVersion};
@@ -38,7 +38,13 @@ impl Consensus for MortalModel {
         if let Some((_, why)) = &self.death {
             die(why);
         }
-        self.model.turn(now, inputs, effects);
+        // This is all that a paused replica gets. When a timer is due, the driver adds the state of the links.
+        let is_query = |input: &Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
+        if !inputs.is_empty() && inputs.iter().all(is_query) {
+            self.model.take_aside(now, inputs, effects);
+        } else {
+            self.model.turn(now, inputs, effects);
+        }
         effects.retain(|effect| match effect {
             Effect::Stop(StopReason::Panicked(why)) => {
                 self.death = Some((now, why.clone()));

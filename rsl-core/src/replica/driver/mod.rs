@@ -26,8 +26,8 @@ pub(crate) use self::loop_threads::LoopThreads;
 use self::reports::Reports;
 use self::returning::Marks;
 use crate::engine::{
-    Answer, Command, Consensus, Effect, FetchOutcome, Input, Notice, Output, Question, Role, SaveOutcome,
-    Status, StopReason,
+    Answer, Command, Consensus, Direction, Effect, FetchOutcome, Input, Notice, Output, Question, Role,
+    SaveOutcome, Status, StopReason,
 };
 use crate::net::{NetEvent, PacketService};
 use crate::replica::apply::{CallbackTask, CallbackTasks};
@@ -195,6 +195,9 @@ impl<C: Consensus> Driver<C> {
         if let Some(reason) = self.read_mailbox() {
             return Turned::stop(reason);
         }
+        if self.paused && !C::HAS_IDENTITY && !self.callers.learn_queries.is_empty() {
+            return self.answer_learn_queries();
+        }
         if self.is_paused() || self.persisting {
             return Turned::default();
         }
@@ -252,6 +255,16 @@ impl<C: Consensus> Driver<C> {
         }
         let turned = self.perform(now, output);
         // A learn query is answered in the same turn or never [WIRE-34].
+        self.callers.learn_queries.clear();
+        turned
+    }
+
+    /// Gives a legacy core the status queries of the learn port and nothing else: legacy answers them in a pause [PROTO-171].
+    fn answer_learn_queries(&mut self) -> Turned {
+        let (now, mut output) = (self.shared.clock.now(), Output::default());
+        let is_query = |input: &mut Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
+        self.engine.step(now, self.inputs.extract_if(.., is_query).collect(), &mut output);
+        let turned = self.perform(now, output);
         self.callers.learn_queries.clear();
         turned
     }
