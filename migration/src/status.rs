@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-use migration::inspect::identity::{claim_fields, claim_text};
+use migration::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 use migration::output;
 use migration::tls::TlsArgs;
 use rsl_core::types::{Ballot, Escaped};
@@ -74,6 +74,10 @@ impl Args {
             output::print(&table);
             for (set, replicas) in sets {
                 output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
+            }
+            let mut announcements = answers.iter().filter_map(|answer| answer.as_ref().ok()?.1.as_ref());
+            if announcements.any(|announcement| announcement.claim.settled.is_none()) {
+                NO_IDENTITY.iter().for_each(output::print_line);
             }
         }
         if all_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -101,11 +101,11 @@ fn the_identity_is_shown() {
     let set = SetId::from_bytes([0x5E; 16]).unwrap();
     let proposal = SetProposal { ballot: Ballot::new(7, member), set, accepted: true };
     let claims = [
-        ("open", SetClaim::default(), "not settled".to_owned()),
+        ("open", SetClaim::default(), "without an identity yet".to_owned()),
         (
             "proposed",
             SetClaim { settled: None, proposal: Some(proposal) },
-            format!("{set} (proposed, not settled)"),
+            format!("{set} (identity proposed, not agreed yet)"),
         ),
         ("settled", SetClaim { settled: Some(set), proposal: None }, set.to_string()),
     ];

@@ -123,9 +123,10 @@ fn the_sets_of_the_replicas_are_shown() {
             let expected = [
                 format!("set {other}: {}", ports[2]),
                 format!("set {ours}: {}, {}", ports[0], ports[4]),
-                format!("set not settled: {}", ports[3]),
+                format!("set without an identity yet: {}", ports[3]),
             ];
             assert_eq!(sets, expected);
+            assert!(text.contains("takes requests without"), "{text}");
         }
     }
 }

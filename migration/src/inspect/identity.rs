@@ -14,10 +14,17 @@ use super::json::{Fields, ballot};
 pub fn claim_text(claim: &SetClaim) -> String {
     match (claim.settled, claim.proposal) {
         (Some(set), _) => set.to_string(),
-        (None, Some(proposal)) => format!("{} (proposed, not settled)", proposal.set),
-        (None, None) => "not settled".to_owned(),
+        (None, Some(proposal)) => format!("{} (identity proposed, not agreed yet)", proposal.set),
+        (None, None) => "without an identity yet".to_owned(),
     }
 }
+
+/// Explains a claim without a settled identity, which is no fault [V7-26].
+pub const NO_IDENTITY: [&str; 3] = [
+    "Nothing to do: a set takes requests without an identity, which keeps strangers",
+    "out. The members agree on one when the primary and a majority run this library,",
+    "not the legacy one. While a member is down, that takes up to two minutes.",
+];
 
 /// A set's identity as JSON fields. `state` is `settled`, `proposed` or `open`.
 #[must_use]
@@ -67,6 +74,9 @@ pub(super) fn write_text(found: &IdentityAtStart, out: &mut impl Write) -> io::R
     if let IdentityAtStart::Kept(identity) = found {
         let Identity { directory, member, ip, rsl_port, learn_port, .. } = identity;
         pair("set", claim_text(&identity.claim))?;
+        if identity.claim.settled.is_none() {
+            NO_IDENTITY.iter().try_for_each(|line| pair("", (*line).to_owned()))?;
+        }
         pair("directory", directory.to_string())?;
         pair("member", format!("{member}, last started at {ip}:{rsl_port}, learn port {learn_port}"))?;
     } else {
