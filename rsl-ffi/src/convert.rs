@@ -169,7 +169,10 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
 
 /// The title with which legacy notifies a failed start. It names the first directory that could not be created [API-46].
 pub(crate) fn title(error: &StartError, config: &Config, member: MemberId) -> &'static str {
-    let StartError::Directory(error) = error else { return error.title() };
+    let error = match error {
+        StartError::Directory(cause) if !matches!(cause, DirectoryError::Journal { .. }) => cause,
+        other => return other.title(),
+    };
     let working = config.working_dir();
     let data = data_directory(working, member, config.member_id_in_working_dir()).ok();
     if !working.exists() && !matches!(error, DirectoryError::MemberId(_)) {

@@ -52,7 +52,7 @@ use survey::{Problems, Surveyed, survey};
 /// 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A .log, .codex or defunct.txt file, or a working directory.
+    /// A log or a checkpoint under any name, defunct.txt, or a working directory.
     path: PathBuf,
     /// One JSON value instead of text.
     #[arg(long)]

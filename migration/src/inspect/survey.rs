@@ -5,11 +5,11 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use rsl_core::format::{DEFUNCT_FILE, JOURNAL_FILE, TEMP_DIRECTORY, decode_defunct};
+use rsl_core::format::{DEFUNCT_FILE, IDENTITY_FILE, JOURNAL_FILE, TEMP_DIRECTORY, decode_defunct};
 use rsl_core::storage::{CheckpointReader, IdentityAtStart, OsDisk, missing_from_logs};
-use rsl_core::types::Decree;
+use rsl_core::types::{Decree, ProtocolVersion};
 
-use super::checkpoint::CheckpointView;
+use super::checkpoint::{Checkpoint, CheckpointView};
 use super::dir::{Kind, WorkingDir};
 use super::identity;
 use super::log::{Entry, Found, LogWalker};
@@ -145,10 +145,49 @@ fn look_at(path: &Path) -> io::Result<fs::Metadata> {
 }
 
 fn kind_of(path: &Path) -> io::Result<Kind> {
-    Kind::of(path).ok_or_else(|| {
-        let what = format!("neither a directory nor a .log, .codex or {DEFUNCT_FILE} file");
+    let named = Kind::of(path);
+    // Only a regular file can be read twice.
+    let found = if path.is_file() { kind_of_contents(path, named)? } else { None };
+    found.or(named).ok_or_else(|| {
+        let what = format!(
+            "neither its name nor its contents are those of a log, a checkpoint or {DEFUNCT_FILE}. If it is one with a damaged \
+             beginning, give it the ending .log or .codex to see the damage"
+        );
         io::Error::new(io::ErrorKind::InvalidInput, what)
     })
+}
+
+/// Recognises a log or a checkpoint by its beginning, because a backup may have any name.
+fn kind_of_contents(path: &Path, named: Option<Kind>) -> io::Result<Option<Kind>> {
+    let mut entries = LogWalker::open(path)?;
+    let version = match entries.next().transpose()?.map(|entry| entry.found) {
+        Some(Found::Record(record)) => ProtocolVersion::from_number(record.version),
+        // Fields of a version 3 header or later decode only in a checkpoint.
+        _ => {
+            return Ok(Checkpoint::open(path)
+                .is_ok_and(|found| found.fields.is_some())
+                .then_some(Kind::Checkpoint));
+        }
+    };
+    if version.is_some_and(ProtocolVersion::has_configuration) {
+        return Ok(Some(Kind::Log));
+    }
+    // A checkpoint of version 1 or 2 begins with a vote too. The application's state follows it, instead of another record.
+    let second = entries.next().transpose()?.map(|entry| entry.found);
+    let has_state = matches!(second, Some(Found::Garbage { .. } | Found::Fragment { .. }));
+    Ok(named.or(Some(if has_state && Checkpoint::open(path).is_ok() { Kind::Checkpoint } else { Kind::Log })))
+}
+
+/// The number in a name such as `12.codex`.
+fn number_in(path: &Path) -> Option<u64> {
+    path.file_stem()?.to_str()?.parse().ok()
+}
+
+/// Whether a replica would read the file, and take its name for a decree. Elsewhere the number may be a date.
+fn is_in_working_directory(path: &Path) -> bool {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    WorkingDir::open(parent)
+        .is_ok_and(|dir| !dir.logs.is_empty() || dir.temp.is_some() || parent.join(IDENTITY_FILE).exists())
 }
 
 /// Passes everything at `path` to `show`, and returns the problems found.
@@ -168,7 +207,7 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         for (kind, file) in dir.files() {
             // An unreadable file must not stop the survey of the others.
             match fs::File::open(&file) {
-                Ok(_) => survey_file(kind, &file, show, &mut problems)?,
+                Ok(_) => survey_file(kind, &file, number_in(&file), show, &mut problems)?,
                 Err(error) => {
                     let name = file.file_name().unwrap_or_default().display();
                     problems.add(format!("{name}: {error}"));
@@ -181,7 +220,7 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         return Ok((Surveyed::Directory(dir), problems));
     }
     let kind = kind_of(path)?;
-    survey_file(kind, path, show, &mut problems)?;
+    survey_file(kind, path, number_in(path).filter(|_| is_in_working_directory(path)), show, &mut problems)?;
     Ok((Surveyed::File, problems))
 }
 
@@ -198,7 +237,14 @@ pub(crate) fn journal_problem(dir: &Path) -> Option<String> {
     }
 }
 
-fn survey_file(kind: Kind, path: &Path, show: &mut dyn Show, problems: &mut Problems) -> io::Result<()> {
+/// `decree` is the one that a checkpoint must have.
+fn survey_file(
+    kind: Kind,
+    path: &Path,
+    decree: Option<u64>,
+    show: &mut dyn Show,
+    problems: &mut Problems,
+) -> io::Result<()> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     match kind {
         Kind::Log => {
@@ -216,7 +262,6 @@ fn survey_file(kind: Kind, path: &Path, show: &mut dyn Show, problems: &mut Prob
             show.log_end()
         }
         Kind::Checkpoint => {
-            let decree = path.file_stem().and_then(|stem| stem.to_str()).and_then(|stem| stem.parse().ok());
             let mut view = CheckpointView::read(path, decree)?;
             // A checkpoint that a replica would skip counts as damaged, even if every field is
             // readable.

@@ -39,6 +39,31 @@ pub enum DirectoryError {
         /// The error of the system.
         source: io::Error,
     },
+    /// The journal cannot be opened, or its records cannot be written to the logs.
+    #[error("cannot use the journal: {}: {source}. {}", path.display(), journal_advice(source))]
+    Journal {
+        /// The journal, or the data directory that needs it.
+        path: PathBuf,
+        /// The error of the system, or the damage.
+        source: io::Error,
+    },
+}
+
+/// What to do about an error of a journal.
+fn journal_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            "Free space on that volume, and start again"
+        }
+        io::ErrorKind::ResourceBusy => "Stop that process, or give each process a journal of its own",
+        io::ErrorKind::InvalidData => {
+            "With repair_damage the replica learns its records from the other members (RECOVERY.md, \"A damaged journal\")"
+        }
+        _ => {
+            "Check that the journal's volume is mounted and that its directory is writable. If it is lost, see RECOVERY.md, \
+             \"A damaged journal\""
+        }
+    }
 }
 
 /// The data directory of a member: `working`, or its subdirectory with the member's id as its name [STOR-1]. The path
@@ -169,7 +194,8 @@ impl Directory {
         let disk = &*directory.disk;
         // First, because the journal may be unreadable.
         guard::update(disk, path).map_err(failed(path))?;
-        journal::recover(disk, path, earlier).map_err(failed(path))?;
+        journal::recover(disk, path, earlier)
+            .map_err(|source| DirectoryError::Journal { path: path.to_owned(), source })?;
         // A directory without replica files is new, or an earlier start ended before its name was durable.
         let listing = Listing::read(disk, path).map_err(failed(path))?;
         directory.is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();

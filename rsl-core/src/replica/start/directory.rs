@@ -47,10 +47,11 @@ pub(crate) fn open_journal(setup: &Setup) -> Result<Option<Arc<OpenJournal>>, Di
         }
         None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
     };
-    opened.map(Some).map_err(|error| match error {
-        LockError::Io(source) => DirectoryError::Io { path: path.clone(), source },
-        held => held.into(),
-    })
+    let source = |error| match error {
+        LockError::Io(source) => source,
+        held => io::Error::new(io::ErrorKind::ResourceBusy, held),
+    };
+    opened.map(Some).map_err(|error| DirectoryError::Journal { path: path.clone(), source: source(error) })
 }
 
 /// Opens the data directory, with the records of its journal. If that is damaged and the setup allows repairs, the replica learns
@@ -67,8 +68,7 @@ pub(crate) fn open_directory(
         Ok(directory) => return Ok(directory),
         Err(error) => error,
     };
-    let is_damage =
-        matches!(&error, DirectoryError::Io { source, .. } if source.kind() == io::ErrorKind::InvalidData);
+    let is_damage = matches!(&error, DirectoryError::Io { source, .. } | DirectoryError::Journal { source, .. } if source.kind() == io::ErrorKind::InvalidData);
     let path = data_directory(working, id, add_member_id)?;
     if !(is_damage
         && setup.config.repair_damage
@@ -89,7 +89,8 @@ pub(crate) fn choose_device(
     let Some(journal) = journal else { return Ok(Box::new(FileDevice)) };
     let marked =
         journal.mark(directory.path()).and_then(|mark| directory.use_journal(&mark).map(|()| mark.key));
-    let key = marked.map_err(|source| DirectoryError::Io { path: directory.path().to_owned(), source })?;
+    let key =
+        marked.map_err(|source| DirectoryError::Journal { path: directory.path().to_owned(), source })?;
     log.without_zeroes();
     Ok(Box::new(JournalDevice { journal, key }))
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::settings::{ConfigError, Setup};
-use crate::storage::{DirectoryError, RestoreError, SaveReplayError};
+use crate::storage::{DirectoryError, LockError, RestoreError, SaveReplayError};
 use crate::types::{MemberId, MemberSetError, ProtocolVersion};
 
 impl Setup {
@@ -89,7 +89,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// The title of the legacy notification for this failure [API-46].
+    /// The title of the legacy notification for this failure [API-46]. Failures that legacy does not have get titles of their own.
     #[must_use]
     pub const fn title(&self) -> &'static str {
         match self {
@@ -99,8 +99,12 @@ impl StartError {
                 "This method is not supported for versions prior RSLProtocolVersion_3"
             }
             StartError::NoMemberSet => "Machine is already bootstrapped but has no replica set info",
-            StartError::Directory(_) | StartError::OtherMember(_) => "Failed to create data directory",
-            StartError::Restore(_) => "Failed to restore state",
+            StartError::Directory(DirectoryError::Journal { .. }) => "Failed to open journal",
+            StartError::Restore(_) | StartError::Directory(DirectoryError::Lock(LockError::Held { .. })) => {
+                "Failed to restore state"
+            }
+            StartError::Directory(_) => "Failed to create data directory",
+            StartError::OtherMember(_) => "Data directory belongs to another member",
             StartError::Listen(_) => "Failed to start netlib Server",
             StartError::ListenLearn(_) => "Failed to bind on learn port",
             StartError::Thread(_) | StartError::Closed => "Could not initialize Netlib",

@@ -22,8 +22,8 @@ use crate::replica::shared::{Refused, Shared};
 use crate::runtime::random;
 use crate::settings::Setup;
 use crate::storage::{
-    Directory, Preallocation, Restore, RestoreReason, RestoreSettings, Restored, Retention, restore_or_learn,
-    restore_or_repair,
+    Directory, IdentityAtStart, Note, Preallocation, Restore, RestoreReason, RestoreSettings, Restored,
+    Retention, restore_or_learn, restore_or_repair,
 };
 use crate::threads::event_loop::Place;
 use crate::types::{Configuration, MemberSet};
@@ -127,9 +127,11 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
         Some(journal) => journal.recover(|earlier| open_directory(setup, Some(earlier)))?,
         None => open_directory(setup, None)?,
     };
+    let is_first =
+        matches!(IdentityAtStart::read(&**directory.disk(), directory.path()), IdentityAtStart::Absent);
     let identity =
         C::HAS_IDENTITY.then(|| open_identity(setup, &directory)).transpose()?.map(IdentityState::new);
-    let mut restored = restore_state(setup, shared, &**machine, &directory, *restore)?;
+    let mut restored = restore_state(setup, shared, &**machine, &directory, *restore, is_first)?;
     let device = choose_device(journal, &directory, &mut restored.log)?;
     let shares_threads = if device.has_writer() {
         Some(true)
@@ -200,13 +202,14 @@ fn retention(setup: &Setup) -> Retention {
     }
 }
 
-/// Restores the state [XFER-44]. `shared` then contains the progress.
+/// Restores the state [XFER-44]. `shared` then contains the progress. `is_first`: the directory had no identity file.
 fn restore_state(
     setup: &Setup,
     shared: &Shared,
     machine: &dyn StateMachine,
     directory: &Directory,
     restore: Restore,
+    is_first: bool,
 ) -> Result<Restored, StartError> {
     let settings = RestoreSettings {
         member: setup.node.id,
@@ -222,7 +225,14 @@ fn restore_state(
         _ => StartError::Restore(error.to_string()),
     })?;
     for note in &restored.notes {
-        tracing::warn!("while restoring: {note}");
+        match note {
+            // The files do not tell this from a legacy directory whose logs were deleted, so the replica is as careful.
+            Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
+                "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
+                 backup. Start all members: this one votes when all others have answered, and it has learned what they have"
+            ),
+            _ => tracing::warn!("while restoring: {note}"),
+        }
     }
     let recovered = &restored.recovered;
     if let Some(given) = &setup.members {
