@@ -1,11 +1,19 @@
 # Alerts for replica sets: load them in Prometheus with `rule_files`.
 #
 # A set is what has the same `job`. The first group needs the metrics of the library, the second one those of `rsl monitor`.
+# A process that is down has no metrics, so a rule must not count on them: a sum over no series is no series, not 0. A job is known
+# to be a set if it had a replica within a day, or if its name contains "rsl".
+# `promtool test rules rules.test.yml` checks the rules.
 groups:
   - name: rsl
     rules:
       - alert: RslNoPrimary
-        expr: sum by (job) (rsl_role{role="primary"}) == 0
+        expr: |
+          (
+            group by (job) (last_over_time(rsl_running[1d]))
+            or (max by (job) (up{job=~".*rsl.*"}) == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
+          )
+          unless on (job) rsl_role{role="primary"} == 1
         for: 1m
         labels:
           severity: critical
@@ -13,7 +21,10 @@ groups:
           summary: "{{ $labels.job }} has no primary and takes no requests"
           description: "Look at the replicas that do not run, and at the logs of those that do: they say why no election succeeds."
       - alert: RslReplicaDown
-        expr: up{job=~".*rsl.*"} == 0 or rsl_running == 0
+        expr: |
+          (up{job=~".*rsl.*"} == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
+          or (up == 0 and on (job) last_over_time(rsl_running[1d]))
+          or rsl_running == 0
         for: 2m
         labels:
           severity: warning
@@ -59,12 +70,12 @@ groups:
           summary: "Files of replica {{ $labels.replica }} are damaged"
           description: "Its log names them. Replace the disk: it returns other bytes than were written."
       - alert: RslCheckpointOld
-        expr: time() - rsl_checkpoint_timestamp_seconds > 86400 and rsl_log_bytes > 1e9
+        expr: rsl_log_bytes > 1e9 unless time() - rsl_checkpoint_timestamp_seconds <= 86400
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "Replica {{ $labels.replica }} has saved no checkpoint for a day"
+          summary: "Replica {{ $labels.replica }} has no checkpoint from the last day"
           description: "Its log grows, and a restart takes longer. Its own log says why saving fails."
       - alert: RslCheckpointsFail
         expr: increase(rsl_checkpoints_total{result="failed"}[1h]) > 0
@@ -83,12 +94,20 @@ groups:
   - name: rsl-monitor
     rules:
       - alert: RslLegacyNoPrimary
-        expr: sum by (job) (rsl_monitor_primary) == 0
+        expr: group by (job) (rsl_monitor_up) unless on (job) rsl_monitor_primary == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no primary and takes no requests"
+      - alert: RslMonitorDown
+        expr: group by (job) (last_over_time(rsl_monitor_up[1d])) unless on (job) rsl_monitor_up
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The monitor of {{ $labels.job }} does not answer"
+          description: "Start `rsl monitor --listen` again. Until then no alert tells whether the set works."
       - alert: RslLegacyReplicaDown
         expr: rsl_monitor_up == 0
         for: 2m

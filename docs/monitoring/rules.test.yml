@@ -1,0 +1,67 @@
+# `promtool test rules rules.test.yml`: the alerts fire although the metrics that they are about are gone.
+rule_files: [rules.yml]
+tests:
+  - name: a whole set goes down, whatever its job is called, and whether or not its targets remain
+    interval: 1m
+    input_series:
+      - { series: 'up{job="orders",instance="a"}', values: 1x4 0x20 }
+      - { series: 'rsl_running{job="orders",instance="a"}', values: 1x4 stale }
+      - { series: 'rsl_role{job="orders",instance="a",role="primary"}', values: 1x4 stale }
+      - { series: 'up{job="pods",instance="b"}', values: 1x4 stale }
+      - { series: 'rsl_running{job="pods",instance="b"}', values: 1x4 stale }
+      - { series: 'rsl_role{job="pods",instance="b",role="primary"}', values: 1x4 stale }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="RslNoPrimary",job="orders"}', value: 1 }
+          - { labels: '{alertname="RslReplicaDown",job="orders"}', value: 1 }
+          - { labels: '{alertname="RslNoPrimary",job="pods"}', value: 1 }
+  - name: a set that never ran, one without a primary, one with a member down, and a job that is no set
+    interval: 1m
+    input_series:
+      - { series: 'up{job="rsl-never",instance="a"}', values: 0x20 }
+      - { series: 'rsl_running{job="rsl-electing",instance="b"}', values: 1x20 }
+      - { series: 'rsl_role{job="rsl-electing",instance="b",role="primary"}', values: 0x20 }
+      - { series: 'up{job="rsl-works",instance="c"}', values: 0x20 }
+      - { series: 'up{job="rsl-works",instance="d"}', values: 1x20 }
+      - { series: 'rsl_running{job="rsl-works",instance="d"}', values: 1x20 }
+      - { series: 'rsl_role{job="rsl-works",instance="d",role="primary"}', values: 1x20 }
+      - { series: 'up{job="rsl-machines",instance="e"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RslNoPrimary",job="rsl-never"}', value: 1 }
+          - { labels: '{alertname="RslReplicaDown",job="rsl-never"}', value: 1 }
+          - { labels: '{alertname="RslNoPrimary",job="rsl-electing"}', value: 1 }
+          - { labels: '{alertname="RslReplicaDown",job="rsl-works"}', value: 1 }
+  - name: a monitor whose set is down, and a monitor that is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="rsl-old",instance="m"}', values: 1x20 }
+      - { series: 'rsl_monitor_up{job="rsl-old",address="a"}', values: 1x4 0x15 }
+      - { series: 'rsl_monitor_primary{job="rsl-old",address="a"}', values: 1x4 stale }
+      - { series: 'up{job="rsl-blind",instance="n"}', values: 1x4 0x15 }
+      - { series: 'rsl_monitor_up{job="rsl-blind",address="b"}', values: 1x4 stale }
+      - { series: 'rsl_monitor_primary{job="rsl-blind",address="b"}', values: 1x4 stale }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="RslLegacyNoPrimary",job="rsl-old"}', value: 1 }
+          - { labels: '{alertname="RslLegacyReplicaDown",job="rsl-old"}', value: 1 }
+          - { labels: '{alertname="RslMonitorDown",job="rsl-blind"}', value: 1 }
+  - name: a long log without any checkpoint
+    interval: 1m
+    input_series:
+      - { series: 'rsl_log_bytes{job="never"}', values: 2000000000x90 }
+      - { series: 'rsl_log_bytes{job="recent"}', values: 2000000000x90 }
+      - { series: 'rsl_checkpoint_timestamp_seconds{job="recent"}', values: 0x90 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="RslCheckpointOld",job="never"}', value: 1 }
