@@ -46,9 +46,10 @@ pub(super) fn advice(history: &History) -> Vec<Advice> {
     let mut found = Found(Vec::new());
     let count = now.replicas.len();
     let answering = now.answered().count();
-    for (address, replica) in history.addresses.iter().zip(&now.replicas) {
+    for ((address, id), replica) in history.addresses.iter().zip(&history.ids).zip(&now.replicas) {
         if let Err(why) = replica {
-            let text = format!("{address} does not answer ({why}): start it again, or check its learn port");
+            let name = id.as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"));
+            let text = format!("{name} does not answer ({why}): start it again, or check its learn port");
             found.add(Urgency::Warning, text);
         }
     }
@@ -58,7 +59,10 @@ pub(super) fn advice(history: &History) -> Vec<Advice> {
         );
         found.add(Urgency::Alarm, text);
     }
-    primaries(history, now, &mut found);
+    // Without a majority no election can succeed.
+    if answering > count / 2 {
+        primaries(history, now, &mut found);
+    }
     for (place, replica) in now.replicas.iter().enumerate() {
         if let Ok(said) = replica {
             lag(history, now, place, said, &mut found);
@@ -114,7 +118,7 @@ fn primaries(history: &History, now: &Sample, found: &mut Found) {
 
 /// Whether the replicas keep accepting new decrees although none of them was primary in the last
 /// three samples.
-fn makes_progress(history: &History) -> bool {
+pub(super) fn makes_progress(history: &History) -> bool {
     let lately = || history.samples.iter().rev().take(3);
     let led = lately().any(|sample| sample.answered().any(|said| said.role == PRIMARY));
     !led && lately().map(Sample::newest).is_sorted_by(|later, earlier| later > earlier)
@@ -204,12 +208,12 @@ pub(super) fn against_swap(history: &History) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::time::Instant;
 
     use super::*;
 
-    fn said(member: &str, role: u32, decree: u64) -> Result<Said, String> {
+    pub(in crate::monitor) fn said(member: &str, role: u32, decree: u64) -> Result<Said, String> {
         Ok(Said {
             member: member.to_owned(),
             role,
@@ -226,7 +230,7 @@ mod tests {
     }
 
     /// A history of samples that were taken every 10 seconds.
-    fn history(samples: Vec<Vec<Result<Said, String>>>) -> History {
+    pub(in crate::monitor) fn history(samples: Vec<Vec<Result<Said, String>>>) -> History {
         let mut history =
             History::new((1..=samples[0].len()).map(|place| format!("host{place}:1")).collect());
         for (number, replicas) in (0u64..).zip(samples) {

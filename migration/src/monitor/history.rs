@@ -92,16 +92,23 @@ fn reason(error: String) -> String {
 pub(super) struct History {
     pub(super) addresses: Vec<String>,
     pub(super) samples: VecDeque<Sample>,
+    /// The id that each address has given last, however long ago.
+    pub(super) ids: Vec<Option<String>>,
 }
 
 impl History {
     pub(super) fn new(addresses: Vec<String>) -> History {
-        History { addresses, samples: VecDeque::new() }
+        History { ids: vec![None; addresses.len()], addresses, samples: VecDeque::new() }
     }
 
     pub(super) fn add(&mut self, sample: Sample) {
         if self.samples.len() == MOST_SAMPLES {
             self.samples.pop_front();
+        }
+        for (id, replica) in self.ids.iter_mut().zip(&sample.replicas) {
+            if let Ok(said) = replica {
+                *id = Some(said.member.clone());
+            }
         }
         self.samples.push_back(sample);
     }

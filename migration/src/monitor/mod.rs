@@ -1,6 +1,7 @@
 //! `rsl monitor`: polls the status of legacy and new replicas without changing anything on them.
 
 mod advice;
+mod health;
 mod history;
 mod terminal;
 mod web;

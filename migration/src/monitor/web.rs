@@ -18,6 +18,7 @@ use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 
 use super::advice::{advice, against_swap};
+use super::health::health;
 use super::history::{History, PRIMARY, Said};
 use crate::ask::role;
 
@@ -29,7 +30,8 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 
 /// Serves the page until the process ends.
 pub(super) fn serve(address: SocketAddr, history: Shared) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    // The server needs the timer to pause after a failed accept, usually for lack of file descriptors.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
     runtime.block_on(async {
         let listener = tokio::net::TcpListener::bind(address).await?;
         output::announce(format_args!("http://{}/", listener.local_addr()?));
@@ -52,8 +54,10 @@ async fn state(State(history): State<Shared>) -> impl IntoResponse {
     let replicas: Vec<Value> = match history.last() {
         None => Vec::new(),
         Some(now) => {
-            let named = history.addresses.iter().zip(&now.replicas);
-            named.map(|(address, replica)| replica_state(address, replica, now.newest())).collect()
+            let named = history.addresses.iter().zip(&history.ids).zip(&now.replicas);
+            named
+                .map(|((address, id), replica)| replica_state(address, id.as_deref(), replica, now.newest()))
+                .collect()
         }
     };
     let now = Instant::now();
@@ -78,13 +82,20 @@ async fn state(State(history): State<Shared>) -> impl IntoResponse {
         .map(|advice| json!({ "urgency": advice.urgency.to_string(), "text": advice.text }))
         .collect();
     let against = against_swap(&history);
-    let body = json!({ "replicas": replicas, "samples": samples, "advice": advice, "againstSwap": against });
+    let health = health(&history);
+    let body = json!({
+        "health": { "state": health.state.to_string(), "text": health.text },
+        "replicas": replicas,
+        "samples": samples,
+        "advice": advice,
+        "againstSwap": against,
+    });
     ([(CACHE_CONTROL, "no-store")], Json(body))
 }
 
-fn replica_state(address: &str, replica: &Result<Said, String>, newest: u64) -> Value {
+fn replica_state(address: &str, id: Option<&str>, replica: &Result<Said, String>, newest: u64) -> Value {
     match replica {
-        Err(why) => json!({ "address": address, "error": why }),
+        Err(why) => json!({ "address": address, "member": id, "error": why }),
         Ok(said) => json!({
             "address": address,
             "member": said.member,
