@@ -31,7 +31,8 @@ fn a_rust_service_over_ipv6() {
 #[test]
 fn a_rust_service_with_tls() {
     let base = tempfile::tempdir().unwrap();
-    let (member, operator) = (certificate(&base, "member", None), certificate(&base, "operator", Some("rsl:admin")));
+    let (member, operator) =
+        (certificate(&base, "member", None), certificate(&base, "operator", Some("rsl:admin")));
     let accepted = format!("{member},{operator}");
     let template = rust().with_arguments(["--admin", "tls"]).with_tls(&accepted, &base.path().join("member"));
     let options = |holder: &str| -> Vec<String> {
@@ -53,7 +54,8 @@ fn a_rust_service_with_tls() {
 #[ignore = "it needs mono and its compiler: `cargo xtask nightly` runs it"]
 fn a_managed_service() {
     managed::build_framework(false).unwrap();
-    let template = Template::parse(&format!("env RSL_ADMIN=socket {}", Runtime::mono().host_template())).unwrap();
+    let template =
+        Template::parse(&format!("env RSL_ADMIN=socket {}", Runtime::mono().host_template())).unwrap();
     Set::new(template, false, tempfile::tempdir().unwrap()).operate();
 }
 
@@ -109,7 +111,9 @@ impl Set {
             log_dir: base.path().to_owned(),
             extra: (member.id != "1").then(|| "--new-api".to_owned()).into_iter().collect(),
         };
-        let cluster = Cluster::start(&template, members.iter().zip(&leases[5..]).map(settings).collect(), PATIENCE).unwrap();
+        let cluster =
+            Cluster::start(&template, members.iter().zip(&leases[5..]).map(settings).collect(), PATIENCE)
+                .unwrap();
         Set { cluster, members, named: 0, options: Vec::new(), rsl: native::rsl().unwrap(), base, leases }
     }
 
@@ -153,8 +157,16 @@ impl Set {
 
     /// The ids of the members, with `-` after a non-voting one.
     fn listed(&mut self) -> String {
-        let shown = |member: &Value| format!("{}{}", member["id"].as_str().unwrap(), if member["voting"] == true { "" } else { "-" });
-        self.done(&["member", "list"], &[])["members"].as_array().unwrap().iter().map(shown).collect::<Vec<_>>().join(" ")
+        let shown = |member: &Value| {
+            format!("{}{}", member["id"].as_str().unwrap(), if member["voting"] == true { "" } else { "-" })
+        };
+        self.done(&["member", "list"], &[])["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(shown)
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Set) -> bool) {
@@ -178,12 +190,20 @@ impl Set {
         self.check(&calls);
 
         let (into, members) = (self.base.path().join("restored"), self.members[..3].to_vec());
-        let words = ["restore", backup.to_str().unwrap(), "--members", &Member::list(&members), "--into", into.to_str().unwrap()];
+        let words = [
+            "restore",
+            backup.to_str().unwrap(),
+            "--members",
+            &Member::list(&members),
+            "--into",
+            into.to_str().unwrap(),
+        ];
         assert_eq!(self.run(&words)["ok"], true);
         assert!(self.run(&words)["error"].as_str().unwrap().contains("not empty"));
         for (place, member) in members.iter().enumerate() {
             let settings = self.cluster.settings_mut(place);
-            (settings.dir, settings.members, settings.extra) = (into.join(&member.id), members.clone(), Vec::new());
+            (settings.dir, settings.members, settings.extra) =
+                (into.join(&member.id), members.clone(), Vec::new());
             self.cluster.restart(place, PATIENCE).unwrap();
         }
         let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
@@ -200,9 +220,17 @@ impl Set {
         serves(self);
         let (unused, learn) = (self.leases[10].first(), self.members[1].learn_address().port());
         let host = self.address(1).rsplit_once(':').unwrap().0.to_owned();
-        assert!(self.refused(&["member", "add"], &[&format!("2@{host}:{unused}")]).contains("does not answer"));
-        assert!(self.refused(&["member", "add"], &[&format!("2@{host}:{unused}:{learn}")]).contains("takes packets on port"));
-        assert!(self.refused(&["member", "add"], &[&format!("2@{}", self.address(2))]).contains("address of member 3"));
+        assert!(
+            self.refused(&["member", "add"], &[&format!("2@{host}:{unused}")]).contains("does not answer")
+        );
+        assert!(
+            self.refused(&["member", "add"], &[&format!("2@{host}:{unused}:{learn}")])
+                .contains("takes packets on port")
+        );
+        assert!(
+            self.refused(&["member", "add"], &[&format!("2@{}", self.address(2))])
+                .contains("address of member 3")
+        );
         for place in 1..4 {
             self.done(&["member", "add"], &[&entry(self, place)]);
             serves(self);
@@ -222,7 +250,9 @@ impl Set {
         assert_eq!(self.listed(), "3 4 5");
         self.done(&["transfer"], &["5"]);
         self.cluster.kill(2);
-        assert!(self.refused(&["member", "remove"], &["4"]).contains("no majority: member 3 does not answer"));
+        assert!(
+            self.refused(&["member", "remove"], &["4"]).contains("no majority: member 3 does not answer")
+        );
         serves(self);
     }
 
@@ -234,14 +264,20 @@ impl Set {
             let text = std::fs::read_to_string(host.settings().exec_log()).unwrap();
             history.add(host.id(), &exec_log::parse(&text).unwrap()).unwrap();
         }
-        let places: BTreeMap<&str, usize> = history.rows().enumerate().map(|(place, row)| (row.head.as_str(), place)).collect();
+        let places: BTreeMap<&str, usize> =
+            history.rows().enumerate().map(|(place, row)| (row.head.as_str(), place)).collect();
         assert_eq!(places.len(), history.len(), "a request was executed twice");
-        let place = |call: &Call| *places.get(call.request.as_str()).expect("an acknowledged request is lost");
+        let place =
+            |call: &Call| *places.get(call.request.as_str()).expect("an acknowledged request is lost");
         let mut ordered: Vec<&Call> = calls.iter().collect();
         ordered.sort_by_cached_key(|call| place(call));
         let mut latest_begin = ordered[0].began;
         for call in ordered {
-            assert!(call.ended >= latest_begin, "{} was executed after a request that began later", call.request);
+            assert!(
+                call.ended >= latest_begin,
+                "{} was executed after a request that began later",
+                call.request
+            );
             latest_begin = latest_begin.max(call.began);
         }
     }
@@ -273,7 +309,10 @@ impl Load {
                     while let Some(host) = control.as_mut().filter(|_| !ends.load(Ordering::SeqCst)) {
                         sent += 1;
                         let (request, began) = (format!("11{number:02x}{sent:016x}"), Instant::now());
-                        if host.ask(&format!("replicate {request}"), PATIENCE).is_ok_and(|answer| answer["executed"] == 1) {
+                        if host
+                            .ask(&format!("replicate {request}"), PATIENCE)
+                            .is_ok_and(|answer| answer["executed"] == 1)
+                        {
                             calls.push(Call { request, began, ended: Instant::now() });
                             answered.fetch_add(1, Ordering::SeqCst);
                         } else {

@@ -48,7 +48,7 @@ enum Command {
     Inspect(inspect::Args),
     Verify(verify::Args),
     Replica(Box<replica::Args>),
-    /// Run one replica of the legacy model in place of ours: same arguments, same contract as `rsl replica`.
+    /// Run one replica of the legacy model in place of ours: the contract of `rsl replica`, without our own options.
     ///
     /// It behaves as the specification says of the old library, with its faults; a failed assertion ends the process
     /// with code 1. It stands for an old replica where none is at hand, and is not for services.

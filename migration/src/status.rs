@@ -9,19 +9,18 @@ use migration::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 use migration::output;
 use migration::tls::TlsArgs;
 use rsl_core::types::{Ballot, Escaped};
-use rsl_core::wire::StatusResponse;
 use serde_json::{Value, json};
 
-use crate::ask::{Answer, ask_all, role};
+use crate::ask::{Answer, ask_all, role, version};
 
 /// Ask replicas, old or new, for decree, ballot, role, log, checkpoint and replica set.
 ///
-/// Each HOST:PORT is a learn port (the packet port + 1 unless configured otherwise). The query is a StatusQuery in
+/// Each HOST:PORT is a learn port, or a packet port whose learn port is the next one. The query is a StatusQuery in
 /// version 1, which every replica can read; it changes nothing. The lines below the table show which replicas belong
 /// to which set; legacy replicas do not know their set. Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Learn ports.
+    /// The replicas.
     #[arg(required = true, value_name = "HOST:PORT")]
     replicas: Vec<String>,
     /// Timeout for each replica, in seconds.
@@ -66,7 +65,7 @@ impl Args {
             let sets = sets(named.clone());
             for (name, answer) in named {
                 let cells = match answer {
-                    Ok((response, _)) => to_row(name, response),
+                    Ok(answer) => to_row(name, answer),
                     Err(why) => vec![name.clone(), why.clone()],
                 };
                 table.add_row(cells.into_iter().map(Escaped));
@@ -99,7 +98,7 @@ fn sets<'a>(
 
 fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
     let ballot = |ballot: &Ballot| json!([ballot.id, ballot.member.to_string()]);
-    let (response, announcement) = match answer {
+    let answer @ (response, announcement) = match answer {
         Err(why) => return json!({ "address": name, "error": why }),
         Ok(answer) => answer,
     };
@@ -111,7 +110,7 @@ fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
         "ballot": ballot(&response.header.ballot),
         "maxBallot": ballot(&response.max_ballot),
         "configuration": response.header.configuration,
-        "version": response.header.version.number(),
+        "version": version(answer),
         "lastReceivedAgoMs": response.last_received_ago,
         "minDecreeInLog": response.log.min_decree_in_log.0,
         "checkpointedDecree": response.log.checkpointed_decree.0,
@@ -125,7 +124,7 @@ fn to_json(name: &str, answer: &Result<Answer, String>) -> Value {
     value
 }
 
-fn to_row(name: &str, response: &StatusResponse) -> Vec<String> {
+fn to_row(name: &str, answer @ (response, _): &Answer) -> Vec<String> {
     let header = &response.header;
     vec![
         name.to_owned(),
@@ -135,7 +134,7 @@ fn to_row(name: &str, response: &StatusResponse) -> Vec<String> {
         ballot_text(&header.ballot),
         ballot_text(&response.max_ballot),
         header.configuration.to_string(),
-        header.version.number().to_string(),
+        version(answer).to_string(),
         response.log.min_decree_in_log.0.to_string(),
         match response.log.checkpointed_decree.0 {
             0 => "none".to_owned(),

@@ -130,6 +130,39 @@ fn the_paused_model_answers_status_queries_and_stands_still() {
     }
 }
 
+/// Only one member is named, by its packet port. The others come from its description, or from its checkpoint.
+#[test]
+fn no_swap_is_approved_beside_a_member_that_is_paused_or_down() {
+    let rsl = Path::new(env!("CARGO_BIN_EXE_rsl"));
+    for template in [Template::rsl_legacy_model(rsl), Template::rsl_replica(rsl)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (all, _leases) = HostSettings::three_on_loopback(dir.path(), 6, &[]).unwrap();
+        let mut cluster = Cluster::start(&template, all, READY).unwrap();
+        let primary = twenty(&mut cluster);
+        let (named, other) = (cluster.host(primary).settings().member.address.to_string(), (primary + 1) % 3);
+        let id = cluster.host(other).id().to_owned();
+        let verdict = || {
+            let mut command = std::process::Command::new(rsl);
+            let output =
+                command.args(["monitor", &named, "--ready-for-swap", "--interval", "0.2"]).output().unwrap();
+            (output.status.success(), String::from_utf8(output.stdout).unwrap())
+        };
+        let deadline = Instant::now() + PATIENCE;
+        cluster.control(primary).unwrap().ask("checkpoint", PATIENCE).unwrap();
+        while verdict()
+            != (true, "ready: any one replica may be stopped and swapped; secondaries first\n".to_owned())
+        {
+            assert!(Instant::now() < deadline, "{:?}", verdict());
+        }
+        cluster.control(other).unwrap().ask("pause", PATIENCE).unwrap();
+        let (is_ready, text) = verdict();
+        assert!(!is_ready && text.contains(&format!("\n  {id} ")), "{text}");
+        cluster.kill(other);
+        let (is_ready, text) = verdict();
+        assert!(!is_ready && text.contains(&format!("  {id} at 127.0.0.1:")), "{text}");
+    }
+}
+
 /// An unknown option is an error of usage, as with the old host.
 #[test]
 fn the_model_refuses_options_that_the_old_host_does_not_know() {

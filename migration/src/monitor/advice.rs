@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{History, INACTIVE, PRIMARY, SECONDARY, Said, Sample};
+use super::history::{History, INACTIVE, PRIMARY, Said, Sample};
 
 /// The longest election with the default settings.
 const ELECTION: Duration = Duration::from_secs(30);
 /// A replica that lags by this many decrees, and does not catch up, needs attention.
 const FAR: u64 = 1000;
-/// Replicas do not answer at the same moment, so an up-to-date one can seem to lag by this many decrees.
-const NEAR: u64 = 100;
 
 /// How urgent a piece of advice is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,11 +42,11 @@ pub(super) struct Advice {
 pub(super) fn advice(history: &History) -> Vec<Advice> {
     let Some(now) = history.last() else { return Vec::new() };
     let mut found = Found(Vec::new());
-    let count = now.replicas.len();
-    let answering = now.answered().count();
-    for ((address, id), replica) in history.addresses.iter().zip(&history.ids).zip(&now.replicas) {
+    let count = history.voters().count();
+    let answering = history.voters().filter(|place| now.replicas[*place].is_ok()).count();
+    for (place, replica) in now.replicas.iter().enumerate() {
         if let Err(why) = replica {
-            let name = id.as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"));
+            let name = history.name(place);
             let text = format!("{name} does not answer ({why}): start it again, or check its learn port");
             found.add(Urgency::Warning, text);
         }
@@ -174,43 +172,11 @@ fn agreement(now: &Sample, found: &mut Found) {
     }
 }
 
-/// The reasons why stopping a replica for a swap is unsafe now. Empty if it is safe.
-pub(super) fn against_swap(history: &History) -> Vec<String> {
-    let Some(now) = history.last() else { return vec!["nobody was asked yet".to_owned()] };
-    let mut reasons = Vec::new();
-    if now.replicas.len() < 3 {
-        reasons.push("with fewer than 3 members the set stops while one is swapped".to_owned());
-    }
-    for (address, replica) in history.addresses.iter().zip(&now.replicas) {
-        match replica {
-            Err(why) => reasons.push(format!("{address} does not answer: {why}")),
-            Ok(said) if said.role != PRIMARY && said.role != SECONDARY => {
-                reasons.push(format!("{} is {}", said.member, crate::ask::role(said.role)));
-            }
-            Ok(said) if now.newest() - said.decree > NEAR => {
-                let lag = now.newest() - said.decree;
-                reasons.push(format!("{} lags by {lag} decrees", said.member));
-            }
-            Ok(_) => {}
-        }
-    }
-    let primaries = now.answered().filter(|said| said.role == PRIMARY).count();
-    if primaries != 1 {
-        reasons.push(format!("there are {primaries} primaries"));
-    }
-    let configurations: BTreeSet<u32> = now.answered().map(|said| said.configuration).collect();
-    if configurations.len() > 1 {
-        reasons.push("the members have different configurations".to_owned());
-    }
-    let urgent = advice(history).into_iter().filter(|advice| advice.urgency == Urgency::Alarm);
-    reasons.extend(urgent.map(|advice| advice.text));
-    reasons
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use std::time::Instant;
 
+    use super::super::history::SECONDARY;
     use super::*;
 
     pub(in crate::monitor) fn said(member: &str, role: u32, decree: u64) -> Result<Said, String> {
@@ -226,6 +192,7 @@ pub(super) mod tests {
             checkpoint: None,
             set: None,
             is_legacy: true,
+            unready: None,
         })
     }
 
@@ -244,11 +211,10 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_healthy_set_needs_no_advice_and_can_be_swapped() {
+    fn a_healthy_set_needs_no_advice() {
         let healthy =
             history(vec![vec![said("1", PRIMARY, 50), said("2", SECONDARY, 49), said("3", SECONDARY, 50)]]);
         assert_eq!(advice(&healthy), []);
-        assert_eq!(against_swap(&healthy), [""; 0]);
     }
 
     #[test]
@@ -256,7 +222,6 @@ pub(super) mod tests {
         let gone = || Err("connection refused".to_owned());
         let one_down = history(vec![vec![said("1", PRIMARY, 5), said("2", SECONDARY, 5), gone()]]);
         assert_eq!(most_urgent(&one_down), Some(Urgency::Warning));
-        assert!(against_swap(&one_down)[0].starts_with("host3:1 does not answer"));
         let two_down = history(vec![vec![said("1", PRIMARY, 5), gone(), gone()]]);
         assert_eq!(most_urgent(&two_down), Some(Urgency::Alarm));
         let leaderless = || vec![said("1", SECONDARY, 5), said("2", 3, 5), said("3", SECONDARY, 5)];
@@ -281,14 +246,5 @@ pub(super) mod tests {
         assert_eq!(most_urgent(&catching_up), Some(Urgency::Note));
         let stuck = history((0..8).map(|number| sample(100_000 + number, 50_000 + number)).collect());
         assert_eq!(most_urgent(&stuck), Some(Urgency::Warning));
-    }
-
-    #[test]
-    fn a_set_that_is_too_small_or_not_settled_is_not_swapped() {
-        let small = history(vec![vec![said("1", PRIMARY, 5), said("2", SECONDARY, 5)]]);
-        assert_eq!(against_swap(&small).len(), 1);
-        let behind =
-            history(vec![vec![said("1", PRIMARY, 500), said("2", SECONDARY, 500), said("3", SECONDARY, 5)]]);
-        assert_eq!(against_swap(&behind), ["3 lags by 495 decrees"]);
     }
 }

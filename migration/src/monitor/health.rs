@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::advice::{Urgency, advice, makes_progress};
-use super::history::{History, INACTIVE, PRIMARY, SECONDARY};
+use super::history::{History, INACTIVE, PRIMARY, SECONDARY, Said};
 
 /// The health of a set in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,21 +36,21 @@ pub(super) struct Health {
 pub(super) fn health(history: &History) -> Health {
     let answered = || history.last().into_iter().flat_map(|now| now.answered());
     let count = history.addresses.len();
-    let majority = count / 2 + 1;
+    let majority = history.voters().count() / 2 + 1;
+    let voters = || history.voters().filter_map(|place| history.last()?.replicas[place].as_ref().ok());
+    let is_stable = |said: &&Said| matches!(said.role, PRIMARY | SECONDARY) && said.unready.is_none();
     let up = answered().filter(|said| said.role != INACTIVE).count();
-    let stable = answered().filter(|said| matches!(said.role, PRIMARY | SECONDARY)).count();
+    let stable = answered().filter(is_stable).count();
     // Of two primaries, the one with the older ballot is about to step down.
     let primary = answered().filter(|said| said.role == PRIMARY).max_by_key(|said| said.ballot);
     let leads = primary.map(|said| format!("primary is {}", said.member));
     let leads = leads.or_else(|| makes_progress(history).then(|| "primary not among them".to_owned()));
     let is_calm = advice(history).iter().all(|advice| advice.urgency == Urgency::Note);
     let (state, detail) = match leads {
-        _ if answered().count() < majority => {
-            (State::Down, "no majority, so no requests are taken".to_owned())
-        }
+        _ if voters().count() < majority => (State::Down, "no majority, so no requests are taken".to_owned()),
         None => (State::Down, "no primary, so no requests are taken".to_owned()),
         Some(leads) if is_calm && stable == up && up == count => (State::Healthy, leads),
-        Some(leads) if up < count && stable <= majority => {
+        Some(leads) if up < count && voters().filter(is_stable).count() <= majority => {
             (State::Degraded, leads + "; one more failure stops the set")
         }
         Some(leads) if stable < up => {

@@ -1,11 +1,13 @@
 //! The recent status samples of all replicas.
 
 use std::collections::VecDeque;
+use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
-use rsl_core::wire::{Announcement, StatusResponse};
+use rsl_core::types::MemberSet;
+use rsl_core::wire::admin::Description;
 
-use crate::ask::Answer;
+use crate::ask::{self, Answer};
 
 /// The number of samples kept: ten minutes at the default interval.
 const MOST_SAMPLES: usize = 300;
@@ -33,10 +35,13 @@ pub(super) struct Said {
     /// The set that it belongs to, once its members have agreed on it. Legacy replicas do not know it.
     pub(super) set: Option<String>,
     pub(super) is_legacy: bool,
+    /// Why it does not take part. Only this release tells.
+    pub(super) unready: Option<String>,
 }
 
 impl Said {
-    fn new(status: &StatusResponse, announcement: Option<&Announcement>) -> Said {
+    pub(super) fn new(answer: &Answer, description: Option<&Description>) -> Said {
+        let (status, announcement) = answer;
         let header = &status.header;
         let log = &status.log;
         Said {
@@ -46,12 +51,13 @@ impl Said {
             ballot: header.ballot.id,
             ballot_of: header.ballot.member.to_string(),
             configuration: header.configuration,
-            version: header.version.number(),
+            version: ask::version(answer),
             log_from: log.min_decree_in_log.0,
             checkpoint: (log.checkpointed_decree.0 > 0)
                 .then_some((log.checkpointed_decree.0, log.checkpoint_size)),
             set: announcement.and_then(|announcement| announcement.claim.settled).map(|set| set.to_string()),
             is_legacy: announcement.is_none(),
+            unready: description.map(|said| said.unready.clone()).filter(|why| !why.is_empty()),
         }
     }
 }
@@ -64,12 +70,6 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    pub(super) fn new(at: Instant, answers: Vec<Result<Answer, String>>) -> Sample {
-        let said = |(status, announcement): Answer| Said::new(&status, announcement.as_ref());
-        let replicas = answers.into_iter().map(|answer| answer.map(said).map_err(reason));
-        Sample { at, replicas: replicas.collect() }
-    }
-
     /// The replicas that answered.
     pub(super) fn answered(&self) -> impl Iterator<Item = &Said> {
         self.replicas.iter().filter_map(|replica| replica.as_ref().ok())
@@ -82,9 +82,16 @@ impl Sample {
 }
 
 /// Strips the address from an error message, because every view shows it already.
-fn reason(error: String) -> String {
+pub(super) fn reason(error: String) -> String {
     let without_address = error.strip_prefix("learn port ").and_then(|rest| rest.split_once(": "));
     without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
+}
+
+/// Whether `HOST:PORT` is one of `others`, as it is written or resolved.
+fn is_among(address: &str, others: &[String]) -> bool {
+    let resolved = |name: &str| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
+    let own = resolved(address);
+    others.iter().any(|other| other == address || resolved(other).iter().any(|found| own.contains(found)))
 }
 
 /// The replicas' addresses and their most recent samples.
@@ -94,11 +101,60 @@ pub(super) struct History {
     pub(super) samples: VecDeque<Sample>,
     /// The id that each address has given last, however long ago.
     pub(super) ids: Vec<Option<String>>,
+    /// The members, if a replica has told them.
+    pub(super) members: Option<MemberSet>,
+    /// So many addresses were named. Those after them are of the other members.
+    named: usize,
 }
 
 impl History {
     pub(super) fn new(addresses: Vec<String>) -> History {
-        History { ids: vec![None; addresses.len()], addresses, samples: VecDeque::new() }
+        let named = addresses.len();
+        History { ids: vec![None; named], addresses, samples: VecDeque::new(), members: None, named }
+    }
+
+    /// Watches these members too, in the place of earlier ones that were not named.
+    pub(super) fn follow(&mut self, members: MemberSet) {
+        let entry = |node| (ask::learn_address(node), Some(node.id.to_string()));
+        let entries: Vec<_> = members.nodes.iter().map(entry).collect();
+        for place in (self.named..self.addresses.len()).rev() {
+            if !entries.contains(&(self.addresses[place].clone(), self.ids[place].clone())) {
+                self.addresses.remove(place);
+                self.ids.remove(place);
+                self.samples.iter_mut().for_each(|sample| drop(sample.replicas.remove(place)));
+            }
+        }
+        for (node, (address, id)) in members.nodes.iter().zip(entries) {
+            if self.ids.contains(&id) {
+                continue;
+            }
+            let ports = [address.clone(), format!("{}:{}", ask::host(node), node.rsl_port)];
+            let is_named =
+                |place: &usize| self.ids[*place].is_none() && is_among(&self.addresses[*place], &ports);
+            if let Some(place) = (0..self.named).find(is_named) {
+                self.ids[place] = id;
+                continue;
+            }
+            self.addresses.push(address);
+            self.ids.push(id);
+            self.samples
+                .iter_mut()
+                .for_each(|sample| sample.replicas.push(Err("it was not asked yet".to_owned())));
+        }
+        self.members = Some(members);
+    }
+
+    /// The places of all replicas but those known to have no vote.
+    pub(super) fn voters(&self) -> impl Iterator<Item = usize> {
+        let without = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
+        let without: Vec<_> = without.map(|node| Some(node.id.to_string())).collect();
+        (0..self.ids.len()).filter(move |place| !without.contains(&self.ids[*place]))
+    }
+
+    /// The id and the address at a place.
+    pub(super) fn name(&self, place: usize) -> String {
+        let address = &self.addresses[place];
+        self.ids[place].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
     }
 
     pub(super) fn add(&mut self, sample: Sample) {

@@ -3,6 +3,7 @@
 mod advice;
 mod health;
 mod history;
+mod swap;
 mod terminal;
 mod web;
 
@@ -15,19 +16,19 @@ use std::time::{Duration, Instant};
 use migration::output;
 use migration::tls::TlsArgs;
 use parking_lot::Mutex;
+use rsl_core::types::Decree;
 
-use crate::ask::ask_all;
-use advice::against_swap;
-use history::{History, Sample};
+use crate::ask;
+use history::{History, Said, Sample, reason};
 
 /// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.
 ///
-/// Each HOST:PORT is a learn port (the packet port + 1 unless configured otherwise). Name all members of the set. In a
+/// Each HOST:PORT is a member's learn port or packet port. The other members are added as far as the set tells them. In a
 /// terminal the view is renewed until `q` is typed. With --listen it is a web page, which also has /metrics for
 /// Prometheus, so that legacy replicas get metrics without being touched.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Learn ports of all members.
+    /// Members of the set.
     #[arg(required = true, value_name = "HOST:PORT")]
     replicas: Vec<String>,
     /// Seconds between two looks at the replicas.
@@ -58,18 +59,18 @@ impl Args {
             output::print_error(format_args!("rsl monitor: {why}"));
             return ExitCode::from(2);
         }
-        let history = History::new(self.replicas.clone());
+        let history = Arc::new(Mutex::new(History::new(self.replicas.clone())));
+        let mut watcher = Watcher { history: Arc::clone(&history), source: None };
+        let interval = Duration::from_secs_f64(self.interval);
+        watcher.look();
         if self.ready_for_swap {
-            return self.judge(history);
+            return judge(watcher, interval);
         }
-        let history = Arc::new(Mutex::new(history));
-        let (watched, interval) = (Arc::clone(&history), Duration::from_secs_f64(self.interval));
-        look(&history);
         let looking = std::thread::Builder::new().spawn(move || {
             // This thread runs until the process exits.
             loop {
                 std::thread::sleep(interval);
-                look(&watched);
+                watcher.look();
             }
         });
         let shown = match self.listen {
@@ -89,41 +90,96 @@ impl Args {
             }
         }
     }
+}
 
-    /// Decides whether the set is ready for a swap. Polls twice, because a hung replica can still
-    /// answer once.
-    fn judge(&self, mut history: History) -> ExitCode {
-        let mut reasons = Vec::new();
-        for look in 0..2 {
-            if look > 0 {
-                std::thread::sleep(Duration::from_secs_f64(self.interval));
-            }
-            history.add(sample(&self.replicas));
-            for reason in against_swap(&history) {
-                if !reasons.contains(&reason) {
-                    reasons.push(reason);
-                }
-            }
+/// Decides whether the set is ready for a swap. It looks at least twice, and until every member has advanced.
+fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
+    let (begun, history) = (Instant::now(), Arc::clone(&watcher.history));
+    let mut reasons = swap::obstacles(&history.lock());
+    let stalls = loop {
+        std::thread::sleep(interval);
+        watcher.look();
+        let history = history.lock();
+        let found: Vec<String> =
+            swap::obstacles(&history).into_iter().filter(|new| !reasons.contains(new)).collect();
+        reasons.extend(found);
+        let stalls = swap::stalls(&history);
+        if begun.elapsed() >= swap::ADVANCE || (reasons.is_empty() && stalls.is_empty()) {
+            break stalls;
+        } else if !reasons.is_empty() {
+            break Vec::new();
         }
-        if reasons.is_empty() {
-            output::print_line("ready: any one replica may be stopped and swapped; secondaries first");
-            return ExitCode::SUCCESS;
-        }
-        output::print_line("not ready:");
-        for reason in reasons {
-            output::print_line(format_args!("  {reason}"));
-        }
-        ExitCode::FAILURE
+    };
+    reasons.extend(stalls);
+    let is_ready = reasons.is_empty();
+    output::print_line(if is_ready {
+        "ready: any one replica may be stopped and swapped; secondaries first"
+    } else {
+        "not ready:"
+    });
+    reasons.iter().for_each(|reason| output::print_line(format_args!("  {reason}")));
+    if history.lock().members.is_none() {
+        output::print_line(
+            "note: no replica can tell the present members, so this holds only if all of them were named",
+        );
     }
+    if is_ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn sample(addresses: &[String]) -> Sample {
-    let answers = ask_all(addresses, TIMEOUT);
-    Sample::new(Instant::now(), answers)
+/// Adds samples to a history.
+struct Watcher {
+    history: Arc<Mutex<History>>,
+    /// The configuration, and the newest checkpoint, at which the members were last looked for.
+    source: Option<(u32, Decree)>,
 }
 
-fn look(history: &Mutex<History>) {
-    let addresses = history.lock().addresses.clone();
-    let sample = sample(&addresses);
-    history.lock().add(sample);
+impl Watcher {
+    /// Asks every replica, and once more if they tell of further members.
+    fn look(&mut self) {
+        if self.sample() {
+            self.sample();
+        }
+    }
+
+    /// Returns whether the addresses have changed.
+    fn sample(&mut self) -> bool {
+        let addresses = self.history.lock().addresses.clone();
+        let answers = ask::for_all(&addresses, |name| {
+            let (port, answer) = ask::find(name, TIMEOUT)?;
+            Ok((ask::describe_at(port, &answer, TIMEOUT), port, answer))
+        });
+        let said = |(description, _, answer): &(Option<_>, _, _)| Said::new(answer, description.as_ref());
+        let replicas =
+            answers.iter().map(|answer| answer.as_ref().map(said).map_err(|why| reason(why.clone())));
+        self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
+
+        let answered =
+            || answers.iter().flatten().map(|(description, port, (status, _))| (description, *port, status));
+        let source = answered()
+            .map(|(.., status)| (status.header.configuration, status.log.checkpointed_decree))
+            .max();
+        let Some((configuration, _)) = source else { return false };
+        let earlier = std::mem::replace(&mut self.source, source);
+        if earlier.is_none_or(|(number, _)| number != configuration) {
+            self.history.lock().members = None;
+        } else if self.history.lock().members.is_some() {
+            return false;
+        }
+        let described = answered().filter_map(|(description, ..)| description.as_ref());
+        let told = described
+            .filter(|said| said.configuration == configuration)
+            .map(|said| said.members.clone())
+            .next();
+        let saved = || {
+            let current = answered()
+                .filter(|(.., status)| earlier != source && status.header.configuration == configuration);
+            current.filter_map(|(_, port, status)| ask::members_in_checkpoint(port, status, TIMEOUT)).next()
+        };
+        let Some(members) = told.or_else(saved).filter(|members| !members.nodes.is_empty()) else {
+            return false;
+        };
+        let mut history = self.history.lock();
+        history.follow(members);
+        history.addresses != addresses
+    }
 }

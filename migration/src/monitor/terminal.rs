@@ -13,9 +13,10 @@ use ratatui::text::Line;
 use ratatui::widgets::{Block, Borders, Paragraph, Wrap};
 use rsl_core::types::Escaped;
 
-use super::advice::{Advice, Urgency, advice, against_swap};
+use super::advice::{Advice, Urgency, advice};
 use super::health::{State, health};
 use super::history::{History, PRIMARY, SECONDARY};
+use super::swap::against_swap;
 use crate::ask::role;
 
 /// The interval between redraws and keyboard polls.

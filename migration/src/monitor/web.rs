@@ -17,9 +17,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 
-use super::advice::{advice, against_swap};
+use super::advice::advice;
 use super::health::health;
 use super::history::{History, PRIMARY, Said};
+use super::swap::against_swap;
 use crate::ask::role;
 
 type Shared = Arc<Mutex<History>>;
@@ -200,6 +201,7 @@ mod tests {
             checkpoint: Some((1, 1)),
             set: None,
             is_legacy: true,
+            unready: None,
         };
         let mut history = History::new(vec!["host:1".to_owned()]);
         history.add(Sample { at: Instant::now(), replicas: vec![Ok(said)] });

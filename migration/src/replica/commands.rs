@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use super::load::{Plan, Random, Rate, submit};
 use super::machine::HostMachine;
 use super::report;
-use super::to_node;
 use crate::host::Member;
 use crate::host_state::{SAVE, pad_request};
 
@@ -79,7 +78,7 @@ impl Words<'_> {
     fn nodes(&mut self) -> Result<Vec<Node>, Failure> {
         let list = self.0.next().ok_or("the members are missing")?;
         let members = Member::parse_list(list).map_err(|error| error.to_string())?;
-        members.iter().map(to_node).collect()
+        members.iter().map(Member::node).collect()
     }
 
     /// `MEMBERS [COOKIEHEX]`.

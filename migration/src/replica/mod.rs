@@ -167,7 +167,7 @@ impl Args {
         let stopping = unload_on_signal().map_err(|why| (1, why))?;
         let usage = |why: String| (USAGE, why);
         let node = self.node().map_err(usage)?;
-        let nodes: Result<Vec<Node>, String> = self.members().map(to_node).collect();
+        let nodes: Result<Vec<Node>, String> = self.members().map(Member::node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
         let id = node.id;
         let setup = match self.setup(node, members.clone()) {
@@ -255,7 +255,7 @@ impl Args {
         if own.id != self.id {
             return Err(format!("--self is {}, --id is {}", own.id, self.id));
         }
-        to_node(own)
+        own.node()
     }
 
     fn setup(&self, node: Node, members: MemberSet) -> Result<Setup, ConfigError> {
@@ -319,18 +319,6 @@ fn log_targets(filter: &str) -> String {
     let crates = ["net", "storage"].map(|module| (module, module.to_owned()));
     protocol.iter().chain(&crates).fold(filter.to_owned(), |filter, (module, target)| {
         filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_{target}"))
-    })
-}
-
-fn to_node(member: &Member) -> Result<Node, String> {
-    let id = member.id.parse().map_err(|error| format!("{}: {error}", member.id))?;
-    Ok(Node {
-        id,
-        ip: *member.address.ip(),
-        rsl_port: member.address.port(),
-        learn_port: member.learn_port.unwrap_or(0),
-        app_port: 0,
-        host_name: member.host_name.clone().unwrap_or_default().into(),
     })
 }
 

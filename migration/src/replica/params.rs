@@ -141,7 +141,7 @@ mod tests {
     }
 
     fn plain() -> Setup {
-        let node = super::super::to_node(&"1@127.0.0.1:1000".parse().unwrap()).unwrap();
+        let node = "1@127.0.0.1:1000".parse::<crate::host::Member>().unwrap().node().unwrap();
         Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node)
     }
 

@@ -317,7 +317,10 @@ mod tests {
         [1, 2].into_iter().for_each(|decree| queue.push(packet(decree, 10)));
         let write = |queue: &mut SendQueue, count, at: u32| {
             queue.advance(count, &mut Vec::new());
-            (queue.take_progress(Instant(0) + at * second, 5 * second), queue.deadline().unwrap().since(Instant(0)).as_secs())
+            (
+                queue.take_progress(Instant(0) + at * second, 5 * second),
+                queue.deadline().unwrap().since(Instant(0)).as_secs(),
+            )
         };
         assert_eq!(write(&mut queue, 10, 1), (false, 6), "the first bytes only fill the buffers");
         assert_eq!(write(&mut queue, 10, 2), (true, 7));

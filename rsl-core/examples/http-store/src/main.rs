@@ -4,8 +4,11 @@
 //! curl -L -X PUT -d red localhost:8001/keys/colour    # -L: another member sends the client to the leader
 //! curl localhost:8002/keys/colour                     # every member answers, and none with an old value
 //! ```
+//!
+//! In containers the environment names the members: see `deploy/`.
 
 use std::collections::BTreeMap;
+use std::env::var;
 use std::error::Error;
 use std::io::{self, Read, Write};
 
@@ -14,6 +17,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use rsl_core::metrics;
+use rsl_core::replica::Tls;
 use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings, WriteError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -107,14 +112,38 @@ async fn stop_signal() -> io::Result<()> {
     tokio::signal::ctrl_c().await
 }
 
+/// Three members on this machine, and the address for the clients of member `id`.
+fn on_this_machine(id: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
+    let member = |id: u8| {
+        Member::new(&id.to_string(), &format!("127.0.0.1:41{id}0"))
+            .map(|m| m.with_client_address(format!("http://localhost:800{id}")))
+    };
+    Ok((vec![member(1)?, member(2)?, member(3)?], format!("127.0.0.1:800{id}")))
+}
+
+/// One member on each of these hosts. The first part of its name is its id.
+fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
+    let member = |host: &str| {
+        Member::new(host.split('.').next().unwrap_or(host), &format!("{host}:4100"))
+            .map(|m| m.with_client_address(format!("http://{host}:8000")))
+    };
+    Ok((hosts.split_whitespace().map(member).collect::<Result<_, _>>()?, "0.0.0.0:8000".to_owned()))
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
-    let member = |id: &str| {
-        Member::new(id, &format!("127.0.0.1:41{id}0"))
-            .map(|m| m.with_client_address(format!("http://localhost:800{id}")))
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    let (members, address) = var("STORE_HOSTS").map_or_else(|_| on_this_machine(&id), |hosts| on_hosts(&hosts))?;
+    if let Ok(accepted) = var("STORE_THUMBPRINTS") {
+        let mut accepted = accepted.split_whitespace();
+        Tls::process().set_thumbprints(Some(accepted.next().unwrap_or("")), accepted.next(), false, false)?;
+    }
+    // /healthz answers while the state is still being loaded.
+    let _probes = match var("STORE_PROBES") {
+        Ok(address) => Some(metrics::Server::start(address.parse()?)?),
+        Err(_) => None,
     };
-    let members = [member("1")?, member("2")?, member("3")?];
     let mut stop = std::pin::pin!(stop_signal());
     let store = tokio::select! {
         started = Replicated::start(Settings::new("data", &id, &members)?, Store::default) => started?,
@@ -125,7 +154,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .route("/keys/{key}", get(read).put(put).delete(delete))
         .route("/status", get(status))
         .with_state(store.clone());
-    let listener = tokio::net::TcpListener::bind(format!("127.0.0.1:800{id}")).await?;
+    let listener = tokio::net::TcpListener::bind(address).await?;
     tokio::select! {
         served = async { axum::serve(listener, routes).await } => served?,
         // A replica that cannot go on ends the process, so that it is started again.

@@ -318,7 +318,7 @@ fn fake(work: impl FnOnce(TcpStream) + Send + 'static) -> (SocketAddrV4, std::th
     static NEXT: AtomicU8 = AtomicU8::new(1);
     let ip = Ipv4Addr::new(127, 0, 2, NEXT.fetch_add(1, Ordering::Relaxed));
     let listener = TcpListener::bind(SocketAddrV4::new(ip, 0)).unwrap();
-    let address = crate::address::short(listener.local_addr().unwrap());
+    let address = crate::address::of_socket(listener.local_addr().unwrap());
     (address, std::thread::spawn(move || work(listener.accept().unwrap().0)))
 }
 

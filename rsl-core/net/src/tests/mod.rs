@@ -262,7 +262,7 @@ fn node(number: u64, address: SocketAddrV4) -> Node {
 }
 
 fn v4(address: std::net::SocketAddr) -> SocketAddrV4 {
-    super::connection::ipv4(address).unwrap()
+    crate::address::of_socket(address)
 }
 
 /// An address where nothing listens until the test calls `listen` on the socket.

@@ -284,7 +284,8 @@ async fn a_failed_backup_keeps_the_last_one() {
     directory.write("flipped", flipped);
     directory.write("short", &second[..second.len() - 1]);
     for source in ["flipped", "short"] {
-        crate::replica::write_backup(&mut std::fs::File::open(directory.0.join(source)).unwrap(), &backup).unwrap_err();
+        crate::replica::write_backup(&mut std::fs::File::open(directory.0.join(source)).unwrap(), &backup)
+            .unwrap_err();
         assert_eq!(std::fs::read(&backup).unwrap(), first, "{source}");
         assert_eq!(backups.0.read_dir().unwrap().count(), 1, "{source}");
     }

@@ -92,7 +92,8 @@ fn requests_wait_one_second_for_a_successor_that_declines() {
 /// [HARD-323]
 #[test]
 fn timers_wait_while_a_long_message_moves() {
-    let (mut primary, mut secondary) = (TestReplica::primary(|_| {}), TestReplica::secondary(at(5, 3, 2), ballot(3, 2)));
+    let (mut primary, mut secondary) =
+        (TestReplica::primary(|_| {}), TestReplica::secondary(at(5, 3, 2), ballot(3, 2)));
     let mut idle = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
     primary.replicate(1, "long");
     primary.sent.clear();
@@ -108,7 +109,10 @@ fn timers_wait_while_a_long_message_moves() {
     }
     let roles = |replicas: [&TestReplica; 3]| replicas.map(|replica| replica.engine.role());
     assert_eq!(roles([&primary, &secondary, &idle]), [Role::Primary, Role::Secondary, Role::Secondary]);
-    assert!(primary.sent.iter().all(|(_, message)| matches!(message, Message::StatusQuery(_))), "it is not sent again");
+    assert!(
+        primary.sent.iter().all(|(_, message)| matches!(message, Message::StatusQuery(_))),
+        "it is not sent again"
+    );
     assert!(primary.sent.iter().any(|(_, message)| Signal::of(message.header()) == Some(Signal::Busy)));
     [&mut primary, &mut secondary, &mut idle].into_iter().for_each(|replica| replica.wait(13 * SECOND));
     assert_eq!(roles([&primary, &secondary, &idle]), [Role::Initializing; 3]);
@@ -127,7 +131,9 @@ fn a_member_is_ready_while_it_acknowledges_votes() {
 
 fn answer(member: u64, configuration: u32, state: Role) -> StatusResponse {
     let query = Numbered::Inquiry(0).query(crate::types::ProtocolVersion::V6).position();
-    let Message::StatusResponse(mut answer) = status_response(Position::new(Decree::ZERO, Ballot::EMPTY), query, member, 0) else {
+    let Message::StatusResponse(mut answer) =
+        status_response(Position::new(Decree::ZERO, Ballot::EMPTY), query, member, 0)
+    else {
         unreachable!()
     };
     (answer.header.configuration, answer.state) = (configuration, state as u32);
@@ -144,7 +150,13 @@ fn a_primary_names_the_proposed_members_that_would_not_vote() {
         (id(7), Some((answer(7, 0, Role::Inactive), None))),
     ];
     let absent = |primary: &TestReplica| primary.engine.absent_from(&members(1..=7), &probes);
-    let expected = [Absence::NotFollowing, Absence::Silent, Absence::OtherMember(id(9)), Absence::OtherSet, Absence::NoCheckpoint];
+    let expected = [
+        Absence::NotFollowing,
+        Absence::Silent,
+        Absence::OtherMember(id(9)),
+        Absence::OtherSet,
+        Absence::NoCheckpoint,
+    ];
     let expected: Vec<_> = (3..).map(id).zip(expected).collect();
     assert_eq!(absent(&primary), expected);
     primary.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(4), size: 512 }));
@@ -155,7 +167,11 @@ fn a_primary_names_the_proposed_members_that_would_not_vote() {
 #[test]
 fn logs_stay_for_a_member_that_catches_up_until_it_follows_or_they_grow_too_large() {
     for follows in [true, false] {
-        let mut replica = TestReplica::secondary_with(crate::engine::Settings { max_log_len: 1, ..settings(1) }, at(5, 3, 2), ballot(3, 2));
+        let mut replica = TestReplica::secondary_with(
+            crate::engine::Settings { max_log_len: 1, ..settings(1) },
+            at(5, 3, 2),
+            ballot(3, 2),
+        );
         let mut decree = 5;
         // Every vote has a file of its own, of one page. Twice the checkpoint is ten pages.
         let mut advance = |replica: &mut TestReplica, count: u64| {
@@ -163,7 +179,10 @@ fn logs_stay_for_a_member_that_catches_up_until_it_follows_or_they_grow_too_larg
                 decree += 1;
                 replica.receive(2, Message::Vote(vote(at(decree, 3, 2), 2, "")));
             }
-            replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(decree - 1), size: 5 * 512 }));
+            replica.command(Command::InstallCheckpoint(CheckpointInfo {
+                decree: Decree(decree - 1),
+                size: 5 * 512,
+            }));
             replica.engine.status().log_range.min_decree_in_log.0
         };
         assert_eq!(advance(&mut replica, 5), 10);
