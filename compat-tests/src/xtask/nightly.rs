@@ -92,6 +92,7 @@ fn get_dotnet() -> Result<Outcome> {
 
 /// The ignored tests, except those that have a step of their own.
 fn long_tests() -> Result<Outcome> {
+    super::prerequisites::install(&[("ip", "iproute2"), ("curl", "curl")])?;
     let mut command = cargo();
     command.args(["test", "--workspace", "--all-features", "--tests", "--no-fail-fast"]);
     command.args(["--", "--ignored", "--skip", "windows_", "--skip", OPTIMISED]);
