@@ -353,11 +353,12 @@ fn what_is_fatal_is_told_and_ends_with_1() {
         ("index", "RSLNodeCollection: index out of range"),
     ] {
         let (code, text) = end(way);
-        let told = format!(
-            "log level=6 id=3 title={what} fmt=%s text=\nnotify level=5 id=1 title={what} message=NULL\n\
-             Assert -- librsl, 0: {what}\n"
-        );
-        assert!(code == Some(1) && text.ends_with(&told), "{way}: {code:?} {text}");
+        let told = format!("\nnotify level=5 id=1 title={what} message=NULL\nAssert -- librsl, 0: {what}\n");
+        let entry = text.strip_suffix(&told).and_then(|before| before.lines().last());
+        // On a thread of a replica, the entry names that replica.
+        let entry = entry.and_then(|entry| entry.split("replica=").next());
+        let logged = format!("log level=6 id=3 title={what} fmt=%s text=");
+        assert_eq!((code, entry), (Some(1), Some(&*logged)), "{way}: {text}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! What a replica may say of its own accord, and what an answer tells of the question.
 
-use rsl_core::engine::{Destination, Status};
+use rsl_core::engine::{Destination, Engine, Status};
 use rsl_core::types::MemberId;
 use rsl_core::wire::Message;
 
@@ -9,8 +9,10 @@ use crate::test_replica::Said;
 
 /// A message of the replica's own that is not in the record, although the peer could have got it.
 pub(crate) fn is_surplus(capture: &Capture, id: MemberId, said: &Said) -> bool {
+    // The engine asks an added member how far it is until it follows. Legacy answers that, but the record has no such answer.
+    let asks_laggard = said.message == Engine::question_for_newcomers(said.message.header().version);
     match said.to {
-        Destination::Peer(peer) => capture.is_connected(id, peer, said.at),
+        Destination::Peer(peer) => !asks_laggard && capture.is_connected(id, peer, said.at),
         Destination::Connection(_) | Destination::AllPeers => false,
     }
 }

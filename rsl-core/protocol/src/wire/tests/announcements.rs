@@ -59,7 +59,7 @@ fn the_layout_of_the_trailer() {
     let mut expected = b"RSLHELLO".to_vec();
     expected.extend(161_u16.to_le_bytes());
     expected.extend(6_u16.to_le_bytes());
-    expected.extend(Announcement::LINKS.to_le_bytes());
+    expected.extend((Announcement::LINKS | Announcement::OPERATIONS).to_le_bytes());
     expected.extend(0x1122_3344_5566_7788_u64.to_le_bytes());
     expected.extend([0xD1; 16]);
     expected.extend([0x5E; 32]);
