@@ -139,7 +139,8 @@ impl Engine {
         is_at_start && !self.has_history(loss) && !loss.answers.values().any(had_one)
     }
 
-    /// A majority of the founders has answered, and none of them knows of an election with one of the others.
+    /// A majority of the founders has answered, of the voting ones and of all, and none of them knows of an election with one of
+    /// the others. A sole voter needs nobody to make a history, so any silent member may be its only witness.
     fn founders_suffice(&self, loss: &Loss) -> bool {
         // The owner of a ballot has stood for election. Unless it is sound, it may have won and forgotten that.
         let is_sound =
@@ -150,6 +151,8 @@ impl Engine {
             && self.acceptor.cache.is_empty()
             && self.voters().filter(|member| loss.answers.contains_key(member)).count()
                 >= self.others_needed()
+            && self.peers.keys().filter(|member| loss.answers.contains_key(member)).count()
+                >= if self.decides_alone() { self.peers.len() } else { self.peers.len().div_ceil(2) }
             && loss.answers.values().all(|answer| is_harmless(answer.promised))
     }
 

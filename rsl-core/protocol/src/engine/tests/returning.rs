@@ -272,6 +272,22 @@ fn a_later_configuration_is_not_forgotten() {
     }
 }
 
+/// A silent non-voting member may hold the history that the voters have lost [HARD-395].
+#[test]
+fn non_voting_founders_are_waited_for() {
+    for (voters, set, present, begins) in
+        [(1, 2, 1, false), (1, 3, 2, false), (1, 3, 3, true), (3, 5, 2, false), (2, 5, 3, true)]
+    {
+        let mut founders = configuration(1..=set);
+        let nodes = &mut std::sync::Arc::make_mut(&mut founders.members).nodes;
+        nodes.iter_mut().skip(voters).for_each(|node| *node = node.voting(false));
+        let mut cluster =
+            Cluster::of((1..=present).map(|member| (member, replica(member, empty(&founders)))));
+        cluster.run(Duration::from_secs(40));
+        assert_eq!(cluster.primary().is_some(), begins, "{present} of {set} with {voters} voters");
+    }
+}
+
 /// The time in which a founder was frozen does not count as listening [HARD-395].
 #[test]
 fn a_frozen_founder_has_not_listened() {
