@@ -49,8 +49,16 @@ impl Node {
     /// The same member with or without a vote.
     #[must_use]
     pub fn voting(&self, yes: bool) -> Node {
-        let mark = if yes { "" } else { NON_VOTING };
-        Node { host_name: [self.host(), mark.as_bytes()].concat().into(), ..self.clone() }
+        if self.is_voting() == yes {
+            // The C ABI finds a node's priority by the address of its host name, so the bytes stay shared.
+            return self.clone();
+        }
+        let host_name = if yes {
+            self.host_name.slice(..self.host().len())
+        } else {
+            [self.host(), NON_VOTING.as_bytes()].concat().into()
+        };
+        Node { host_name, ..self.clone() }
     }
 
     /// The host name without the mark of a non-voting member.
