@@ -107,8 +107,8 @@ impl Directory {
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }
 
-    /// Frees the little space that a start needs, by deleting checkpoints before the newest intact one. Which logs are needed
-    /// shows only in the start. What fails here fails there too, with its reason.
+    /// Frees the little space that a start needs, oldest files first. Two intact checkpoints stay with their logs, because
+    /// the application may reject the newer one. What fails here fails in the start too, with its reason.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
         let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
         let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
@@ -118,7 +118,10 @@ impl Directory {
         };
         let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;
         if checkpoints.len() > 1 {
-            directory.make_room(wanted, checkpoints.into_iter().rev().find(is_intact), Decree::ZERO);
+            let mut intact = checkpoints.into_iter().rev().filter(is_intact);
+            let (newest, second) = (intact.next(), intact.next());
+            // Without a second one, a start may need every log.
+            directory.make_room(wanted, second.or(newest), second.map_or(Decree::ZERO, Decree::next));
         }
     }
 }

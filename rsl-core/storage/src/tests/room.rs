@@ -29,10 +29,19 @@ fn the_oldest_files_go_first_and_no_more_than_needed() {
 }
 
 #[test]
-fn before_a_start_only_checkpoints_before_an_intact_one_go() {
-    let disk = nearly_full(0);
-    disk.put(&path("30.codex"), b"damaged");
-    Directory::make_room_to_start(&(Arc::new(disk.clone()) as _), &root(), u64::MAX);
-    assert_eq!(names(&disk).join(" "), "1.log 11.log 20.codex 21.log 30.codex 31.log");
-    assert_eq!(start(&disk).0.unwrap().recovered.accepted.decree(), Decree(40));
+fn before_a_start_two_intact_checkpoints_stay() {
+    let left = |wanted: u64, damaged: &[&str]| {
+        let disk = nearly_full(0);
+        damaged.iter().for_each(|name| disk.put(&path(name), b"damaged"));
+        disk.leave_free(0);
+        Directory::make_room_to_start(&(Arc::new(disk.clone()) as _), &root(), wanted);
+        let names = names(&disk).join(" ");
+        disk.leave_free(1 << 20);
+        assert_eq!(start(&disk).0.unwrap().recovered.accepted.decree(), Decree(40));
+        names
+    };
+    assert_eq!(left(1, &[]), "10.codex 11.log 20.codex 21.log 30.codex 31.log");
+    assert_eq!(left(u64::MAX, &[]), "20.codex 21.log 30.codex 31.log");
+    assert_eq!(left(u64::MAX, &["30.codex"]), "10.codex 11.log 20.codex 21.log 30.codex 31.log");
+    assert_eq!(left(u64::MAX, &["10.codex", "30.codex"]), "1.log 11.log 20.codex 21.log 30.codex 31.log");
 }
