@@ -76,11 +76,11 @@ pub use crate::runtime::{
 };
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
 pub use crate::storage::SaveAnswer;
-#[cfg(feature = "replicated")]
-pub(crate) use api::ask_one;
 pub use api::{
     ChangeRefused, Check, CookieSink, Execution, Replica, StateMachine, StateReader, default_resolve,
 };
+#[cfg(feature = "replicated")]
+pub(crate) use api::{ask_one, describe};
 pub use files::{BackupError, restore_directory, write_backup};
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};
 pub use start::{OtherMember, ReplayError, StartError};

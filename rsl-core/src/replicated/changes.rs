@@ -9,9 +9,10 @@ use super::handle::blocking;
 use super::machine::Change;
 use super::settings::member_set;
 use super::{Application, ChangeError, Member, Replicated, WriteError};
-use crate::replica::{ChangeRefused, Check, Refused, Role, ask_one};
-use crate::types::{Decree, MemberId, ProtocolVersion};
-use crate::wire::StatusResponse;
+use crate::net::tls::Tls;
+use crate::replica::{ChangeRefused, Check, Refused, Role, ask_one, describe};
+use crate::types::{Decree, MemberId, Node, ProtocolVersion};
+use crate::wire::Announcement;
 
 /// The pause between two looks at another member, or at the leadership.
 const LOOK: Duration = Duration::from_millis(50);
@@ -22,7 +23,7 @@ const LOADING: Duration = Duration::from_secs(600);
 
 /// Why a change was not made.
 enum Failure {
-    /// A member does not know non-voting members, or something else that the set uses.
+    /// A member does not or may not know non-voting members, or something else that the set uses.
     EarlierRelease(String),
     Other(ChangeError),
 }
@@ -63,7 +64,10 @@ impl<A: Application> Replicated<A> {
             None => {}
         }
         if self.check() > Check::Nothing {
-            self.wait_for(&member, PATIENCE, |_| true).await?;
+            self.wait_for(&member, PATIENCE, |node, tls| {
+                Ok(ask_one(node, ProtocolVersion::V6, tls).map(|_| true))
+            })
+            .await?;
         }
         let status = self.0.replica.status();
         if status
@@ -184,7 +188,9 @@ impl<A: Application> Replicated<A> {
                     ChangeRefused::Refused(Refused::NotPrimary | Refused::ShuttingDown) => {
                         not_leader().into()
                     }
-                    ChangeRefused::EarlierRelease(..) => Failure::EarlierRelease(why.to_string()),
+                    ChangeRefused::EarlierRelease(..) | ChangeRefused::UnknownRelease(_) => {
+                        Failure::EarlierRelease(why.to_string())
+                    }
                     why => ChangeError::Member(why.to_string()).into(),
                 }
             })
@@ -194,19 +200,33 @@ impl<A: Application> Replicated<A> {
         Ok(changed.await.unwrap_or_else(|_| Err(WriteError::Unknown(self.leader()).into()))?)
     }
 
-    /// Waits until a member follows, and has accepted everything up to `decree`.
+    /// Waits until a member has accepted everything up to `decree` and is ready, unless it is removed meanwhile.
     async fn wait_for_decree(&self, member: &Member, decree: Decree) -> Result<(), ChangeError> {
         let works = |state| [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&state);
-        self.wait_for(member, LOADING, move |answer| works(answer.state) && answer.header.decree >= decree)
-            .await
+        let (id, replica) = (member.id(), self.0.replica.clone());
+        self.wait_for(member, LOADING, move |node, tls| {
+            if !replica.configuration().1.contains(id) {
+                return Err(ChangeError::Member(format!("member {id} was removed meanwhile")));
+            }
+            let Some((answer, announcement)) = ask_one(node, ProtocolVersion::V6, tls) else {
+                return Ok(None);
+            };
+            let follows = works(answer.state) && answer.header.decree >= decree;
+            let describes = announcement.is_some_and(|own| own.features & Announcement::OPERATIONS != 0);
+            Ok(match follows && describes {
+                true => describe(node, tls).map(|said| said.unready.is_empty()),
+                false => Some(follows),
+            })
+        })
+        .await
     }
 
-    /// Waits for such an answer of a member, unless it gives none at all for `silence`.
+    /// Waits until `look` finds a member as it is wanted, unless it gets no answer at all for `silence`.
     async fn wait_for(
         &self,
         member: &Member,
         silence: Duration,
-        is_wanted: impl Fn(&StatusResponse) -> bool + Send + 'static,
+        look: impl Fn(&Node, &Tls) -> Result<Option<bool>, ChangeError> + Send + 'static,
     ) -> Result<(), ChangeError> {
         let (node, tls, progress) = (member.node.clone(), self.0.tls.clone(), self.watch());
         // Dropped with this future.
@@ -215,9 +235,9 @@ impl<A: Application> Replicated<A> {
         let wait = move || {
             let mut heard = Instant::now();
             while waits.strong_count() > 0 && !progress.borrow().has_ended {
-                match ask_one(&node, ProtocolVersion::V6, &tls) {
-                    Some((answer, _)) if is_wanted(&answer) => return Ok(()),
-                    Some(_) => heard = Instant::now(),
+                match look(&node, &tls)? {
+                    Some(true) => return Ok(()),
+                    Some(false) => heard = Instant::now(),
                     None if heard.elapsed() < silence => {}
                     None => {
                         let port = node.effective_learn_port();

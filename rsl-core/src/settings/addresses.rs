@@ -6,8 +6,22 @@ use std::path::PathBuf;
 
 use super::Setup;
 use super::value::{Bad, Value};
-use crate::net::address::stand_in;
-use crate::types::MemberId;
+use crate::net::address::{real_ip, stand_in};
+use crate::types::{MemberId, MemberSet};
+
+/// The members as files and messages may hold them. An application may have resolved the names itself, and the stand-in of an IPv6
+/// address means nothing outside this process.
+pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
+    for node in &mut members.nodes {
+        let IpAddr::V6(address) = real_ip(node.ip) else { continue };
+        node.ip = Ipv4Addr::UNSPECIFIED;
+        if node.host().is_empty() {
+            // Nothing else would tell where it is. The mark of a non-voting member stays at the end.
+            node.host_name = [address.to_string().as_bytes(), &node.host_name].concat().into();
+        }
+    }
+    members
+}
 
 /// Where a replica listens. Port 0 stands for that of its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]

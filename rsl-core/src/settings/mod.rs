@@ -10,7 +10,7 @@ mod value;
 
 use std::ffi::OsStr;
 
-pub(crate) use addresses::Admin;
+pub(crate) use addresses::{Admin, without_stand_ins};
 pub use config::{ConfigBuilder, ConfigError};
 #[cfg(test)]
 pub(crate) use setup::FileSystem;

@@ -127,7 +127,7 @@ impl Setup {
     /// configuration [API-48].
     #[must_use]
     pub fn members(mut self, members: MemberSet) -> Setup {
-        self.members = Some(members);
+        self.members = Some(super::without_stand_ins(members));
         self
     }
 

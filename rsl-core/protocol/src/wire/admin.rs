@@ -35,6 +35,9 @@ pub enum Request {
     Checkpoint(Decree),
     /// Sends the newest checkpoint.
     Backup,
+    /// Has a primary copy a checkpoint of this decree or a later one from another member. One that is not primary, or is the only
+    /// voter, saves it.
+    CopyCheckpoint(Decree),
 }
 
 /// One change of the members.
@@ -164,6 +167,10 @@ impl Request {
                 Ok(())
             }),
             Request::Backup => frame(7, |_| Ok(())),
+            Request::CopyCheckpoint(decree) => frame(8, |out| {
+                out.put_u64_le(decree.0);
+                Ok(())
+            }),
         }
     }
 
@@ -185,6 +192,7 @@ impl Request {
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
             7 => Request::Backup,
+            8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
@@ -299,6 +307,7 @@ mod tests {
             Request::Transfer(id),
             Request::Checkpoint(Decree(9)),
             Request::Backup,
+            Request::CopyCheckpoint(Decree(9)),
         ]) {
             round_trip(&request, &request.encode().unwrap(), Request::decode);
         }

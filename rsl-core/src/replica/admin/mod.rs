@@ -13,7 +13,7 @@ use crate::net::admin::Caller;
 use crate::net::learn::Segment;
 use crate::replica::api::{ChangeRefused, Check, Replica};
 use crate::replica::files::Files;
-use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
+use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
 use crate::types::MemberId;
 use crate::wire::admin::{Answer, Description, Edit, Request};
@@ -34,9 +34,9 @@ pub(crate) struct Administration {
 }
 
 impl Administration {
-    pub(crate) fn new(shared: &Arc<Shared>, files: &Arc<Files>) -> Administration {
+    pub(crate) fn new(replica: &Replica, files: &Arc<Files>) -> Administration {
         Administration {
-            replica: Replica::new(Arc::clone(shared)),
+            replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
         }
@@ -77,6 +77,10 @@ impl Administration {
             Request::Transfer(_) => Answer::NotPrimary,
             Request::Checkpoint(decree) => {
                 shared.mailbox.post(LoopMessage::Notice(Notice::SaveCheckpoint(*decree)));
+                Answer::Done
+            }
+            Request::CopyCheckpoint(decree) => {
+                shared.mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(*decree)));
                 Answer::Done
             }
             Request::Backup => match self.newest_checkpoint() {

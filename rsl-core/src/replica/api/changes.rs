@@ -8,16 +8,19 @@ use std::time::{Duration, Instant};
 use super::handle::Replica;
 use super::names::addresses;
 use crate::engine::{Absence, Engine, Probe};
-use crate::net::address::real_ip;
 use crate::net::learn::{LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
-use crate::types::{MemberId, MemberSet, MemberSetError, Node, ProtocolVersion};
+use crate::settings::without_stand_ins;
+use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node, ProtocolVersion};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, StatusResponse};
 
 /// The change does not wait longer. A member that is not known then needs an answer from all others before it votes.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The number of a configuration, and the ballot of a primary in it.
+pub(super) type Term = (u32, Ballot);
 
 /// What has to hold for a change of the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +56,11 @@ pub enum ChangeRefused {
     /// A member lacks a feature that the set uses.
     #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
     EarlierRelease(MemberId, &'static str),
+    /// A member does not answer, and would count a non-voting member if it were a legacy replica or an earlier release.
+    #[error(
+        "member {0} does not answer: start or remove it first, because it may not know non-voting members"
+    )]
+    UnknownRelease(MemberId),
 }
 
 fn absences(absent: &[(MemberId, Absence)]) -> String {
@@ -84,7 +92,8 @@ impl Replica {
     ///
     /// # Errors
     /// When the set cannot be used, the version is below 3 [HARD-568], a member does not know several votes in flight or
-    /// non-voting members although the set has them, the check fails, or this replica is not primary.
+    /// non-voting members although the set has them, the check fails, or this replica is not primary. With non-voting members,
+    /// `NotPrimary` also means that an earlier change has not been executed yet.
     pub fn propose_members(
         &self,
         members: MemberSet,
@@ -112,7 +121,7 @@ impl Replica {
     fn propose_after(
         &self,
         (number, present): (u32, Arc<MemberSet>),
-        mut members: MemberSet,
+        members: MemberSet,
         cookie: Cookie,
         check: Check,
     ) -> Result<(), ChangeRefused> {
@@ -123,13 +132,11 @@ impl Replica {
         if !version.has_configuration() {
             return Err(Refused::InvalidParameter.into());
         }
-        // An application may have resolved the names itself. The stand-in of an IPv6 address means nothing elsewhere.
-        for node in members.nodes.iter_mut().filter(|node| real_ip(node.ip).is_ipv6()) {
-            node.ip = std::net::Ipv4Addr::UNSPECIFIED;
-        }
+        let members = without_stand_ins(members);
         if self.is_primary() {
             let probes = self.probe(&present, &members, check, &shared);
             self.check_releases(&members, &probes)?;
+            let unknown = of_unknown_release(&present, &members, &probes).filter(|_| check > Check::Nothing);
             let proposed = Arc::new(members.clone());
             // The loop cannot ask itself, from the handler of a log line.
             let absent = self.ask(|done| LoopMessage::Introduce(proposed, probes, done)).unwrap_or_default();
@@ -138,16 +145,46 @@ impl Replica {
                 return Err(Refused::NotPrimary.into());
             }
             judge(&present, &members, absent, check)?;
+            if let Some(member) = unknown {
+                return Err(ChangeRefused::UnknownRelease(member));
+            }
         }
-        shared.admission.change(Arc::new(members), version, cookie)?;
+        let is_guarded = has_non_voting(&present) || has_non_voting(&members);
+        self.in_turn(number, is_guarded, || shared.admission.change(Arc::new(members), version, cookie))?;
         shared.mailbox.wake();
+        Ok(())
+    }
+
+    /// Submits a change of configuration `number`, unless an earlier one with non-voting members may still be executed. A sole
+    /// voter stays primary across a change and keeps its queue, so the later change would undo the earlier one. Sets without
+    /// non-voting members queue their changes as legacy does.
+    fn in_turn(
+        &self,
+        number: u32,
+        is_guarded: bool,
+        submit: impl FnOnce() -> Result<(), Refused>,
+    ) -> Result<(), Refused> {
+        let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= number);
+        let is_watched = is_guarded || follows_one(*self.last_change.lock());
+        // The loop is asked without the lock, because the handler of one of its log lines may come here too.
+        let term = is_watched.then(|| self.status()).flatten().map(|now| (now.configuration, now.promised));
+        let mut last = self.last_change.lock();
+        // A change that was not chosen has ended with its term.
+        let is_next = term.is_some_and(|term| term.0 == number && *last < Some(term));
+        if (is_guarded || follows_one(*last)) && !is_next {
+            return Err(Refused::NotPrimary);
+        }
+        submit()?;
+        if is_guarded {
+            *last = term;
+        }
         Ok(())
     }
 
     /// Asks the proposed members at once, as far as the change needs that.
     fn probe(&self, present: &MemberSet, members: &MemberSet, check: Check, shared: &Shared) -> Vec<Probe> {
         let is_new = |node: &Node| !present.contains(node.id);
-        let asks_all = check > Check::Nothing || members.nodes.iter().any(|node| !node.is_voting());
+        let asks_all = check > Check::Nothing || has_non_voting(members);
         if !asks_all && !members.nodes.iter().any(is_new) {
             return Vec::new();
         }
@@ -188,11 +225,7 @@ impl Replica {
     fn check_releases(&self, members: &MemberSet, probes: &[Probe]) -> Result<(), ChangeRefused> {
         let needed = [
             (self.is_pipelining(), Announcement::LINKS, "several votes in flight"),
-            (
-                members.nodes.iter().any(|node| !node.is_voting()),
-                Announcement::OPERATIONS,
-                "non-voting members",
-            ),
+            (has_non_voting(members), Announcement::OPERATIONS, "non-voting members"),
         ];
         for (member, probe) in probes {
             let Some((_, announcement)) = probe else { continue };
@@ -205,6 +238,17 @@ impl Replica {
         }
         Ok(())
     }
+}
+
+fn has_non_voting(members: &MemberSet) -> bool {
+    members.nodes.iter().any(|node| !node.is_voting())
+}
+
+/// A silent member that may not know the non-voting members of the new set. Those of a set that has one have been asked before.
+fn of_unknown_release(present: &MemberSet, members: &MemberSet, probes: &[Probe]) -> Option<MemberId> {
+    let is_known = |member: MemberId| has_non_voting(present) && present.contains(member);
+    let silent = probes.iter().find(|(member, answer)| answer.is_none() && !is_known(*member));
+    silent.filter(|_| has_non_voting(members)).map(|(member, _)| *member)
 }
 
 /// Applies the check to the members that would not take part.
@@ -260,9 +304,7 @@ pub(crate) fn ask_one(
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
     let timeouts = LearnTimeouts { connect: PATIENCE, send: PATIENCE, receive: PATIENCE };
-    let ips = if node.ip.is_unspecified() { addresses(node) } else { vec![node.ip] };
-    ips.into_iter().find_map(|ip| {
-        let server = SocketAddrV4::new(ip, node.effective_learn_port());
+    learn_addresses(node).find_map(|server| {
         let asked = status_with(server, &Engine::question_for_newcomers(version), timeouts, tls);
         asked
             .inspect_err(
@@ -270,4 +312,21 @@ pub(crate) fn ask_one(
             )
             .ok()
     })
+}
+
+/// What a node with [`Announcement::OPERATIONS`] says of itself.
+#[cfg(feature = "replicated")]
+pub(crate) fn describe(node: &Node, tls: &Tls) -> Option<crate::wire::admin::Description> {
+    use crate::net::admin::{Way, ask};
+    use crate::wire::admin::{Answer, Request};
+
+    learn_addresses(node).find_map(|server| match ask(Way::Port(server, tls), &Request::Describe, PATIENCE) {
+        Ok((Answer::Description(description), _)) => Some(description),
+        _ => None,
+    })
+}
+
+fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {
+    let ips = if node.ip.is_unspecified() { addresses(node) } else { vec![node.ip] };
+    ips.into_iter().map(|ip| SocketAddrV4::new(ip, node.effective_learn_port()))
 }

@@ -7,11 +7,14 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
+use super::changes::Term;
 use crate::engine::{Command, Input, Notice, Role, Status, StopReason};
 use crate::replica::shared::{
     Answer, Cookie, Grouping, Life, LoopMessage, PeerHealth, Refused, Shared, Stats, Watcher,
 };
+use crate::settings::without_stand_ins;
 use crate::threads::is_loop_thread;
 use crate::types::{Decree, MemberId, MemberSet, Node, SetId};
 
@@ -32,11 +35,19 @@ pub struct Replica {
     node: Arc<Node>,
     /// Replaced when the replica restarts in place.
     current: Arc<ArcSwap<Shared>>,
+    /// When the last change from or to a set with non-voting members was submitted.
+    pub(super) last_change: Arc<Mutex<Option<Term>>>,
 }
 
 impl Replica {
     pub(crate) fn new(shared: Arc<Shared>) -> Replica {
-        Replica { node: Arc::new(shared.node.clone()), current: Arc::new(ArcSwap::new(shared)) }
+        let node = Arc::new(shared.node.clone());
+        Replica { node, current: Arc::new(ArcSwap::new(shared)), last_change: Arc::default() }
+    }
+
+    /// A handle that stays with the current run when the replica restarts in place.
+    pub(crate) fn of_this_run(&self) -> Replica {
+        Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
     }
 
     /// Lets the runtime and its metrics know this replica as long as it has a handle.
@@ -157,7 +168,7 @@ impl Replica {
             // The loop may wait for the callback that makes this call.
             return Err(Refused::AlreadyBootstrapped);
         }
-        let (members, timeout) = (Arc::new(members), timeout.max(BOOTSTRAP_ROUND));
+        let (members, timeout) = (Arc::new(without_stand_ins(members)), timeout.max(BOOTSTRAP_ROUND));
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
         // A paused loop does not see the time pass.
@@ -502,6 +513,19 @@ mod tests {
             assert!(
                 matches!(notes[..], [LoopMessage::Input(Input::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
             );
+        }
+    }
+
+    #[test]
+    fn the_stand_in_of_an_ipv6_address_stays_in_the_process() {
+        let place = TestDirectory::new();
+        let ip = crate::net::address::stand_in("fd00::7".parse().unwrap());
+        for (given, kept) in [("host", "host"), ("", "fd00::7"), ("#non-voting", "fd00::7#non-voting")] {
+            let node = Node { ip, host_name: given.into(), ..place.node(0) };
+            let members = MemberSet { nodes: vec![node.clone()], ..MemberSet::default() };
+            let setup = Setup::new(place.config().build().unwrap(), ProtocolVersion::V6, node.clone());
+            let expected = Node { ip: [0; 4].into(), host_name: kept.into(), ..node };
+            assert_eq!(setup.members(members).members.unwrap().nodes, [expected]);
         }
     }
 

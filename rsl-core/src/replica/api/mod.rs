@@ -6,9 +6,9 @@ mod handle;
 mod names;
 mod state_machine;
 
-#[cfg(feature = "replicated")]
-pub(crate) use changes::ask_one;
 pub use changes::{ChangeRefused, Check};
+#[cfg(feature = "replicated")]
+pub(crate) use changes::{ask_one, describe};
 pub use handle::Replica;
 pub(crate) use names::{LookUps, addresses};
 pub use state_machine::{CookieSink, Execution, StateMachine, StateReader, default_resolve};

@@ -17,6 +17,7 @@ use crate::net::lane::Lanes;
 use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
 use crate::replica::admin::Administration;
+use crate::replica::api::Replica;
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::settings::Setup;
@@ -41,7 +42,7 @@ impl Servers {
     /// With a `place`, an event loop accepts the connections of the learn port.
     pub(crate) fn start(
         setup: &Setup,
-        shared: &Arc<Shared>,
+        replica: &Replica,
         files: &Arc<Files>,
         place: Option<Place>,
     ) -> io::Result<Servers> {
@@ -51,7 +52,7 @@ impl Servers {
             send_timeout: setup.config.send_timeout(),
             ..LearnSettings::new(setup.listeners()[1])
         };
-        let administration = Administration::new(shared, files);
+        let (shared, administration) = (&replica.run(), Administration::new(replica, files));
         let socket = administration.socket();
         let source: Arc<dyn LearnSource> = Arc::new(LearnFiles {
             files: Arc::clone(files),
@@ -71,7 +72,9 @@ impl Servers {
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
             _local: local.transpose()?,
-            _learn: LearnServer::start_at(settings, source, host, &AtomicBool::new(false))?,
+            // Closing the socket waits for its requests, and these for a loop that will not start.
+            _learn: LearnServer::start_at(settings, source, host, &AtomicBool::new(false))
+                .inspect_err(|_| shared.mailbox.close())?,
         })
     }
 }

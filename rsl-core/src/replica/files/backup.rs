@@ -75,6 +75,7 @@ pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Resul
         let path = path.to_owned();
         move |error| BackupError::Io { path, error }
     };
+    let members = crate::settings::without_stand_ins(members);
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let unreadable = |error| RewriteError::Unreadable { path: backup.to_owned(), error };
     let executed = CheckpointReader::open(&*disk, backup).map_err(unreadable)?.header().executed;

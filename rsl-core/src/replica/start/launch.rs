@@ -165,10 +165,14 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     };
     let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
     files.make_room(0);
-    let servers = Servers::start(setup, shared, &files, learn_place)
+    let servers = Servers::start(setup, &launcher.replica, &files, learn_place)
         .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
-    let failed = |error: &dyn std::fmt::Display| StartError::Restore(error.to_string());
+    let failed = |error: &dyn std::fmt::Display| {
+        // Closing the servers waits for their requests, and these for a loop that will not start.
+        shared.mailbox.close();
+        StartError::Restore(error.to_string())
+    };
     let mut options = Options::default();
     options.votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
     options.progress = files.directory().progress().map_err(|error| failed(&error))?;

@@ -138,6 +138,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
     })();
     started.map_err(|error| {
         // The threads that were already started end, so that the caller can try again [HARD-542].
+        shared.mailbox.close();
         threads.give_up();
         shared.execution.stop();
         shared.reads.close();

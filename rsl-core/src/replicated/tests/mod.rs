@@ -1,5 +1,6 @@
 //! Whole sets in one process.
 
+mod changes;
 mod late;
 mod once;
 mod tls;
