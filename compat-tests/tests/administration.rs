@@ -66,6 +66,30 @@ fn administration_is_off_by_default() {
     assert_eq!(set.done(&["member", "list"], &[])["members"][0]["id"], "1");
 }
 
+/// Its state may hold changes that are not replicated yet. It copies what a new member starts from.
+#[test]
+#[cfg(unix)]
+fn a_primary_with_voting_peers_does_not_save_unasked() {
+    let mut set = Set::founded_by(2, rust().with_arguments(["--admin"]), false, tempfile::tempdir().unwrap());
+    let primary = set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    let dirs = [primary, 1 - primary].map(|place| set.base.path().join(&set.members[place].id));
+    let has_checkpoint = |dir: &PathBuf| {
+        dir.read_dir().unwrap().any(|file| file.unwrap().path().extension().is_some_and(|end| end == "codex"))
+    };
+    // As on another machine.
+    let (socket, hidden) = (dirs[1].join("admin.sock"), set.base.path().join("hidden"));
+    std::fs::rename(&socket, &hidden).unwrap();
+    let new = format!("3@{}", set.address(2));
+    assert!(set.refused(&["checkpoint"], &[]).contains("on the machine of a secondary"));
+    assert!(set.refused(&["member", "add"], &[&new]).contains("on the machine of a secondary"));
+    assert!(!dirs.iter().any(has_checkpoint));
+    std::fs::rename(&hidden, &socket).unwrap();
+    set.done(&["member", "add"], &[&new]);
+    assert!(dirs.iter().all(has_checkpoint), "the secondary has saved, and the primary has copied");
+    let primary = set.done(&["member", "list"], &[])["primary"].clone();
+    assert_eq!(set.done(&["checkpoint"], &["--on", primary.as_str().unwrap()])["member"], primary);
+}
+
 fn rust() -> Template {
     Template::rsl_replica(&native::rsl().unwrap())
 }
@@ -80,7 +104,7 @@ fn certificate(base: &TempDir, name: &str, uri: Option<&str>) -> String {
     Thumbprint::sha1(certificate.der()).to_string()
 }
 
-/// Five hosts, of which the first has founded a set of one. The others wait.
+/// Five hosts, of which the first have founded a set. The others wait.
 struct Set {
     cluster: Cluster,
     members: Vec<Member>,
@@ -95,6 +119,10 @@ struct Set {
 
 impl Set {
     fn new(template: Template, ipv6: bool, base: TempDir) -> Set {
+        Set::founded_by(1, template, ipv6, base)
+    }
+
+    fn founded_by(count: usize, template: Template, ipv6: bool, base: TempDir) -> Set {
         let leases = ports::lease(11).unwrap();
         let member = |(id, lease): (u32, &PortLease)| {
             let member = Member::on_loopback(id.to_string(), lease.first());
@@ -106,10 +134,14 @@ impl Set {
             member: member.clone(),
             dir: base.path().join(&member.id),
             version: 6,
-            members: vec![member.clone()],
+            members: if members[..count].contains(member) {
+                members[..count].to_vec()
+            } else {
+                vec![member.clone()]
+            },
             control_port: control.first(),
             log_dir: base.path().to_owned(),
-            extra: (member.id != "1").then(|| "--new-api".to_owned()).into_iter().collect(),
+            extra: (!members[..count].contains(member)).then(|| "--new-api".to_owned()).into_iter().collect(),
         };
         let cluster =
             Cluster::start(&template, members.iter().zip(&leases[5..]).map(settings).collect(), PATIENCE)

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use migration::host::{Member, MemberList};
@@ -16,15 +17,17 @@ use super::contact::Contact;
 use super::set::{Set, Step};
 use super::{Common, Done, finish, line, member_id};
 
+/// How long a secondary may take to become ready, as after an election.
+const READY: Duration = Duration::from_secs(10);
+
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
-/// One member saves it: a secondary if one takes commands, because a member executes nothing while it saves. Exit code 0: saved;
-/// 1: not.
+/// A secondary saves it. The primary does so only if it is the only voter, or --on names it. Exit code 0: saved; 1: not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CheckpointArgs {
     #[command(flatten)]
     common: Common,
-    /// The member that saves it.
+    /// The member that saves it. Name the primary only if its service changes no state before a request is executed.
     #[arg(long, value_name = "ID", value_parser = member_id)]
     on: Option<MemberId>,
 }
@@ -42,19 +45,44 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.primary()?;
-        let is_fit = |contact: &Contact| {
-            !contact.leads() && contact.said.unready.is_empty() && contact.takes_commands().is_ok()
+        let saver = match self.on {
+            Some(id) => id,
+            None => saver(set, &primary)
+                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id()))?,
         };
-        let secondary = || {
-            set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint)
-        };
-        let saver = self.on.or_else(|| Some({ secondary }()?.id())).unwrap_or(primary.id());
-        save(set, saver, primary.said.passed)
+        save(set, saver, primary.said.passed, self.on.is_some())
     }
 }
 
+/// Whether a member is a primary that legacy would never ask to save. A service may apply changes there before it replicates
+/// them, so its state may hold what is never chosen.
+fn must_not_save(member: &Contact) -> bool {
+    member.leads() && member.said.members.voters().count() > 1
+}
+
+/// The member that saves when the operator has named none.
+fn saver(set: &mut Set, primary: &Contact) -> Result<MemberId, String> {
+    set.wait(READY, |set| {
+        let others: Vec<Contact> = set.survey().into_values().flatten().filter(|other| !other.leads()).collect();
+        let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
+        let ready = open.iter().filter(|other| other.said.unready.is_empty());
+        match (ready.max_by_key(|other| other.said.checkpoint), open.first()) {
+            (Some(other), _) => Ok(Step::Done(other.id())),
+            (None, _) if !must_not_save(primary) => Ok(Step::Done(primary.id())),
+            (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
+            (None, None) => {
+                // The reason is usually that of the primary too, and names the next step.
+                primary.takes_commands()?;
+                Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
+                     replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
+                    .to_owned())
+            }
+        }
+    })
+}
+
 /// Has a member save the state after `decree` or a later one, and waits for that.
-pub(super) fn save(set: &mut Set, id: MemberId, decree: Decree) -> Result<Contact, String> {
+fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Contact, String> {
     let decree = decree.max(Decree(1));
     set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
     set.wait(set.timeout, |set| {
@@ -62,11 +90,35 @@ pub(super) fn save(set: &mut Set, id: MemberId, decree: Decree) -> Result<Contac
         if member.said.checkpoint >= decree {
             return Ok(Step::Done(member));
         }
+        if must_not_save(&member) && !is_named {
+            return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
+        }
         // A save that was due earlier may have taken the place of this one.
         member.command(&Request::Checkpoint(decree))?;
         Ok(Step::Waits(format!(
             "member {id} has not saved yet; if its application declines, its log says so"
         )))
+    })
+}
+
+/// Gives the primary a checkpoint, which a new member starts from. Unless it is the only voter, it copies that of a secondary.
+pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
+    if !must_not_save(primary) {
+        return save(set, primary.id(), primary.said.passed, false).map(drop);
+    }
+    if set.survey().values().flatten().all(|member| member.said.checkpoint == Decree::ZERO) {
+        let saver = saver(set, primary)?;
+        save(set, saver, primary.said.passed, false)?;
+    }
+    set.progress("the primary copies a checkpoint");
+    set.wait(set.timeout, |set| {
+        let primary = set.primary()?;
+        if primary.said.checkpoint > Decree::ZERO {
+            return Ok(Step::Done(()));
+        }
+        // It forgets the request when a copy fails.
+        primary.command(&Request::CopyCheckpoint(Decree(1)))?;
+        Ok(Step::Waits("the primary has not copied a checkpoint yet".to_owned()))
     })
 }
 

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use migration::host::Member;
+use rsl_core::replica::Absence;
 use rsl_core::types::{Decree, MemberId, Node};
 use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
-use super::backup::save;
+use super::backup::give_checkpoint;
 use super::set::{Set, Step};
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
@@ -139,13 +140,16 @@ fn add(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
     if !node.is_voting() && set.members.get(node.id) == Some(&node) {
         return Ok(());
     }
-    if primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id) {
-        // A new member starts from one.
-        save(set, primary.id(), primary.said.passed)?;
-    }
-    change(set, Edit::Add(node), force).map_err(|why| match why.ends_with("non-voting members") {
-        true => format!("{why} (--voting adds it with its vote at once)"),
-        false => why,
+    let lacks_one = primary.said.checkpoint == Decree::ZERO && !set.members.contains(node.id);
+    // Only the primary knows whether it has the checkpoint of a bootstrap, which is enough.
+    let lack = lacks_one.then(|| give_checkpoint(set, &primary).err()).flatten();
+    lack.iter().for_each(|why| set.progress(format_args!("no checkpoint was taken: {why}")));
+    change(set, Edit::Add(node), force).map_err(|why| match lack {
+        Some(lack) if why.contains(&Absence::NoCheckpoint.to_string()) => {
+            format!("a new member needs a checkpoint to start from, but {lack}")
+        }
+        _ if why.ends_with("non-voting members") => format!("{why} (--voting adds it with its vote at once)"),
+        _ => why,
     })
 }
 
