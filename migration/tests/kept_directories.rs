@@ -146,6 +146,27 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     assert!(dir.join("11.copied").exists());
 }
 
+/// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.
+#[test]
+fn a_directory_with_a_non_voting_member_opens() {
+    // From the newer checkpoint, and from the log after the older one.
+    for lost in [None, Some("30.codex")] {
+        let base = tempfile::tempdir().unwrap();
+        let dir = copy("non-voting", base.path());
+        lost.into_iter().for_each(|name| fs::remove_file(dir.join(name)).unwrap());
+        let found = inspected(&dir);
+        let other = &found["restart"]["configuration"]["memberSet"]["members"][1];
+        assert_eq!((&other["ip"], &other["host"]), (&"0.0.0.0".into(), &"::1#non-voting".into()));
+        // It listens on IPv4 only, so it never calls the other member.
+        let (mut cluster, _ports) = start(dir, base.path(), &["101"]);
+        assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
+        let status = until(&mut cluster, |status| status["count"] == 7);
+        assert_eq!((&status["hash"], &status["configNumber"]), (&"b325be44c8748cde".into(), &2.into()));
+        let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
+        assert_eq!(answer["executed"], 1, "{answer}");
+    }
+}
+
 /// After a power failure, the newest records are only in the journal. The replica finds it without
 /// the `--journal` option.
 #[test]
