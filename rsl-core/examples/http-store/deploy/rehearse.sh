@@ -52,7 +52,7 @@ start() {
     until_true has_namespace $!
     ip link add "pod$next" master pods up type veth peer name eth0 netns $!
 }
-publish() { for pod in 0 1 2; do echo "${address[pod]} store-$pod.store"; done >hosts; }
+publish() { for each in 0 1 2; do echo "${address[each]} store-$each.store"; done >hosts; }
 probe() { curl --silent --fail --max-time 2 --output /dev/null "http://${address[$1]}:9464/$2"; }
 put() { curl --silent --fail --location --max-time 2 --output /dev/null -X PUT -d "$2" "http://${address[$1]}:8000/keys/colour"; }
 
@@ -83,6 +83,6 @@ for pod in 2 1 0; do
     [[ $(curl --silent --max-time 10 "http://${address[pod]}:8000/keys/colour") == "without $pod" ]] || fail "store-$pod has an old value"
 done
 cd volume-0
-"$rsl" member list data/store-0
-"$rsl" backup data/store-0 ../backup --on store-0
+"$rsl" member list data/store-0 --ssl-thumbs "$STORE_THUMBPRINTS"
+"$rsl" backup data/store-0 ../backup --on store-0 --ssl-thumbs "$STORE_THUMBPRINTS"
 echo passed

@@ -5,7 +5,7 @@
 #   kubectl create secret generic store-tls --from-file=tls.key --from-file=tls.crt \
 #       --from-literal=thumbprints="$(openssl x509 -in tls.crt -noout -fingerprint -sha256 | tr -d : | cut -d= -f2)"
 #   kubectl apply -f store.yaml
-#   kubectl exec store-0 -- rsl member list data/store-0
+#   kubectl exec store-0 -- sh -c 'rsl member list data/store-0 --ssl-thumbs "$STORE_THUMBPRINTS"'
 #
 # `replicas` does not change the members of the set: see docs/ADMINISTRATION.md.
 apiVersion: v1

@@ -145,8 +145,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(_) => None,
     };
     let mut stop = std::pin::pin!(stop_signal());
+    // Variables such as RSL_ADMIN change the settings.
+    let settings = Settings::new("data", &id, &members)?.setup(rsl_core::replica::Setup::environment);
     let store = tokio::select! {
-        started = Replicated::start(Settings::new("data", &id, &members)?, Store::default) => started?,
+        started = Replicated::start(settings, Store::default) => started?,
         stopped = &mut stop => return Ok(stopped?),
     };
 
