@@ -125,7 +125,7 @@ pub(crate) fn describes((_, announcement): &Answer) -> bool {
 /// Asks a replica for its description.
 pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, String> {
     match admin::ask(way, &Request::Describe, timeout).map_err(|error| error.to_string())?.0 {
-        rsl_core::wire::admin::Answer::Description(description) => Ok(description),
+        rsl_core::wire::admin::Answer::Description(description) => Ok(*description),
         rsl_core::wire::admin::Answer::Failed(why) => Err(why),
         other => Err(format!("unexpected answer {other:?}")),
     }

@@ -16,6 +16,9 @@ use crate::ask;
 const QUICK: Duration = Duration::from_secs(3);
 const SLOW: Duration = Duration::from_secs(30);
 
+/// An answer, and the stream with what follows it.
+type Answered = (Answer, Box<dyn Read>);
+
 #[derive(Clone, Debug)]
 enum Place {
     Port(SocketAddrV4),
@@ -102,7 +105,7 @@ impl Contact {
     }
 
     /// Sends a request. `None`: it is not the primary.
-    pub(super) fn command(&self, request: &Request) -> Result<Option<(Answer, Box<dyn Read>)>, String> {
+    pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
         let asked = self.entrance()?.with(|way| admin::ask(way, request, SLOW));
         match asked.map_err(|error| {
             format!("member {} has not answered, so the result is not known: {error}", self.id())

@@ -4,10 +4,10 @@ use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
-use super::Setup;
 use super::value::{Bad, Value};
+use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
-use crate::types::{MemberId, MemberSet};
+use crate::types::{MemberId, MemberSet, Node};
 
 /// The members as files and messages may hold them. An application may have resolved the names itself, and the stand-in of an IPv6
 /// address means nothing outside this process.
@@ -67,17 +67,7 @@ impl Value for Admin {
 impl Setup {
     /// The address to listen on and to bind outgoing connections to. Unspecified means all addresses [WIRE-2] [WIRE-3].
     pub(crate) fn local_ip(&self) -> IpAddr {
-        let host = String::from_utf8_lossy(self.node.host()).to_lowercase();
-        match (self.config.listen, host.parse()) {
-            (Some(Listen(address)), _) => address.ip(),
-            _ if self.config.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
-            (None, Ok(IpAddr::V6(ip))) if self.node.ip.is_unspecified() => ip.into(),
-            // Another name may lead to loopback here, and to the network elsewhere.
-            _ if self.node.ip.is_unspecified() && host == "localhost" && !self.config.legacy_main_thread => {
-                Ipv4Addr::LOCALHOST.into()
-            }
-            _ => self.node.ip.into(),
-        }
+        self.config.local_ip(&self.node)
     }
 
     /// The addresses of the packet port and of the learn port. They keep their distance.
@@ -92,6 +82,23 @@ impl Setup {
     pub(crate) fn is_exposed(&self) -> bool {
         let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
         self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()
+    }
+}
+
+impl Config {
+    /// The address that the replica of `node` listens on.
+    pub(crate) fn local_ip(&self, node: &Node) -> IpAddr {
+        let host = String::from_utf8_lossy(node.host()).to_lowercase();
+        match (self.listen, host.parse()) {
+            (Some(Listen(address)), _) => address.ip(),
+            _ if self.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
+            (None, Ok(IpAddr::V6(ip))) if node.ip.is_unspecified() => ip.into(),
+            // Another name may lead to loopback here, and to the network elsewhere.
+            _ if node.ip.is_unspecified() && host == "localhost" && !self.legacy_main_thread => {
+                Ipv4Addr::LOCALHOST.into()
+            }
+            _ => node.ip.into(),
+        }
     }
 }
 

@@ -57,7 +57,7 @@ pub enum Edit {
 #[non_exhaustive]
 pub enum Answer {
     /// To [`Request::Describe`].
-    Description(Description),
+    Description(Box<Description>),
     /// The request is done, or begun.
     Done,
     /// Nothing was done, because this replica is not the primary.
@@ -226,7 +226,7 @@ impl Answer {
     pub fn decode(bytes: &Bytes) -> Result<Answer, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
         Ok(match kind {
-            1 => Answer::Description(Description::read(&mut reader)?),
+            1 => Answer::Description(Box::new(Description::read(&mut reader)?)),
             2 => Answer::Done,
             3 => Answer::NotPrimary,
             4 => Answer::Failed(text(&mut reader)?),
@@ -323,7 +323,7 @@ mod tests {
             ..Description::default()
         };
         for answer in [
-            Answer::Description(description),
+            Answer::Description(Box::new(description)),
             Answer::Done,
             Answer::NotPrimary,
             Answer::Failed("é".into()),

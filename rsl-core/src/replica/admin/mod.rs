@@ -57,7 +57,9 @@ impl Administration {
         let _span = shared.span.enter();
         if *request == Request::Describe {
             return (
-                self.describe().map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
+                self.describe()
+                    .map(Box::new)
+                    .map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
                 None,
             );
         }

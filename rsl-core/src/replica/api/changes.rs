@@ -1,13 +1,14 @@
 //! Changes of the members. The primary first asks the proposed members for their status: to tell the added ones that it knew their
 //! directories [HARD-395], and to refuse a change that would stop the set.
 
-use std::net::SocketAddrV4;
+use std::net::{IpAddr, SocketAddrV4};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use super::handle::Replica;
-use super::names::addresses;
+use super::names::{addresses, reaches};
 use crate::engine::{Absence, Engine, Probe};
+use crate::net::address::real_ip;
 use crate::net::learn::{LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
@@ -61,6 +62,11 @@ pub enum ChangeRefused {
         "member {0} does not answer: start or remove it first, because it may not know non-voting members"
     )]
     UnknownRelease(MemberId),
+    /// A new member has this address, and the primary uses only the other of IPv4 and IPv6.
+    #[error(
+        "member {0} is at {1}, but the primary listens in the other address family; for IPv4 and IPv6, set listen to ::"
+    )]
+    OtherFamily(MemberId, IpAddr),
 }
 
 fn absences(absent: &[(MemberId, Absence)]) -> String {
@@ -134,6 +140,14 @@ impl Replica {
         }
         let members = without_stand_ins(members);
         if self.is_primary() {
+            let own = shared.config.local_ip(&shared.node);
+            for node in
+                members.nodes.iter().filter(|node| check > Check::Nothing && !present.contains(node.id))
+            {
+                if let Some(ip) = literal_address(node).filter(|ip| !reaches(own, *ip)) {
+                    return Err(ChangeRefused::OtherFamily(node.id, ip));
+                }
+            }
             let probes = self.probe(&present, &members, check, &shared);
             self.check_releases(&members, &probes)?;
             let unknown = of_unknown_release(&present, &members, &probes).filter(|_| check > Check::Nothing);
@@ -207,8 +221,14 @@ impl Replica {
                 (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
             let (version, span) = (shared.progress.version(), shared.span.clone());
             // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone by then.
+            let own = shared.config.local_ip(&shared.node);
             let body = move || {
-                let _ = sender.send((node.id, span.in_scope(|| ask_one(&node, version, &tls))));
+                // An answer in the other address family would not show that packets arrive.
+                let is_reached =
+                    |server: &SocketAddrV4| !node.ip.is_unspecified() || reaches(own, real_ip(*server.ip()));
+                let answer = span
+                    .in_scope(|| ask_at(node.id, learn_addresses(&node).filter(is_reached), version, &tls));
+                let _ = sender.send((node.id, answer));
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
             if let Err(error) = shared.runtime.0.threads.start(thread, body) {
@@ -297,20 +317,35 @@ pub(crate) fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, Stri
     Ok(members)
 }
 
+/// The address of a node that needs no look-up.
+fn literal_address(node: &Node) -> Option<IpAddr> {
+    if node.ip.is_unspecified() {
+        std::str::from_utf8(node.host()).ok()?.parse().ok()
+    } else {
+        Some(node.ip.into())
+    }
+}
+
 /// Asks a node at the first address that answers.
+#[cfg(feature = "replicated")]
 pub(crate) fn ask_one(
     node: &Node,
     version: ProtocolVersion,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
+    ask_at(node.id, learn_addresses(node), version, tls)
+}
+
+fn ask_at(
+    member: MemberId,
+    mut servers: impl Iterator<Item = SocketAddrV4>,
+    version: ProtocolVersion,
+    tls: &Tls,
+) -> Option<(StatusResponse, Option<Announcement>)> {
     let timeouts = LearnTimeouts { connect: PATIENCE, send: PATIENCE, receive: PATIENCE };
-    learn_addresses(node).find_map(|server| {
+    servers.find_map(|server| {
         let asked = status_with(server, &Engine::question_for_newcomers(version), timeouts, tls);
-        asked
-            .inspect_err(
-                |error| tracing::info!(member = %node.id, %error, "a proposed member does not answer"),
-            )
-            .ok()
+        asked.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
     })
 }
 
@@ -321,7 +356,7 @@ pub(crate) fn describe(node: &Node, tls: &Tls) -> Option<crate::wire::admin::Des
     use crate::wire::admin::{Answer, Request};
 
     learn_addresses(node).find_map(|server| match ask(Way::Port(server, tls), &Request::Describe, PATIENCE) {
-        Ok((Answer::Description(description), _)) => Some(description),
+        Ok((Answer::Description(description), _)) => Some(*description),
         _ => None,
     })
 }

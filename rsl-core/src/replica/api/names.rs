@@ -57,10 +57,8 @@ impl LookUps {
 
     fn addresses(&mut self, host: &str) -> Vec<IpAddr> {
         let own = self.own;
-        let is_usable =
-            |ip: &IpAddr| ip.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified());
         let usable = self.find(host).and_then(|all| {
-            let usable: Vec<IpAddr> = all.iter().copied().filter(is_usable).collect();
+            let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| reaches(own, *ip)).collect();
             match all.first() {
                 Some(other) if usable.is_empty() => Err(format!(
                     "it has only addresses such as {other}, and this replica listens on {own}; for IPv4 and IPv6, set listen to ::"
@@ -98,6 +96,11 @@ impl LookUps {
         self.running.insert(host.to_owned(), receiver);
         Ok(result)
     }
+}
+
+/// Whether a replica that listens on `own` exchanges packets with this address.
+pub(super) const fn reaches(own: IpAddr, other: IpAddr) -> bool {
+    other.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified())
 }
 
 /// The addresses of a name, those of IPv4 first.

@@ -72,3 +72,15 @@ async fn nobody_waits_for_a_member_that_was_removed() {
     assert!(error.to_string().contains("was removed meanwhile"), "{error}");
     set[0].shutdown().await;
 }
+
+/// Its learn port would answer, and no packet would arrive.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_the_other_address_family_is_refused() {
+    let (directory, all) = (Place::new(), members(2));
+    let set = [start(&directory.0, 1, &all[..1]).await];
+    write(&set, "a=1").await;
+    let node = crate::types::Node { ip: [0; 4].into(), host_name: "::1".into(), ..all[1].node.clone() };
+    let refused = set[0].0.replica.propose_edit(&Edit::Add(node), Cookie::OPERATOR, Check::Majority);
+    assert_eq!(refused, Err(ChangeRefused::OtherFamily(all[1].id(), "::1".parse().unwrap())));
+    set[0].shutdown().await;
+}
