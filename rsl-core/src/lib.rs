@@ -4,13 +4,14 @@
 //! | module | for | feature |
 //! |---|---|---|
 //! | [`replicated`] | a new service: an application with async writes and consistent reads | `replicated` |
+//! | [`testing`] | a whole set of such an application inside one test | `testing` |
 //! | [`replica`] | a service with callbacks, as in legacy RSL | `replica` |
 //! | [`settings`] | all settings, also by name | `replica` |
 //! | [`runtime`] | the threads and the journal that replicas share | `replica` |
 //! | [`metrics`] | figures and health for Prometheus | `replica`; its server needs `metrics-server` |
 //! | [`types`] | decrees, member ids, member sets | |
 //!
-//! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All five are on by default.
+//! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these are on by default.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
 //! `docs/ARCHITECTURE.md` describes the crates below this one. `[PROTO-66]` at the end of a sentence cites a clause of
@@ -29,6 +30,8 @@ pub mod replicated;
 pub mod runtime;
 #[cfg(feature = "replica")]
 pub mod settings;
+#[cfg(feature = "testing")]
+pub mod testing;
 
 #[doc(inline)]
 pub use rsl_core_protocol::{types, wire::checksum};

@@ -56,9 +56,10 @@ fn attend(machine: &Machine, reason: StopReason) {
                 exit_now();
             }
         }
-        StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
-            fatal(&why)
-        }
+        StopReason::LogFailed(why)
+        | StopReason::NetworkFailed(why)
+        | StopReason::Panicked(why)
+        | StopReason::ApplicationFailed(why) => fatal(&why),
         other => fatal(&format!("the replica ended: {other:?}")),
     }
     machine.replica.store(None);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use migration::host::{Member, MemberList};
-use rsl_core::replica::{restore_directory, write_backup};
+use rsl_core::replica::{receive_state, restore_directory, write_backup, write_state_backup};
 use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
 use rsl_core::types::{Decree, MemberId, MemberSet};
 use rsl_core::wire::admin::{Answer, Request};
@@ -141,16 +141,23 @@ impl BackupArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
             let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
-            let Some((Answer::File(size), stream)) = source.command(&Request::Backup)? else {
-                return Err(format!("member {} has sent no file", source.id()));
-            };
-            set.progress(format_args!("copying {size} bytes from member {}", source.id()));
+            set.progress(format_args!("copying from member {}", source.id()));
             let is_seen = !self.checkpoint.common.json && std::io::stderr().is_terminal();
-            let bar = if is_seen { ProgressBar::new(size) } else { ProgressBar::hidden() };
+            let bar = if is_seen { ProgressBar::no_length() } else { ProgressBar::hidden() };
             ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}").into_iter().for_each(|style| bar.set_style(style));
-            let written = write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file);
+            let written = match source.command(&Request::Backup)? {
+                Some((Answer::File(size), stream)) => {
+                    bar.set_length(size);
+                    write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file)
+                }
+                Some((Answer::State(decree, number, members), stream)) => {
+                    write_state_backup((decree, number, members), |into| receive_state(&mut bar.wrap_read(stream), into), &self.file)
+                }
+                _ => return Err(format!("member {} has sent no file", source.id())),
+            };
             bar.finish_and_clear();
-            let (file, decree) = (self.file.display(), written.map_err(|error| format!("{}: {error}", self.file.display()))?);
+            let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
+            let decree = written.map_err(|error| format!("{file}: {error}"))?;
             let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": source.id().to_string() });
             Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
         })

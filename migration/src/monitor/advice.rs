@@ -193,6 +193,7 @@ pub(super) mod tests {
             set: None,
             is_legacy: true,
             unready: None,
+            is_described: false,
         })
     }
 

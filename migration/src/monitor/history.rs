@@ -37,6 +37,7 @@ pub(super) struct Said {
     pub(super) is_legacy: bool,
     /// Why it does not take part. Only this release tells.
     pub(super) unready: Option<String>,
+    pub(super) is_described: bool,
 }
 
 impl Said {
@@ -57,6 +58,7 @@ impl Said {
                 .then_some((log.checkpointed_decree.0, log.checkpoint_size)),
             set: announcement.and_then(|announcement| announcement.claim.settled).map(|set| set.to_string()),
             is_legacy: announcement.is_none(),
+            is_described: description.is_some(),
             unready: description.map(|said| said.unready.clone()).filter(|why| !why.is_empty()),
         }
     }

@@ -51,6 +51,7 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
 }
 
 /// The members that answer, and have accepted no vote since a recent sample. A paused legacy replica shows nothing else.
+/// This release says itself whether it takes part, and may be idle without votes.
 pub(super) fn stalls(history: &History) -> Vec<String> {
     let Some(now) = history.last() else { return Vec::new() };
     let earlier = history.samples.iter().rev().skip(1).enumerate();
@@ -59,7 +60,7 @@ pub(super) fn stalls(history: &History) -> Vec<String> {
         .map(|(_, sample)| sample)
         .collect();
     let stall = |place: usize| {
-        let said = now.replicas[place].as_ref().ok()?;
+        let said = now.replicas[place].as_ref().ok().filter(|said| !said.is_described)?;
         let was_lower =
             |sample: &&Sample| sample.replicas[place].as_ref().is_ok_and(|then| then.decree < said.decree);
         let text = "is not seen to accept votes: it may be paused, or cut off from the primary";

@@ -202,6 +202,7 @@ mod tests {
             set: None,
             is_legacy: true,
             unready: None,
+            is_described: false,
         };
         let mut history = History::new(vec!["host:1".to_owned()]);
         history.add(Sample { at: Instant::now(), replicas: vec![Ok(said)] });

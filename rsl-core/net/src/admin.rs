@@ -44,16 +44,35 @@ pub enum Caller {
 /// # Errors
 /// When the replica cannot be reached, or does not answer.
 pub fn ask(way: Way<'_>, request: &Request, timeout: Duration) -> io::Result<(Answer, Box<dyn Read>)> {
-    let request = request.encode().map_err(io::Error::other)?;
-    let mut stream: Box<dyn Read> = match way {
+    match way {
         Way::Port(server, tls) => {
-            let timeouts = LearnTimeouts { connect: timeout, send: timeout, receive: timeout };
-            Box::new(open_stream(server, request, timeouts, &LearnCanceller::default(), tls, None)?)
+            ask_member(server, tls, request, (timeout, timeout), &LearnCanceller::default())
         }
-        Way::Socket(path) => Box::new(local::open(path, &request, timeout)?),
-    };
+        Way::Socket(path) => {
+            answer_of(local::open(path, &request.encode().map_err(io::Error::other)?, timeout)?)
+        }
+    }
+}
+
+/// Like [`ask`], at a learn port, with one timeout for sending and one for receiving.
+///
+/// # Errors
+/// Like [`ask`], and when it is cancelled.
+pub fn ask_member(
+    server: SocketAddrV4,
+    tls: &Tls,
+    request: &Request,
+    (send, receive): (Duration, Duration),
+    canceller: &LearnCanceller,
+) -> io::Result<(Answer, Box<dyn Read>)> {
+    let (request, timeouts) =
+        (request.encode().map_err(io::Error::other)?, LearnTimeouts { connect: send, send, receive });
+    answer_of(open_stream(server, request, timeouts, canceller, tls, None)?)
+}
+
+fn answer_of(mut stream: impl Read + 'static) -> io::Result<(Answer, Box<dyn Read>)> {
     let answer = Answer::decode(&read_frame(&mut stream, MAX_ANSWER)?).map_err(io::Error::other)?;
-    Ok((answer, stream))
+    Ok((answer, Box::new(stream)))
 }
 
 fn read_frame(stream: &mut dyn Read, limit: u32) -> io::Result<bytes::Bytes> {

@@ -10,11 +10,13 @@ use super::execution::{Job, Step};
 use super::network::End;
 use super::process::Process;
 use super::world::{Check, Event, World};
-use rsl_core_protocol::engine::{Answer, Input, Question, QuestionId, SaveOutcome, SaveRequest};
+use rsl_core_protocol::engine::{
+    Answer, Input, Notice, Question, QuestionId, RequestToken, SaveOutcome, SaveRequest,
+};
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::{CheckpointReader, CheckpointWriter, NewCheckpoint, PublishError};
+use rsl_core_storage::{CheckpointReader, CheckpointWriter, NewCheckpoint, PublishError, StoredPosition};
 
 impl World<'_> {
     pub(super) fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
@@ -36,7 +38,10 @@ impl World<'_> {
     pub(super) fn work(&mut self, end: End) {
         let slow = self.nodes[end.node].conditions.slow_execution > self.now;
         let Some(process) = self.process(end) else { return };
-        let Some(step) = process.execution.start() else { return };
+        let unlogged = process.first_unlogged();
+        let Some(step) = process.execution.start(|decree| unlogged.is_none_or(|first| decree < first)) else {
+            return;
+        };
         let heavy = matches!(step, Step::Save(..) | Step::Job(Job::Execute { .. }));
         let saves = matches!(step, Step::Save(..));
         let cost = match (heavy, slow) {
@@ -56,13 +61,30 @@ impl World<'_> {
             self.burn_down(end);
             return Ok(());
         }
+        let saves_aside = self.plan.service.saves_aside && !self.plan.service.stores_state;
         let Some(process) = self.process(end) else { return Ok(()) };
         match process.execution.running.take() {
             Some(Step::Job(job)) => self.finish(end, job)?,
-            Some(Step::Save(request, head)) => self.save(end, &request, head)?,
+            Some(Step::Save(request, head)) if saves_aside => {
+                process.execution.aside = Some((request, head, process.execution.app.clone()));
+                let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
+                self.notice(end, Notice::SavesAside);
+                self.after(takes, Event::SavedAside(end));
+            }
+            Some(Step::Save(request, head)) => self.save(end, &request, head, None)?,
             None => return Err(Violation::new("simulator", "a step ends that has not begun")),
         }
         self.work(end);
+        Ok(())
+    }
+
+    pub(super) fn saved_aside(&mut self, end: End) -> Check {
+        if let Some((request, head, snapshot)) =
+            self.process(end).and_then(|process| process.execution.aside.take())
+        {
+            self.save(end, &request, head, Some(&snapshot))?;
+            self.work(end);
+        }
         Ok(())
     }
 
@@ -80,21 +102,29 @@ impl World<'_> {
                     return Err(Violation::new("DEC-12", format!("{} tokens for {decree}", tokens.len())));
                 }
                 let last = process.last_request.unwrap_or(u64::MAX);
-                if let Some(late) = tokens.iter().find(|token| token.0 > last) {
+                if let Some(late) = tokens.iter().find(|token| {
+                    token.0 > last && **token != RequestToken::OTHER && !process.forwarded.contains(&token.0)
+                }) {
                     let text = format!("node {node} executes token {} after its last request {last}", late.0);
                     return Err(Violation::new("PROTO-99", text));
                 }
                 process.execution.executed = decree;
+                let is_skipped = process.execution.stored.is_some_and(|stored| decree <= stored);
                 let mut save = false;
-                for request in vote.requests() {
+                for request in vote.requests().filter(|_| !is_skipped) {
                     save |= process.execution.app.execute(decree, &request);
+                    process.execution.stored = process.execution.stored.and(Some(decree));
                 }
                 if save {
                     process.execution.ask(decree);
                 }
                 let digest = process.execution.app.digest();
-                self.checker.history.executed(&vote, digest)?;
-                for (token, request) in tokens.iter().zip(vote.requests()) {
+                if process.execution.is_in_step() {
+                    self.checker.history.executed(&vote, digest)?;
+                }
+                for (token, request) in
+                    tokens.iter().zip(vote.requests()).filter(|(token, _)| **token != RequestToken::OTHER)
+                {
                     self.checker.ended_well(node, token.0, Some(&request), decree)?;
                 }
                 if let Some(token) = change {
@@ -120,8 +150,11 @@ impl World<'_> {
         Ok(())
     }
 
-    fn save(&mut self, end: End, request: &SaveRequest, head: Option<Vote>) -> Check {
+    fn save(&mut self, end: End, request: &SaveRequest, head: Option<Vote>, snapshot: Option<&App>) -> Check {
         let node = end.node;
+        if let Some(stored) = self.process(end).and_then(|process| process.stored()) {
+            self.nodes[node].store = stored;
+        }
         let refuses = self.nodes[node].conditions.refuses_saves > self.now;
         self.nodes[node].disk.set_now(self.now.since(Instant(0)));
         let faulty = self.disk_is_faulty(node);
@@ -129,7 +162,8 @@ impl World<'_> {
             self.checker.saving(node, next_vote)?;
         }
         let Some(process) = self.process(end) else { return Ok(()) };
-        let outcome = if refuses { Ok(SaveOutcome::Refused) } else { save_state(process, request, head) };
+        let outcome =
+            if refuses { Ok(SaveOutcome::Refused) } else { save_state(process, request, head, snapshot) };
         let outcome = match outcome {
             Ok(outcome) => outcome,
             Err(_) if faulty => SaveOutcome::Failed,
@@ -157,6 +191,9 @@ impl World<'_> {
         let path = process.directory.file(FileName::Checkpoint(decree));
         let mut reader = CheckpointReader::open(&**process.directory.disk(), &path)
             .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
+        if matches!(StoredPosition::pointer_in(&mut reader), Ok(Some(_))) {
+            return Ok(());
+        }
         // That of a first member set holds no state [STOR-52].
         let state = if reader.header().state_saved { App::load(&mut reader) } else { Some(App::default()) };
         let digest = state.map(|app| app.digest());
@@ -168,8 +205,9 @@ pub(super) fn save_state(
     process: &mut Process,
     request: &SaveRequest,
     head: Option<Vote>,
+    snapshot: Option<&App>,
 ) -> Result<SaveOutcome, PublishError> {
-    let executed = process.execution.executed;
+    let executed = if snapshot.is_some() { request.at } else { process.execution.executed };
     let other = |text: String| PublishError::Io(std::io::Error::other(text));
     if request.at != executed {
         return Err(other(format!("a checkpoint at {} is asked for at {executed}", request.at)));
@@ -180,7 +218,10 @@ pub(super) fn save_state(
     };
     let new = NewCheckpoint::from_request(request, &next_vote, process.member);
     let mut writer = CheckpointWriter::new(&process.directory, new)?;
-    process.execution.app.save(&mut writer)?;
+    match process.stored() {
+        Some(stored) => stored.position().write_pointer(request.at, &mut writer)?,
+        None => snapshot.unwrap_or(&process.execution.app).save(&mut writer)?,
+    }
     let info = writer.finish()?;
     Ok(SaveOutcome::Done { decree: info.decree, size: info.size })
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use super::history::{History, Key, value_of};
 use super::plan::member;
-use rsl_core_protocol::engine::{AppendSeq, Role};
+use rsl_core_protocol::engine::{AppendSeq, Fate, Role, Write};
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
-use rsl_core_protocol::wire::{Message, PrepareAccepted, StatusResponse, Vote};
+use rsl_core_protocol::wire::{Message, Parcel, Prepare, PrepareAccepted, Pulse, StatusResponse, Vote};
 use rsl_core_storage::CheckpointReader;
 
 /// A rule that was broken.
@@ -98,6 +98,8 @@ pub(super) struct Checker {
     facts: Vec<Facts>,
     /// Requests acknowledged to clients.
     acknowledged: Vec<Vec<u8>>,
+    /// Forwarded requests of which a replica has said that they are never executed.
+    refused: Vec<Vec<u8>>,
     pub(super) aborted: u64,
     /// The highest decree that a client has got an answer from.
     pub(super) answered: Decree,
@@ -119,6 +121,7 @@ impl Checker {
             history,
             facts: models.iter().map(|_| Facts::default()).collect(),
             acknowledged: Vec::new(),
+            refused: Vec::new(),
             aborted: 0,
             answered: Decree::ZERO,
             models,
@@ -261,13 +264,20 @@ impl Checker {
 
     /// A message leaves a replica.
     pub(super) fn sent(&mut self, node: usize, message: &Message) -> Check {
+        match message {
+            Message::Prepare(carrier) if Parcel::is_in(carrier) => return self.sent_parcel(node, carrier),
+            // It counts for nothing.
+            Message::VoteAccepted(header) if header.ballot == Ballot::EMPTY => return Ok(()),
+            _ => {}
+        }
         if self.history.is_non_voting(member(node), message.header().configuration) {
-            let counts = match message {
-                Message::VoteAccepted(header) => header.ballot != Ballot::EMPTY,
-                other => {
-                    matches!(other, Message::Vote(_) | Message::Prepare(_) | Message::PrepareAccepted(_))
-                }
-            };
+            let counts = matches!(
+                message,
+                Message::Vote(_)
+                    | Message::VoteAccepted(_)
+                    | Message::Prepare(_)
+                    | Message::PrepareAccepted(_)
+            );
             let text = || format!("node {node} sends {:?}", message.id());
             return if counts { Err(Violation::new("non-voting", text())) } else { Ok(()) };
         }
@@ -296,6 +306,26 @@ impl Checker {
             | Message::JoinRequest(_)
             | Message::Bootstrap(_) => Ok(()),
         }
+    }
+
+    fn sent_parcel(&self, node: usize, carrier: &Prepare) -> Check {
+        let (ballot, parcel) =
+            Parcel::decode(&carrier.cookie).map_err(|error| Violation::new("parcel", error.to_string()))?;
+        match parcel {
+            Parcel::Chosen(chosen) | Parcel::Pulse(Pulse { chosen, .. }) => {
+                self.history.said_chosen(Position::new(chosen, Ballot::new(ballot, member(node))))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Forwarded requests end without an execution here.
+    pub(super) fn returned(&mut self, node: usize, writes: Vec<(Write, Fate)>) -> Check {
+        for (write, fate) in writes {
+            self.refused.extend((fate != Fate::Unknown).then(|| write.payload.to_vec()));
+            self.aborted(node, write.token.0)?;
+        }
+        Ok(())
     }
 
     /// An answer is true when it leaves.
@@ -427,6 +457,15 @@ impl Checker {
             return Err(Violation::new("linearizability", text));
         }
         self.answered = self.answered.max(decree);
+        let number = format!("request {token} ");
+        if request.is_some_and(|request| {
+            request.starts_with(b"request ") && !request.starts_with(number.as_bytes())
+        }) {
+            return Err(Violation::new(
+                "DEC-12",
+                format!("token {token} of node {node} comes with another request"),
+            ));
+        }
         self.acknowledged.extend(request.map(<[u8]>::to_vec));
         Ok(())
     }
@@ -479,6 +518,9 @@ impl Checker {
 
     /// At the end: everything that was acknowledged is in the history.
     pub(super) fn finish(&self) -> Check {
+        if let Some(request) = self.refused.iter().find(|request| self.history.contains_request(request)) {
+            return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));
+        }
         match self.acknowledged.iter().find(|request| !self.history.contains_request(request)) {
             None => Ok(()),
             Some(request) => Err(Violation::new("acknowledged requests", format!("{request:?} is lost"))),

@@ -33,6 +33,11 @@ pub(super) enum Step {
 pub(super) struct Execution {
     pub(super) app: App,
     pub(super) executed: Decree,
+    /// For a state on disk: the last decree with requests in it, which may be ahead, and whether it has to be copied first.
+    pub(super) stored: Option<Decree>,
+    pub(super) lacks_state: bool,
+    /// A save from a snapshot that is under way.
+    pub(super) aside: Option<(SaveRequest, Option<Vote>, App)>,
     /// What is being done now.
     pub(super) running: Option<Step>,
     /// Requests are taken.
@@ -50,6 +55,9 @@ impl Execution {
         Execution {
             app,
             executed,
+            stored: None,
+            lacks_state: false,
+            aside: None,
             running: None,
             open: false,
             jobs: VecDeque::new(),
@@ -98,11 +106,14 @@ impl Execution {
     }
 
     /// Takes the next step, if there is one and none is running.
-    pub(super) fn start(&mut self) -> Option<&Step> {
-        if self.running.is_some() {
+    pub(super) fn start(&mut self, is_logged: impl Fn(Decree) -> bool) -> Option<&Step> {
+        if self.running.is_some() || self.lacks_state {
             return None;
         }
         if let Some(due) = self.saves.iter().position(|save| save.at <= self.executed) {
+            if self.aside.is_some() {
+                return None;
+            }
             let save = self.saves.remove(due);
             let head = self.jobs.iter().find_map(|job| match job {
                 Job::Execute { vote, .. } => Some(vote.clone()),
@@ -110,13 +121,19 @@ impl Execution {
             });
             self.running = Some(Step::Save(save, head));
         } else {
-            let held = self.hold && matches!(self.jobs.front(), Some(Job::Execute { .. }));
+            let waits = |vote: &Vote| self.hold || (self.stored.is_some() && !is_logged(vote.decree()));
+            let held = matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if waits(vote));
             if held || self.asked.is_some() {
                 return None;
             }
             self.running = self.jobs.pop_front().map(Step::Job);
         }
         self.running.as_ref()
+    }
+
+    /// Whether the state is that after the last executed decree.
+    pub(super) fn is_in_step(&self) -> bool {
+        !self.lacks_state && self.stored.is_none_or(|stored| stored <= self.executed)
     }
 
     /// The replica ends: everything that is left, without waiting for anybody.
@@ -157,10 +174,10 @@ mod tests {
         execution.submit(save(3));
         for at in [3, 5] {
             execution.executed = Decree(at);
-            let Some(Step::Save(request, _)) = execution.start() else { panic!("no save at {at}") };
+            let Some(Step::Save(request, _)) = execution.start(|_| true) else { panic!("no save at {at}") };
             assert_eq!(request.at, Decree(at));
             execution.running = None;
         }
-        assert!(execution.start().is_none());
+        assert!(execution.start(|_| true).is_none());
     }
 }

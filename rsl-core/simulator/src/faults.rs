@@ -12,7 +12,7 @@ use super::network::End;
 use super::plan::{Fault, LONG_PACKET, member};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::engine::{
-    BootstrapToken, Command, Notice, ReadToken, Request, RequestToken, Role, StopReason,
+    BootstrapToken, Command, Notice, ReadToken, Request, RequestToken, Role, StopReason, Write,
 };
 use rsl_core_protocol::types::Decree;
 
@@ -67,7 +67,12 @@ impl World<'_> {
             Fault::AtPrimary(_) => unreachable!("it has been aimed"),
             Fault::Replace { members } => self.reconfigure(Some(members)),
             Fault::Storm { lasts } => self.network.storm(now + lasts),
-            Fault::Reset { a, b, late } => self.network.reset(a, b, late),
+            Fault::Reset { a, b, late } => {
+                self.network.reset(a, b, late);
+                if let Some(end) = self.end(a).filter(|_| self.plan.service.fast_failover > 0) {
+                    self.notice(end, Notice::Closed(member(b)));
+                }
+            }
             Fault::BrokenSync { node, down } => {
                 if self.nodes[node].process.is_some() {
                     self.nodes[node].disk.set_broken(true);
@@ -222,7 +227,9 @@ impl World<'_> {
         let node = self.rng.index(self.nodes.len());
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let (executed, digest) = (process.execution.executed, process.execution.app.digest());
-        self.counts.reads += u64::from(self.checker.read(node, executed, digest)?);
+        if process.execution.is_in_step() {
+            self.counts.reads += u64::from(self.checker.read(node, executed, digest)?);
+        }
         self.begin_read(node);
         Ok(())
     }
@@ -278,6 +285,9 @@ impl World<'_> {
         if !self.is_healed() && !self.rng.chance(self.plan.writes) {
             return Ok(());
         }
+        if self.plan.service.forwards > 0 && self.rng.chance(self.plan.service.forwards) && self.forward() {
+            return Ok(());
+        }
         let open = self.open();
         let stray = !self.is_healed() && self.rng.chance(20);
         let target = if stray {
@@ -293,6 +303,24 @@ impl World<'_> {
         let requests = (0..count).map(|_| self.request(end)).collect();
         self.command(end, Command::Replicate(requests));
         Ok(())
+    }
+
+    /// Gives requests to any member that can forward them.
+    fn forward(&mut self) -> bool {
+        let node = self.rng.index(self.nodes.len());
+        let Some(end) = self.end(node).filter(|_| self.nodes[node].version.has_primary_cookie()) else {
+            return false;
+        };
+        let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
+        let requests: Vec<Request> = (0..count).map(|_| self.request(end)).collect();
+        let delay = self.plan.settings.election_delay;
+        let until = self.now + if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
+        let Some(process) = self.process(end) else { return false };
+        process.forwarded.extend(requests.iter().map(|request| request.token.0));
+        let until = process.clock.shows(until);
+        let write = |Request { payload, token, .. }| Write { payload, token, until };
+        self.notice(end, Notice::Forward(requests.into_iter().map(write).collect()));
+        true
     }
 
     fn request(&mut self, end: End) -> Request {

@@ -79,6 +79,7 @@ mod plan;
 mod process;
 mod rng;
 mod soundness;
+mod store;
 mod trace;
 mod transfer;
 mod world;

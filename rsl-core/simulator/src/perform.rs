@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::apply::{persist_members, save_state};
 use super::checker::Violation;
 use super::disk::Crash;
-use super::execution::Step;
+use super::execution::{Job, Step};
 use super::marks::Written;
 use super::network::{Delivery, End};
 use super::operator::invitations;
@@ -16,7 +16,7 @@ use super::process::Process;
 use super::world::{Check, Event, MAX_SPINS, World};
 use rsl_core_protocol::engine::{
     AppendSeq, ConnectionId, Destination, Direction, Effect, Input, Notice, Origin, Output, PeerLink, Report,
-    Role, StopReason,
+    RequestToken, Role, StopReason,
 };
 use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::format::Record;
@@ -98,9 +98,10 @@ impl World<'_> {
         process.look_for_vouch();
         let before = process.core.role();
         process.core.step(local, inputs, &mut output);
-        let Output { effects, reads, progress, .. } = output;
+        let Output { effects, reads, progress, returned, .. } = output;
         let after = process.core.role();
         self.answer_reads(end, reads)?;
+        self.checker.returned(end.node, returned)?;
         if let Some(lesson) = lesson {
             self.check_learned(end, &lesson, &effects)?;
         }
@@ -259,6 +260,7 @@ impl World<'_> {
             return Ok(None);
         }
         let (mut logs, mut through) = (0, AppendSeq(0));
+        process.flushing_from = process.first_unlogged();
         for (seq, record, new_log) in std::mem::take(&mut process.next_write) {
             // The old library starts an empty file once more when a checkpoint is due by time [HARD-373].
             let again = process.core.is_model().then(|| process.log.index().files().pop()).flatten();
@@ -345,6 +347,7 @@ impl World<'_> {
         if let Err(error) = process.log.flush() {
             return self.log_failed(end, &error);
         }
+        process.flushing_from = None;
         let written = |(_, after): &mut (u32, Option<AppendSeq>)| after.is_none_or(|after| after <= through);
         let defunct: Vec<_> = process.defunct.extract_if(.., written).collect();
         let (progress, turn) = std::mem::take(&mut process.progress);
@@ -380,6 +383,9 @@ impl World<'_> {
             }
         }
         self.write_log(end)?;
+        if self.plan.service.stores_state {
+            self.work(end);
+        }
         self.rest(end);
         Ok(())
     }
@@ -523,15 +529,30 @@ impl World<'_> {
         let now = self.now;
         let Some(process) = self.process(end) else { return Ok(()) };
         // What was admitted and has not reached the engine.
-        let mut effects = Vec::new();
+        let mut output = Output::default();
         let inputs = std::mem::take(&mut process.inbox);
-        process.core.turn(process.clock.shows(now), inputs, &mut effects);
-        for effect in effects {
+        process.core.step(process.clock.shows(now), inputs, &mut output);
+        for effect in output.effects {
             if let Effect::Apply(apply) = effect {
                 process.execution.submit(apply);
             }
         }
-        for job in process.execution.drain() {
+        // A state on disk must not get ahead of the log.
+        let mut is_cut = process.execution.lacks_state;
+        let unlogged = process.first_unlogged().filter(|_| process.execution.stored.is_some());
+        let jobs = process.execution.drain();
+        self.checker.returned(node, output.returned)?;
+        for job in jobs {
+            if let Job::Execute { vote, tokens, change } = &job {
+                is_cut |= unlogged.is_some_and(|first| vote.decree() >= first);
+                if is_cut {
+                    let own =
+                        tokens.iter().filter(|token| **token != RequestToken::OTHER).map(|token| token.0);
+                    own.chain(change.as_ref().map(|token| token.0))
+                        .try_for_each(|token| self.checker.aborted(node, token))?;
+                    continue;
+                }
+            }
             if self.burns(end) {
                 self.burn_down(end);
                 return Ok(());
@@ -564,9 +585,13 @@ impl World<'_> {
                 known.disk.arm(self.rng.below(6));
                 let _ = process.log.flush();
             } else if let Some(Step::Save(request, head)) = process.execution.running.take() {
+                known.store = process.stored().unwrap_or_default();
                 known.disk.arm(self.rng.below(12));
-                let _ = save_state(&mut process, &request, head);
+                let _ = save_state(&mut process, &request, head, None);
             }
+        }
+        if let Some(stored) = process.stored().filter(|_| self.rng.chance(500)) {
+            known.store = stored;
         }
         drop(process);
         if known.conditions.broken.take().is_some() {
@@ -577,6 +602,12 @@ impl World<'_> {
             known.written = Written::default();
         }
         self.network.ended(end);
+        if crash == Crash::Kill && self.plan.service.fast_failover > 0 {
+            for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
+                let pause = self.rng.millis(0, 20);
+                self.after(pause, Event::Closed(other, node));
+            }
+        }
         self.counts.crashes += 1;
         self.trace
             .note(self.now, &[14, node as u64], || format!("node {node} is gone ({crash:?}) for {down:?}"));

@@ -1,6 +1,7 @@
 //! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
 
 mod fault;
+mod service;
 mod swarm;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,6 +17,7 @@ use fault::{errands, faults, harmful, lie};
 use rsl_core_protocol::engine::{Settings, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
+pub(super) use service::Service;
 
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;
@@ -128,6 +130,7 @@ pub(super) struct Plan {
     pub(super) exceeds_model: bool,
     /// The share of the members of a change that do not vote, in 1000.
     pub(super) non_voting: u64,
+    pub(super) service: Service,
     /// A primary refuses a change without a majority.
     pub(super) checks_changes: bool,
     /// The node that asks for leadership.
@@ -242,6 +245,7 @@ impl Plan {
             loses_minority,
             exceeds_model: false,
             non_voting: 0,
+            service: Service::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,

@@ -1,6 +1,6 @@
 //! One run of a simulated replica: what a process holds, how it starts from its disk, and its clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io::Write;
 use std::path::Path;
@@ -16,6 +16,7 @@ use super::log::SimLog;
 use super::plan::{Plan, member};
 use super::rng::Rng;
 use super::soundness::Standing;
+use super::store::Stored;
 use super::transfer::Transfer;
 use legacy_model::Core;
 use rsl_core_protocol::engine::{AppendSeq, FetchId, Input, Options, Outbox, ReadToken, Settings};
@@ -23,8 +24,8 @@ use rsl_core_protocol::format::{Progress, Promise, Record};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, Position, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
-    CheckpointReader, Directory, Disk, Journal, Note, RestoreSettings, RestoreTarget, Restored, SaveAnswer,
-    give_up_damaged_journal, restore_or_learn, restore_or_repair, set_damaged_journal_aside,
+    CheckpointReader, Directory, Disk, Journal, Note, RestoreSettings, RestoreTarget, Restored, Resume,
+    SaveAnswer, give_up_damaged_journal, restore_or_learn, restore_or_repair, set_damaged_journal_aside,
 };
 
 /// The data directory on every disk.
@@ -76,6 +77,10 @@ pub(super) struct Process {
     /// The last append of the log write under way, and what is appended meanwhile, for the next one.
     pub(super) flushing: Option<AppendSeq>,
     pub(super) next_write: Vec<(AppendSeq, Record, Option<Decree>)>,
+    /// The lowest decree of a vote in the write under way.
+    pub(super) flushing_from: Option<Decree>,
+    /// The tokens of the requests that it has forwarded.
+    pub(super) forwarded: BTreeSet<u64>,
     /// Numbers to be noted as defunct, each with the append it waits for.
     pub(super) defunct: Vec<(u32, Option<AppendSeq>)>,
     /// The loop is in a write, and runs no turn before.
@@ -116,6 +121,18 @@ pub(super) struct Process {
     pub(super) next_progress: PendingProgress,
 }
 
+impl Process {
+    /// The lowest decree of a vote that is not durable yet.
+    pub(super) fn first_unlogged(&self) -> Option<Decree> {
+        let votes = self.next_write.iter().filter(|(_, record, _)| matches!(record, Record::Vote(_)));
+        votes.map(|(_, record, _)| record.position().decree).chain(self.flushing_from).min()
+    }
+
+    pub(super) fn is_logged(&self, decree: Decree) -> bool {
+        self.first_unlogged().is_none_or(|first| decree < first)
+    }
+}
+
 /// What the engine wants noted after a write, and the simulator's own account of the last turn in it.
 pub(super) type PendingProgress = (Option<Progress>, Option<(Instant, Decree)>);
 
@@ -125,6 +142,8 @@ pub(super) enum NoStart {
     Disk,
     /// The disk lies, and it said so: loudly, and without having done anything.
     Refused(String),
+    /// The application's state is ahead of a directory that has lost something. The operator empties it.
+    Store,
     /// It should have started.
     Violation(Violation),
 }
@@ -141,6 +160,7 @@ pub(super) struct Start<'a> {
     pub(super) plan: &'a Plan,
     pub(super) version: ProtocolVersion,
     pub(super) disk: &'a SimDisk,
+    pub(super) store: Option<&'a Stored>,
     /// Its disk may fail: a failed start proves nothing.
     pub(super) faulty: bool,
     pub(super) refuses_saves: bool,
@@ -175,10 +195,19 @@ impl Start<'_> {
                 checker,
             )?,
         };
-        let Found { directory, journal, restored, app, executed } =
+        let Found { directory, journal, restored, execution, resume } =
             found.map_err(|refusal| failed(&refusal.text))?;
         if self.disk.is_off() {
             return Err(NoStart::Disk);
+        }
+        match resume.map(|resume| resume.check(&restored.recovered)) {
+            Some(Err(_)) if self.has_suffered || self.standing != Standing::Sound => {
+                return Err(NoStart::Store);
+            }
+            Some(Err(mismatch)) => {
+                return Err(Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into());
+            }
+            _ => {}
         }
         let is_repaired = self.has_forgotten(&restored);
         let votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
@@ -198,6 +227,10 @@ impl Start<'_> {
         options.window = self.plan.window.unwrap_or_default();
         options.prefers_to_lead = self.plan.preferred == Some(self.node);
         options.spare_logs = if self.plan.copy_takes.is_zero() { 0 } else { u64::MAX };
+        let service = self.plan.service;
+        options.fast_failover = service.fast_failover > seed % 1000;
+        (options.read_lease, options.saves_in_turn) = (service.lease, service.saves_in_turn);
+        (options.stores_state, options.lacks_state) = (service.stores_state, execution.lacks_state);
         if !model {
             options.progress = directory.progress().map_err(|error| failed(&error))?;
         }
@@ -213,10 +246,12 @@ impl Start<'_> {
             identity,
             directory,
             log,
-            execution: Execution::new(app, executed),
+            execution,
             clock,
             inbox: Vec::new(),
             flushing: None,
+            flushing_from: None,
+            forwarded: BTreeSet::new(),
             next_write: Vec::new(),
             defunct: Vec::new(),
             blocked_until: self.now,
@@ -267,6 +302,8 @@ impl Start<'_> {
             node: self.node,
             checker,
             app: App::default(),
+            store: self.store.cloned(),
+            resume: None,
             loaded: Decree::ZERO,
             executed: Decree::ZERO,
             refuses_saves: self.refuses_saves,
@@ -274,14 +311,17 @@ impl Start<'_> {
             violation: None,
         };
         let restored = restore(&directory, &settings, &mut loader);
-        let Loader { app, loaded, executed, violation, .. } = loader;
+        let Loader { app, store, resume, loaded, executed, violation, .. } = loader;
+        let mut execution = Execution::new(app, executed);
+        execution.stored = store.map(|store| store.decree);
+        execution.lacks_state = resume.is_some_and(|resume| resume.lacks_state());
         if let Some(violation) = violation {
             return Err(violation);
         }
         match restored {
             Ok(restored) if !self.disk.is_off() => {
                 self.check(&restored, loaded, executed, checker)?;
-                Ok(Ok(Found { directory, journal, restored, app, executed }))
+                Ok(Ok(Found { directory, journal, restored, execution, resume }))
             }
             Ok(_) => Ok(Err(Refusal { text: "the power is off".to_owned(), died: false })),
             Err(refusal) => Ok(Err(refusal)),
@@ -429,8 +469,8 @@ struct Found {
     directory: Directory,
     journal: Option<Journal>,
     restored: Restored,
-    app: App,
-    executed: Decree,
+    execution: Execution,
+    resume: Option<Resume>,
 }
 
 /// The application while a replica restores.
@@ -438,6 +478,9 @@ struct Loader<'a> {
     node: usize,
     checker: &'a mut Checker,
     app: App,
+    /// The state on disk that it starts with. Its decree advances.
+    store: Option<Stored>,
+    resume: Option<Resume>,
     /// The decree of the checkpoint that it has loaded, or 0.
     loaded: Decree,
     executed: Decree,
@@ -449,6 +492,12 @@ struct Loader<'a> {
 impl RestoreTarget for Loader<'_> {
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
         (self.app, self.loaded, self.executed) = (App::default(), Decree::ZERO, Decree::ZERO);
+        if let Some(store) = &self.store {
+            self.loaded = state.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
+            (self.app, self.executed) = (store.app.clone(), self.loaded);
+            self.resume = Resume::new(store.position(), None, state).ok();
+            return self.resume.is_some();
+        }
         let Some(reader) = state else { return true };
         if std::mem::take(&mut self.fails_to_load) {
             return false;
@@ -469,8 +518,12 @@ impl RestoreTarget for Loader<'_> {
             self.violation.get_or_insert(Violation::new("PROTO-12", text));
         }
         self.executed = vote.decree();
+        if self.resume.is_some_and(|resume| vote.decree() <= resume.skips_through()) {
+            return false;
+        }
         let mut save = false;
         for request in vote.requests() {
+            self.store.iter_mut().for_each(|store| store.decree = vote.decree());
             save |= self.app.execute(vote.decree(), &request);
         }
         if let Err(violation) = self.checker.history.executed(vote, self.app.digest()) {
@@ -482,8 +535,11 @@ impl RestoreTarget for Loader<'_> {
     fn reconfigured(&mut self, _: &Configuration) {}
 
     fn save(&mut self, mut into: &mut dyn Write) -> SaveAnswer {
+        // A state on disk is durable only when the start has succeeded.
         if self.refuses_saves {
             return SaveAnswer::Refused;
+        } else if self.store.is_some() {
+            return SaveAnswer::Failed;
         }
         match self.app.save(&mut into) {
             Ok(()) => SaveAnswer::Saved,

@@ -15,6 +15,7 @@ use super::plan::{Plan, at_least, member};
 use super::process::{DIRECTORY, NoStart, Process, Start};
 use super::rng::Rng;
 use super::soundness::Standing;
+use super::store::Stored;
 use super::trace::Trace;
 use super::transfer::Piece;
 use rsl_core_protocol::engine::{Answer, Command, FetchId, Input, Notice, QuestionId};
@@ -39,6 +40,12 @@ pub(super) enum Event {
     Traffic(End, usize, Delivery),
     /// The execution context is done with its step.
     Worked(End),
+    /// The save from a snapshot is done.
+    SavedAside(End),
+    /// A replica that lacks its state looks for it, or has this copy.
+    CopyStore(End, Option<Box<Stored>>),
+    /// A replica finds its connection to a node closed.
+    Closed(End, usize),
     Answer(End, QuestionId, Answer),
     /// A learn request reaches its server.
     Serve(End, FetchId),
@@ -79,6 +86,8 @@ pub(super) struct Conditions {
 /// A replica's machine.
 pub(super) struct Node {
     pub(super) disk: SimDisk,
+    /// What is durable of an application with a state on disk.
+    pub(super) store: Stored,
     pub(super) version: ProtocolVersion,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
@@ -158,6 +167,7 @@ impl<'a> World<'a> {
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
         let node = |version: &ProtocolVersion| Node {
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
+            store: Stored::default(),
             version: *version,
             process: None,
             incarnation: 0,
@@ -265,7 +275,12 @@ impl<'a> World<'a> {
     }
 
     fn happen(&mut self, event: Event) -> Check {
-        if let Event::Flushed(end) | Event::Worked(end) | Event::Piece(end, ..) | Event::Greet(end, _) = event
+        if let Event::Flushed(end)
+        | Event::Worked(end)
+        | Event::SavedAside(end)
+        | Event::CopyStore(end, _)
+        | Event::Piece(end, ..)
+        | Event::Greet(end, _) = event
             && let Some(thaw) = self.process(end).map(|process| process.frozen_until)
             && thaw > self.now
         {
@@ -284,6 +299,15 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Worked(end) => self.worked(end),
+            Event::SavedAside(end) => self.saved_aside(end),
+            Event::CopyStore(end, copy) => {
+                self.copy_store(end, copy);
+                Ok(())
+            }
+            Event::Closed(end, node) => {
+                self.notice(end, Notice::Closed(member(node)));
+                Ok(())
+            }
             Event::Answer(end, question, answer) => {
                 self.give(end, Input::Answered { question, answer });
                 Ok(())
@@ -388,6 +412,7 @@ impl<'a> World<'a> {
             plan: &self.plan,
             version: known.version,
             disk: &known.disk,
+            store: self.plan.service.stores_state.then_some(&known.store),
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             fails_to_load,
@@ -405,7 +430,8 @@ impl<'a> World<'a> {
                 known.incarnation += 1;
                 let end = End { node, incarnation: known.incarnation };
                 let status = process.core.status();
-                let refused = process.saving_refused;
+                let (refused, lacks_state) = (process.saving_refused, process.execution.lacks_state);
+                known.store = process.stored().unwrap_or_default();
                 self.counts.relearned += u64::from(process.relearns);
                 self.counts.repaired += u64::from(process.is_repaired);
                 if process.relearns || process.is_repaired {
@@ -425,6 +451,9 @@ impl<'a> World<'a> {
                 });
                 if refused {
                     self.command(end, Command::AllowSaveState(false));
+                }
+                if lacks_state {
+                    self.copy_store(end, None);
                 }
                 self.wake(end, self.now);
                 for other in (0..self.nodes.len()).filter(|other| *other != node) {
@@ -459,6 +488,12 @@ impl<'a> World<'a> {
                 }
                 let pause = self.rng.millis(100, 5_000);
                 self.after(pause, Event::Start(node));
+                Ok(())
+            }
+            Err(NoStart::Store) => {
+                self.nodes[node].store = Stored::default();
+                self.nodes[node].disk.disarm();
+                self.after(Duration::from_millis(100), Event::Start(node));
                 Ok(())
             }
             Err(NoStart::Violation(violation)) => Err(violation),

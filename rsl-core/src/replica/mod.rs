@@ -75,12 +75,15 @@ pub use crate::runtime::{
     LogThread, LogWork, NativeThreads, Priority, ThreadSpawner, ThreadsWithStack, end_idle_threads,
 };
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
-pub use crate::storage::SaveAnswer;
+pub use crate::storage::{SaveAnswer, StoredPosition};
 pub use api::{
-    ChangeRefused, Check, CookieSink, Execution, Replica, StateMachine, StateReader, default_resolve,
+    ChangeRefused, Check, CookieSink, Execution, Replica, Snapshot, StateMachine, StateReader,
+    default_resolve,
 };
 #[cfg(feature = "replicated")]
-pub(crate) use api::{ask_one, describe};
+pub(crate) use api::{WholeState, ask_one, describe};
 pub use files::{BackupError, restore_directory, write_backup};
+#[doc(hidden)]
+pub use files::{receive_state, write_state_backup};
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};
 pub use start::{OtherMember, ReplayError, StartError};

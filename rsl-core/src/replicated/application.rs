@@ -1,6 +1,9 @@
 //! What a service implements.
 
 use std::io::{self, Read, Write};
+use std::time::SystemTime;
+
+use super::Snapshot;
 
 /// A state that is replicated. All members apply the same commands in the same order, so that the state and the command
 /// alone decide the result: no clock, no random number, no file.
@@ -24,6 +27,29 @@ pub trait Application: Send + Sync + 'static {
     /// # Errors
     /// Then an older checkpoint is loaded.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;
+
+    /// Hands out the present state, for instance a clone, to be written like [`save`](Self::save) on another thread. Commands are
+    /// applied meanwhile. Without it, a member that saves applies nothing and cannot lead.
+    fn snapshot(&self) -> Option<Snapshot> {
+        None
+    }
+
+    /// An application that implements [`Timed`] returns `Some(self)`. Its requests then carry a time, which releases without
+    /// [`Timed`] cannot read.
+    fn timed(&mut self) -> Option<&mut dyn Timed> {
+        None
+    }
+}
+
+/// An [`Application`] with a clock that all members agree on.
+pub trait Timed {
+    /// Tells the time of the commands that follow, of which there may be none. It is the latest time at which a member has submitted
+    /// a request so far, so it never goes back.
+    fn advance(&mut self, now: SystemTime);
+
+    /// When [`advance`](Self::advance) should be called next at the latest, for instance to end a lease. It is asked after each batch
+    /// of commands. Without a leader the call comes late.
+    fn alarm(&self) -> Option<SystemTime>;
 }
 
 /// How commands and answers become bytes. Members with an earlier version of the service have to read the commands of a

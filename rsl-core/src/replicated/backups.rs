@@ -6,25 +6,27 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use super::handle::blocking;
-use super::machine::{CHECKPOINT_REQUEST, Reply, cookie_of};
+use super::machine::{Reply, cookie_of};
+use super::request::{Kind, bare};
 use super::settings::member_set;
-use super::{Application, Member, Replicated, WriteError};
-use crate::replica::{BackupError, Replica, restore_directory, write_backup};
+use super::{Member, Replicable, Replicated, WriteError};
+use crate::replica::{BackupError, Replica, WholeState, restore_directory, write_backup, write_state_backup};
 use crate::storage::data_directory;
 use crate::types::{Decree, MemberId};
 
 /// The pause between two questions whether a checkpoint has arrived.
 const LOOK: Duration = Duration::from_millis(100);
 
-impl<A: Application> Replicated<A> {
+impl<A: Replicable> Replicated<A> {
     /// Takes a checkpoint of the present state and returns its file. The others save it and the leader copies it from them, so
     /// that it can execute requests meanwhile. Only the leader can do this. While the disk or the application fails to save, the
-    /// replicas try again, and the call waits.
+    /// replicas try again, and the call waits. The file of a state on disk only points to that state.
     ///
     /// # Errors
     /// Like [`write`](Self::write).
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
-        let Reply::Checkpoint(decree, term) = self.submit(CHECKPOINT_REQUEST, cookie_of)?.await? else {
+        let Reply::Checkpoint(decree, term) = self.submit(bare(Kind::Checkpoint, None), cookie_of)?.await?
+        else {
             unreachable!("only commands have an answer")
         };
         // Dropped with this future.
@@ -42,14 +44,32 @@ impl<A: Application> Replicated<A> {
     }
 
     /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is
-    /// replaced only when the new one is complete, verified and durable, so its directory needs room for both.
+    /// replaced only when the new one is complete, verified and durable, so its directory needs room for both. A state on disk is
+    /// written from its snapshot, at any member.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), WriteError> {
-        let (checkpoint, path) = (self.checkpoint().await?, path.into());
+        let path = path.into();
+        if self.0.replica.shared().stored.is_on() {
+            return self.back_up_store(path).await.map_err(WriteError::Backup);
+        }
+        let checkpoint = self.checkpoint().await?;
         let copied = blocking(move || write_backup(&mut File::open(checkpoint)?, &path).map(drop)).await;
         copied.and_then(|copied| copied).map_err(WriteError::Backup)
+    }
+
+    async fn back_up_store(&self, path: PathBuf) -> std::io::Result<()> {
+        self.read(|_| ()).await.map_err(std::io::Error::other)?;
+        let this = self.clone();
+        let write = move || {
+            let shared = this.0.replica.run();
+            let WholeState { decree, configuration, write } =
+                WholeState::of(&shared, &*this.0.machine, Decree::ZERO)?;
+            write_state_backup((decree, configuration.number, (*configuration.members).clone()), write, &path)
+                .map(drop)
+        };
+        blocking(write).await?
     }
 }
 
@@ -62,7 +82,7 @@ fn renew_copy(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) {
             return;
         }
         if status.copy_at.is_none() {
-            replica.copy_checkpoint(decree);
+            replica.want_checkpoint(decree);
         }
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::handle::blocking;
 use super::machine::Change;
 use super::settings::member_set;
-use super::{Application, ChangeError, Member, Replicated, WriteError};
+use super::{Replicable, ChangeError, Member, Replicated, WriteError};
 use crate::net::tls::Tls;
 use crate::replica::{ChangeRefused, Check, Refused, Role, ask_one, describe};
 use crate::types::{Decree, MemberId, Node, ProtocolVersion};
@@ -43,7 +43,7 @@ impl From<Failure> for ChangeError {
     }
 }
 
-impl<A: Application> Replicated<A> {
+impl<A: Replicable> Replicated<A> {
     /// Adds a member and waits until it is up to date. Its replica has started with
     /// [`Settings::joining`](super::Settings::joining). It has no vote until then, so that it cannot stop the set; one that is
     /// [`non_voting`](Member::non_voting) stays so. Only the leader can do this. Dropping the future does not take a change back,

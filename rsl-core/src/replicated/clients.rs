@@ -1,12 +1,14 @@
 //! The last requests of clients that number them, so that a repeated request is executed once.
 //!
-//! Every release must execute the same requests of a log, so [`Clients::find`] and [`MAX_CLIENTS`] never change. All else here
-//! only decides what is answered, or what a leader keeps out of the log.
+//! Every release must execute the same requests of a log, so [`Clients::find`], [`Forgotten`] and the two limits on
+//! clients never change. All else here only decides what is answered, or what a leader keeps out of the log.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+
+use super::request::Time;
 
 /// The clients that are remembered. The one that has been silent longest is forgotten first.
 pub(super) const MAX_CLIENTS: usize = 10_000;
@@ -21,6 +23,8 @@ const UNKNOWN: u64 = u64::MAX;
 const MAGIC: &[u8; 8] = b"RSLAPP01";
 /// The same, when the forgotten clients follow the remembered ones.
 const MAGIC_FORGOTTEN: &[u8; 8] = b"RSLAPP02";
+/// Comes before either, with the time and `earlier`, in a set that has one of them.
+const MAGIC_TIME: &[u8; 8] = b"RSLAPP03";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Client {
@@ -49,6 +53,9 @@ pub(super) struct Clients {
     /// The answers before this time are dropped or empty.
     answers_from: u64,
     forgotten: Forgotten,
+    /// Those that were forgotten before the first checked request. A member that has loaded the checkpoint of an earlier release
+    /// knows fewer of them, so they decide nothing in the log.
+    earlier: Option<Forgotten>,
 }
 
 /// An upper bound of the numbers that each forgotten client has used.
@@ -132,6 +139,19 @@ impl Clients {
 
     /// For a client that is not remembered: the highest number that it may have used.
     pub(super) fn forgotten_up_to(&self, client: u64) -> Option<u64> {
+        let earlier = self.earlier.as_ref().and_then(|earlier| earlier.up_to(client));
+        self.forgotten.up_to(client).max(earlier).filter(|_| !self.clients.contains_key(&client))
+    }
+
+    /// From here on all members forget the same. Returns false if that has begun before.
+    pub(super) fn begin_checking(&mut self) -> bool {
+        let is_first = self.earlier.is_none();
+        self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
+        is_first
+    }
+
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), since then. It decides whether a checked request is executed.
+    pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
         self.forgotten.up_to(client).filter(|_| !self.clients.contains_key(&client))
     }
 
@@ -163,50 +183,73 @@ impl Clients {
     }
 
     /// Writes the beginning of a checkpoint.
-    pub(super) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
+        if time != Time::default() || self.earlier.is_some() {
+            into.write_all(MAGIC_TIME)?;
+            into.write_u64::<LE>(time.0)?;
+            into.write_u8(self.earlier.is_some().into())?;
+            self.earlier.iter().try_for_each(|earlier| earlier.save(into))?;
+        }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
         into.write_u64::<LE>(self.by_use.len() as u64)?;
         for client in self.by_use.values() {
             let known = &self.clients[client];
-            let length = known.answer.as_ref().map_or(UNKNOWN, |answer| answer.len() as u64);
-            for number in [*client, known.number, length] {
-                into.write_u64::<LE>(number)?;
-            }
-            into.write_all(known.answer.as_deref().unwrap_or_default())?;
+            write_answer(*client, known.number, known.answer.as_deref(), into)?;
         }
         if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
 
-    pub(super) fn load(from: &mut dyn Read) -> io::Result<Clients> {
-        let mut magic = [0; 8];
+    pub(super) fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
+        let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
         from.read_exact(&mut magic)?;
+        if magic == *MAGIC_TIME {
+            time = Time(from.read_u64::<LE>()?);
+            clients.earlier = (from.read_u8()? != 0).then(|| Forgotten::load(from)).transpose()?;
+            from.read_exact(&mut magic)?;
+        }
         if magic != *MAGIC && magic != *MAGIC_FORGOTTEN {
             return Err(io::Error::other(
                 "the checkpoint was written by another kind of service, or by a later release",
             ));
         }
-        let mut clients = Clients::default();
         for _ in 0..read_count(from, MAX_CLIENTS)? {
-            let (client, last, length) =
-                (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
-            if length == UNKNOWN {
-                clients.answered(client, last, None);
-                continue;
-            }
-            // Reads what is there, so that a wrong length reserves no memory. Earlier releases saved answers above the limit.
-            let (mut bytes, mut answer) = ((&mut *from).take(length), Vec::new());
-            (&mut bytes).take(MAX_ANSWER_BYTES as u64 + 1).read_to_end(&mut answer)?;
-            io::copy(&mut bytes, &mut io::sink())?;
-            if bytes.limit() > 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            clients.answered(client, last, Some(answer));
+            let (client, last, answer) = read_answer(from)?;
+            clients.answered(client, last, answer);
         }
         if magic == *MAGIC_FORGOTTEN {
             clients.forgotten = Forgotten::load(from)?;
         }
-        Ok(clients)
+        Ok((clients, time))
+    }
+}
+
+pub(super) fn write_answer(
+    client: u64,
+    number: u64,
+    answer: Option<&[u8]>,
+    into: &mut dyn Write,
+) -> io::Result<()> {
+    for number in [client, number, answer.map_or(UNKNOWN, |answer| answer.len() as u64)] {
+        into.write_u64::<LE>(number)?;
+    }
+    into.write_all(answer.unwrap_or_default())
+}
+
+/// A client, the number of its request, and the answer.
+pub(super) fn read_answer(from: &mut dyn Read) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
+    let (client, number, length) = (from.read_u64::<LE>()?, from.read_u64::<LE>()?, from.read_u64::<LE>()?);
+    if length == UNKNOWN {
+        return Ok((client, number, None));
+    }
+    // Reads what is there, so that a wrong length reserves no memory. The answer may be above the limit.
+    let (mut bytes, mut answer) = (from.take(length), Vec::new());
+    (&mut bytes).take(MAX_ANSWER_BYTES as u64 + 1).read_to_end(&mut answer)?;
+    io::copy(&mut bytes, &mut io::sink())?;
+    if bytes.limit() > 0 {
+        Err(io::ErrorKind::UnexpectedEof.into())
+    } else {
+        Ok((client, number, Some(answer)))
     }
 }
 
@@ -236,8 +279,8 @@ mod tests {
         clients.answered(0, 2, Some(vec![8]));
         clients.answered(3, 2, None);
         let mut saved = Vec::new();
-        clients.save(&mut saved).unwrap();
-        let mut loaded = Clients::load(&mut &saved[..]).unwrap();
+        clients.save(Time::default(), &mut saved).unwrap();
+        let mut loaded = Clients::load(&mut &saved[..]).unwrap().0;
         for clients in [&mut clients, &mut loaded] {
             clients.answered(u64::MAX, 1, Some(Vec::new()));
             assert_eq!((clients.find(0, 2), clients.find(1, 1)), (Known::Answered(Some(&[8])), Known::New));
@@ -254,7 +297,7 @@ mod tests {
 
     fn saved(clients: &Clients) -> Vec<u8> {
         let mut saved = Vec::new();
-        clients.save(&mut saved).unwrap();
+        clients.save(Time::default(), &mut saved).unwrap();
         saved
     }
 
@@ -266,13 +309,13 @@ mod tests {
     /// Members of earlier releases can load the checkpoint as long as nobody is forgotten.
     #[test]
     fn the_first_layout_is_read_and_written() {
-        let clients = Clients::load(&mut &first_layout(b"yes")[..]).unwrap();
+        let clients = Clients::load(&mut &first_layout(b"yes")[..]).unwrap().0;
         assert_eq!(clients.find(7, 3), Known::Answered(Some(b"yes")));
         assert_eq!(saved(&clients), first_layout(b"yes"));
 
         let long = [&first_layout(&vec![1; MAX_ANSWER_BYTES + 100])[..], b"state"].concat();
         let mut rest = &long[..];
-        assert_eq!(Clients::load(&mut rest).unwrap().find(7, 3), Known::Answered(None));
+        assert_eq!(Clients::load(&mut rest).unwrap().0.find(7, 3), Known::Answered(None));
         assert_eq!(rest, b"state");
     }
 
@@ -302,7 +345,7 @@ mod tests {
         clients.forgotten.add(1, 40);
         clients.answered(2, 51, None);
         let saved = saved(&clients);
-        let loaded = Clients::load(&mut &saved[..]).unwrap();
+        let loaded = Clients::load(&mut &saved[..]).unwrap().0;
         assert!(loaded == clients);
         let bounds = [1, 2, 3, 5, u64::MAX].map(|client| loaded.forgotten_up_to(client));
         assert_eq!(bounds, [Some(50), None, Some(0), Some(1), Some(0)]);

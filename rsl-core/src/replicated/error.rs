@@ -11,6 +11,9 @@ pub enum WriteError {
     /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there is one.
     #[error("not the leader{}", named(.0))]
     NotLeader(Option<Leader>),
+    /// No leader has taken the command in time, or this member still copies its state. Nothing was executed.
+    #[error("no leader has taken the command")]
+    NotTaken,
     /// Too many requests wait. Nothing was executed.
     #[error("too many requests wait; try again")]
     Busy,

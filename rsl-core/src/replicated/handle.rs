@@ -8,11 +8,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::batch::repeated;
 use super::calls::Answer;
-use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot, repeated, request};
+use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
+use super::request::{Kind, Time, encode};
 use super::settings::members_of;
-use super::{Application, Member, ReadError, ReplicaControl, Settings, StartFailure, WriteError};
+use super::state::State;
+use super::{
+    Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, Settings,
+    StartFailure, WriteError,
+};
 use crate::net::tls::Tls;
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::types::{Decree, MemberId, MemberSet};
@@ -56,9 +62,9 @@ pub struct Progress {
 
 /// A replicated application. Clones are handles of the same replica; it ends when the last one is dropped, or by
 /// [`shutdown`](Self::shutdown).
-pub struct Replicated<A: Application>(pub(super) Arc<Inner<A>>);
+pub struct Replicated<A: Replicable>(pub(super) Arc<Inner<A>>);
 
-pub(super) struct Inner<A: Application> {
+pub(super) struct Inner<A: Replicable> {
     pub(super) replica: Replica,
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
@@ -70,19 +76,19 @@ pub(super) struct Inner<A: Application> {
     members: Mutex<Arc<MemberSet>>,
 }
 
-impl<A: Application> Clone for Replicated<A> {
+impl<A: Replicable> Clone for Replicated<A> {
     fn clone(&self) -> Self {
         Replicated(Arc::clone(&self.0))
     }
 }
 
-impl<A: Application> fmt::Debug for Replicated<A> {
+impl<A: Replicable> fmt::Debug for Replicated<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replicated").field("replica", &self.0.replica).finish_non_exhaustive()
     }
 }
 
-impl<A: Application> Drop for Inner<A> {
+impl<A: Replicable> Drop for Inner<A> {
     fn drop(&mut self) {
         // Ending waits for threads, which the caller may not.
         let replica = self.replica.clone();
@@ -103,7 +109,7 @@ pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
     Some(Leader { id: node.id, client_address: client_address.unwrap_or_default() })
 }
 
-fn answer_of<T>(outcome: Outcome<T>) -> Result<T, WriteError> {
+pub(super) fn answer_of<T>(outcome: Outcome<T>) -> Result<T, WriteError> {
     match outcome? {
         Reply::Answer(answer) => Ok(answer),
         Reply::Checkpoint(..) => unreachable!("a command has an answer"),
@@ -129,26 +135,56 @@ impl<A: Application> Replicated<A> {
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
+        let machine = Machine::new(create(), Some(Box::new(create)), settings.stream_memory);
+        Replicated::launch(settings, machine).await
+    }
+}
+
+impl<D: DiskApplication> Replicated<OnDisk<D>> {
+    /// Continues with the state that the application has stored, and joins the set. A state that is empty or too old is copied from
+    /// another member afterwards. The store belongs to the directory: give up both together, or the store alone.
+    ///
+    /// # Errors
+    /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
+    pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
+        let machine = Machine::new(OnDisk(application), None, settings.stream_memory);
+        Replicated::launch(settings, machine).await
+    }
+}
+
+impl<A: Replicable> Replicated<A> {
+    async fn launch(settings: Settings, machine: Machine<A>) -> Result<Replicated<A>, StartFailure> {
         let read_timeout = settings.read_timeout;
         let setup = settings.into_setup()?;
         let tls = setup.tls.clone();
-        let machine = Arc::new(Machine::new(Box::new(create)));
+        let machine = Arc::new(machine);
         let for_replica = Arc::clone(&machine);
         let started =
             blocking(move || Replica::start(setup, for_replica)).await.map_err(StartFailure::Thread)?;
         let replica = started?;
         let reads = Reads::new(replica.clone(), read_timeout);
         let members = Mutex::new(replica.configuration().1);
-        Ok(Replicated(Arc::new(Inner { replica, machine, reads, tls, changing: Arc::default(), members })))
+        let inner = Inner { replica, machine, reads, tls, changing: Arc::default(), members };
+        inner
+            .machine
+            .alarm
+            .iter()
+            .try_for_each(|alarm| alarm.start(inner.replica.clone()))
+            .map_err(StartFailure::Thread)?;
+        Ok(Replicated(Arc::new(inner)))
+    }
+
+    pub(super) fn request(&self, kind: Kind, command: &A::Command) -> Result<Bytes, WriteError> {
+        encode(kind, self.0.machine.alarm.as_ref().map(|_| Time::now()), command).map_err(WriteError::Invalid)
     }
 
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then.
-    /// Only the leader takes writes. A caller that drops the future does not take the command back.
+    /// Only the leader takes it; see [`write_anywhere`](Self::write_anywhere). A caller that drops the future does not take the command back.
     ///
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let request = request(None, command).map_err(WriteError::Invalid)?;
+        let request = self.request(Kind::Command, command)?;
         answer_of(self.submit(request, cookie_of)?.await)
     }
 
@@ -168,7 +204,7 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let request = request(Some(id), command).map_err(WriteError::Invalid)?;
+        let request = self.request(Kind::Numbered(id), command)?;
         let Inner { replica, machine, .. } = &*self.0;
         // Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
         // copy is either executed here, and `clients` shows it, or it is a request of this leader that has a slot. The slots are too
@@ -224,10 +260,11 @@ impl<A: Application> Replicated<A> {
         Err(self.refusal(refused))
     }
 
-    fn refusal(&self, refused: Refused) -> WriteError {
+    pub(super) fn refusal(&self, refused: Refused) -> WriteError {
         match refused {
             _ if self.has_ended() => WriteError::Stopped,
             Refused::QueueFull => WriteError::Busy,
+            Refused::NotForwarded => WriteError::NotTaken,
             Refused::InvalidParameter => WriteError::Invalid(std::io::Error::other("it is too large")),
             _ => WriteError::NotLeader(self.leader()),
         }
@@ -239,11 +276,15 @@ impl<A: Application> Replicated<A> {
     /// # Errors
     /// When there is no majority for too long, or the replica has ended.
     pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
+        self.read_state(|state| read(&state.application)).await
+    }
+
+    pub(super) async fn read_state<R>(&self, read: impl FnOnce(&State<A>) -> R) -> Result<R, ReadError> {
         loop {
             let run = self.catch_up().await?;
             // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
-            if let Some(application) = self.0.machine.application_of(run) {
-                return Ok(read(&application));
+            if let Some(state) = self.0.machine.state_of(run) {
+                return Ok(read(&state));
             }
         }
     }
@@ -259,6 +300,11 @@ impl<A: Application> Replicated<A> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
             let run = machine.progress.borrow().run;
+            if self.0.replica.is_current() {
+                // Nothing else would make a loop of reads give way to other tasks.
+                tokio::task::coop::consume_budget().await;
+                return Ok(run);
+            }
             match reads.until_current().await {
                 Ok(()) => return Ok(run),
                 Err(Refused::ShuttingDown) => {}

@@ -1,29 +1,29 @@
 //! The application behind the callbacks of a replica.
 
-use std::cell::RefCell;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bytes::{BufMut as _, Bytes, BytesMut};
-use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use slab::Slab;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
 
+use super::alarm::Alarm;
+use super::batch::Done;
 use super::calls::Calls;
-use super::clients::{Clients, Known, MAX_CLIENTS};
-use super::{Application, ChangeError, Codec, Progress, RequestId, WriteError};
-use crate::replica::{Cookie, Execution, Refused, Replica, SaveAnswer, StateMachine, StateReader};
+use super::clients::{Clients, MAX_CLIENTS};
+use super::request::Time;
+use super::state::State;
+use super::stream::Recent;
+use super::{ChangeError, Progress, Replicable, WriteError};
+use crate::replica::{
+    Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
+};
 use crate::types::Decree;
+use crate::wire::Vote;
 
-/// The first byte of a request says what follows.
-const COMMAND: u8 = 0;
-/// A client and the number of its request precede the command.
-const NUMBERED: u8 = 1;
-/// Take a checkpoint.
-const CHECKPOINT: u8 = 2;
 /// Marks the cookie of a request that has one of [`Machine::numbered_slots`].
 const HAS_SLOT: u64 = 1 << 63;
 
@@ -50,28 +50,25 @@ pub(super) struct Change {
     pub(super) _turn: OwnedMutexGuard<()>,
 }
 
-/// The application as it was loaded last.
-struct State<A> {
-    application: A,
-    /// The [`Progress::run`] that loaded it. Within a run the state only advances.
-    run: u64,
-}
+/// Makes an application without any state.
+pub(super) type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 
-pub(super) struct Machine<A: Application> {
-    create: Box<dyn Fn() -> A + Send + Sync>,
+pub(super) struct Machine<A: Replicable> {
+    /// A state on disk has none, and is loaded in place.
+    create: Option<Create<A>>,
     state: RwLock<State<A>>,
+    /// For an application that keeps time.
+    pub(super) alarm: Option<Arc<Alarm>>,
+    pub(super) recent: Recent,
     /// It has a lock of its own, so that a write does not wait for the application.
     pub(super) clients: RwLock<Clients>,
     /// One for each numbered request of this leader that is neither executed nor aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
-    /// The answers of the decree under way, by the number of the call.
-    answers: Mutex<Answers<A::Answer>>,
     /// Ends the calls of a decree. Without it the execution thread does.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     changes: Mutex<Slab<Change>>,
-    leads: AtomicBool,
     /// This member leads, and has executed the requests of all earlier leaders.
     is_recovered: AtomicBool,
     /// How often this member has stopped leading.
@@ -83,69 +80,20 @@ pub(super) struct Machine<A: Application> {
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS: usize = 128;
-/// Requests are built in pieces of this size, so that most of them need no memory of their own.
-const PIECE: usize = 64 << 10;
-
-thread_local! {
-    static SPACE: RefCell<BytesMut> = RefCell::default();
-}
-
-/// The request for a command of this caller. A command that cannot be read again would end every replica, so it is refused.
-pub(super) fn request<C: Codec>(id: Option<RequestId>, command: &C) -> io::Result<Bytes> {
-    let (request, head) = encode(id, command)?;
-    C::decode(&request[head..])?;
-    Ok(request)
-}
-
-/// The bytes of the request, and how many precede the command.
-fn encode(id: Option<RequestId>, command: &impl Codec) -> io::Result<(Bytes, usize)> {
-    SPACE.with_borrow_mut(|space| {
-        if space.capacity() < PIECE / 64 {
-            *space = BytesMut::with_capacity(PIECE);
-        }
-        match id {
-            None => space.put_u8(COMMAND),
-            Some(RequestId { client, number }) => {
-                space.put_u8(NUMBERED);
-                space.put_u64_le(client);
-                space.put_u64_le(number);
-            }
-        }
-        let head = space.len();
-        let encoded = command.encode(&mut space.writer());
-        // Also after an error, so that the next request does not begin with the rest of this one.
-        let request = space.split().freeze();
-        encoded.map(|()| (request, head))
-    })
-}
-
-pub(super) const CHECKPOINT_REQUEST: Bytes = Bytes::from_static(&[CHECKPOINT]);
-
-/// All replicas have to apply the same commands, so one that cannot read a command ends.
-fn decode<C: Codec>(bytes: &[u8]) -> C {
-    match C::decode(bytes) {
-        Ok(command) => command,
-        Err(error) => {
-            panic!("a command that another version of the service has written cannot be read: {error}")
-        }
-    }
-}
-
-impl<A: Application> Machine<A> {
-    pub(super) fn new(create: Box<dyn Fn() -> A + Send + Sync>) -> Machine<A> {
-        let state = State { application: create(), run: 0 };
+impl<A: Replicable> Machine<A> {
+    pub(super) fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Machine<A> {
         let calls = Arc::new(Calls::default());
         Machine {
             create,
-            state: RwLock::new(state),
+            alarm: application.keeps_time().then(Arc::default),
+            state: RwLock::new(State::new(application)),
+            recent: Recent::new(stream_memory),
             clients: RwLock::default(),
             numbered_slots: Semaphore::new(MAX_CLIENTS),
             replica: OnceLock::new(),
-            answers: Mutex::default(),
             ends_calls: end_calls(&calls),
             calls,
             changes: Mutex::default(),
-            leads: AtomicBool::new(false),
             is_recovered: AtomicBool::new(false),
             ended_terms: AtomicU64::new(0),
             progress: watch::Sender::default(),
@@ -157,10 +105,9 @@ impl<A: Application> Machine<A> {
         read(&self.state.read().application)
     }
 
-    /// The application, unless it was loaded anew since `run`. The lock keeps it in that run.
-    pub(super) fn application_of(&self, run: u64) -> Option<MappedRwLockReadGuard<'_, A>> {
-        RwLockReadGuard::try_map(self.state.read(), |state| (state.run == run).then_some(&state.application))
-            .ok()
+    /// The state, unless it was loaded anew since `run`. The lock keeps it in that run.
+    pub(super) fn state_of(&self, run: u64) -> Option<RwLockReadGuard<'_, State<A>>> {
+        Some(self.state.read()).filter(|state| state.run == run)
     }
 
     pub(super) fn expect_change(&self, change: Change) -> Cookie {
@@ -205,7 +152,6 @@ impl<A: Application> Machine<A> {
 
     fn end_term(&self) {
         self.is_recovered.store(false, Ordering::Release);
-        self.leads.store(false, Ordering::Relaxed);
         self.ended_terms.fetch_add(1, Ordering::Release);
         // Those that wait for a checkpoint look again.
         self.checkpoint.send_modify(|_| ());
@@ -223,49 +169,82 @@ impl<A: Application> Machine<A> {
         unsent.into_iter().for_each(|answers| self.calls.end(answers));
     }
 
-    /// Applies a numbered command, unless the client has sent it before.
-    fn apply_numbered(&self, request: &[u8]) -> Result<A::Answer, WriteError> {
-        let (client, rest) = request.split_first_chunk().expect("a numbered command has a client");
-        let (number, command) = rest.split_first_chunk().expect("a numbered command has a number");
-        let (client, number) = (u64::from_le_bytes(*client), u64::from_le_bytes(*number));
-        if let Some(answer) = repeated(self.clients.read().find(client, number)) {
-            return answer;
+    fn apply(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> io::Result<()> {
+        let (decree, replica) = (vote.decree(), self.replica.get());
+        let (mut answers, mut repeats, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut done = |done| {
+            let outcome = match done {
+                Done::Applied(answer) => Ok(Reply::Answer(answer)),
+                Done::Repeated(answer) => {
+                    repeats.push(count);
+                    answer.map(Reply::Answer)
+                }
+                Done::Checkpoint => {
+                    replica.into_iter().for_each(|replica| replica.want_checkpoint(decree));
+                    Ok(Reply::Checkpoint(decree, self.term()))
+                }
+                Done::Alarm => Err(WriteError::Stopped),
+            };
+            count += 1;
+            answers.extend(self.end_request(cookies()).map(|call| (call, outcome)));
+            // A transaction on disk may still fail.
+            if answers.len() >= ANSWERS && self.create.is_some() {
+                self.end_calls(std::mem::take(&mut answers));
+            }
+        };
+        let mut state = self.state.write();
+        state.apply((vote, || replica?.set_identity()), &self.clients, &mut done)?;
+        if count != vote.request_count() {
+            return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands"));
         }
-        let answer = self.state.write().application.apply(decode(command));
-        let mut bytes = Vec::new();
-        let encoded = answer.encode(&mut bytes);
-        if let Err(error) = &encoded {
-            tracing::warn!(%error, "an answer cannot be encoded, so it cannot be repeated");
+        self.recent.add(vote, state.time, repeats);
+        self.set_alarm(&mut state)?;
+        drop(state);
+        self.end_calls(answers);
+        if self.progress.receiver_count() > 0 {
+            self.progress.send_modify(|progress| progress.applied = decree);
         }
-        self.clients.write().answered(client, number, encoded.is_ok().then_some(bytes));
-        Ok(answer)
+        if self.create.is_some() { Ok(()) } else { self.state.write().sync_if_due() }
     }
 
-    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        self.clients.read().save(into)?;
-        self.state.read().application.save(into)
-    }
-
-    fn load(&self, from: Option<&mut dyn StateReader>, run: u64) -> io::Result<()> {
-        let (mut application, mut clients) = ((self.create)(), Clients::default());
-        if let Some(mut from) = from {
-            clients = Clients::load(&mut from)?;
-            application.load(&mut from as &mut dyn Read)?;
+    fn set_alarm(&self, state: &mut State<A>) -> io::Result<()> {
+        if let Some(alarm) = &self.alarm {
+            alarm.set(state.application.next_alarm()?.map(Time::reaching), state.time);
         }
-        *self.clients.write() = clients;
-        *self.state.write() = State { application, run };
         Ok(())
     }
-}
 
-/// The answer to a request that is not new.
-pub(super) fn repeated<T: Codec>(known: Known<'_>) -> Option<Result<T, WriteError>> {
-    match known {
-        Known::New => None,
-        Known::Answered(answer) => {
-            Some(answer.and_then(|answer| T::decode(answer).ok()).ok_or(WriteError::AnswerLost))
-        }
-        Known::Outdated => Some(Err(WriteError::Outdated)),
+    /// Everything of a checkpoint that precedes the application's state.
+    fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
+        let mut head = Vec::new();
+        self.clients.read().save(state.time, &mut head).map(|()| head)
+    }
+
+    fn load(&self, mut from: Option<&mut dyn StateReader>, run: u64) -> io::Result<()> {
+        let set = self.replica.get().and_then(Replica::set_identity);
+        let position =
+            StoredPosition { set, decree: from.as_ref().map_or(Decree::ZERO, |from| from.decree()) };
+        let from = from.as_mut().map(|from| from as &mut dyn Read);
+        // In memory the last state stays readable meanwhile.
+        let (clients, mut state) = match &self.create {
+            Some(create) => {
+                let mut loaded = State::new(create());
+                let (clients, mut state) = (loaded.load(from, position)?, self.state.write());
+                *state = loaded;
+                (clients, state)
+            }
+            None => {
+                let mut state = self.state.write();
+                (state.load(from, position)?, state)
+            }
+        };
+        (*self.clients.write(), state.run) = (clients, run);
+        self.recent.restart(state.decree);
+        self.set_alarm(&mut state)
+    }
+
+    fn fail(&self, error: &io::Error) {
+        self.replica.get().into_iter().for_each(|replica| replica.fail(error.to_string()));
     }
 }
 
@@ -312,16 +291,19 @@ fn call_of(cookie: Cookie) -> Option<usize> {
     usize::try_from((cookie.0 & !HAS_SLOT).checked_sub(1)?).ok()
 }
 
-impl<A: Application> StateMachine for Machine<A> {
+impl<A: Replicable> StateMachine for Machine<A> {
     fn attach(&self, replica: &Replica) {
         let _ = self.replica.set(replica.clone());
     }
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        let run = self.progress.borrow().run + 1;
+        let (run, has_checkpoint) = (self.progress.borrow().run + 1, checkpoint.is_some());
         let loaded = self.load(checkpoint, run);
         if let Err(error) = &loaded {
-            tracing::error!(%error, "the application cannot load a checkpoint");
+            tracing::error!(%error, "the application cannot load its state");
+            if self.create.is_none() && !has_checkpoint {
+                self.fail(error);
+            }
         }
         // Reads that met the end of the last run try again.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
@@ -329,42 +311,33 @@ impl<A: Application> StateMachine for Machine<A> {
         loaded.is_ok()
     }
 
-    fn execute(&self, request: &[u8], execution: &mut Execution) {
-        let decree = execution.decree();
-        let (kind, rest) = request.split_first().expect("requests are not empty");
-        let answer = match *kind {
-            COMMAND => Ok(Reply::Answer(self.state.write().application.apply(decode(rest)))),
-            NUMBERED => self.apply_numbered(rest).map(Reply::Answer),
-            CHECKPOINT => {
-                let replica = self.replica.get().filter(|_| self.leads.load(Ordering::Relaxed));
-                // The leader continues, and copies the checkpoint of another member.
-                if !replica.is_some_and(|replica| replica.copy_checkpoint(decree)) {
-                    execution.save_state();
-                }
-                Ok(Reply::Checkpoint(decree, self.term()))
-            }
-            kind => panic!("a request of kind {kind} needs a later version of this library"),
+    fn execute(&self, _: &[u8], _: &mut Execution) {
+        unreachable!("requests come as a decree");
+    }
+
+    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
+        self.apply(vote, cookies).unwrap_or_else(|error| self.fail(&error));
+        false
+    }
+
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
+        if self.create.is_some() { Ok(None) } else { self.state.write().stored_position() }
+    }
+
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        let state = self.state.read();
+        let Some(snapshot) = state.application.take_snapshot()? else { return Ok(None) };
+        let head = self.head(&state)?;
+        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| snapshot(into)))))
+    }
+
+    fn abort_request(&self, why: Refused, cookie: Cookie) {
+        let error = match why {
+            Refused::NotForwarded => WriteError::NotTaken,
+            Refused::QueueFull => WriteError::Busy,
+            _ => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
-        if let Some(call) = self.end_request(execution.cookie()) {
-            let mut answers = self.answers.lock();
-            answers.push((call, answer));
-            if answers.len() >= ANSWERS {
-                self.end_calls(std::mem::take(&mut *answers));
-            }
-        }
-    }
-
-    fn after_execute(&self) {
-        self.end_calls(std::mem::take(&mut *self.answers.lock()));
-        let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
-        if self.progress.receiver_count() > 0 {
-            self.progress.send_modify(|progress| progress.applied = applied);
-        }
-    }
-
-    fn abort_request(&self, _: Refused, cookie: Cookie) {
-        let leader = self.replica.get().and_then(super::handle::leader_of);
-        self.calls.end(self.end_request(cookie).map(|call| (call, Err(WriteError::Unknown(leader)))));
+        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
     }
 
     fn try_save_state(&self, writer: &mut dyn Write) -> bool {
@@ -372,7 +345,11 @@ impl<A: Application> StateMachine for Machine<A> {
     }
 
     fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
-        let Err(error) = self.save(writer) else { return SaveAnswer::Saved };
+        let state = self.state.read();
+        let head = self.head(&state).and_then(|head| writer.write_all(&head));
+        let Err(error) = head.and_then(|()| state.application.write_state(writer)) else {
+            return SaveAnswer::Saved;
+        };
         tracing::error!(%error, "the application cannot save its state");
         SaveAnswer::Failed
     }
@@ -389,7 +366,7 @@ impl<A: Application> StateMachine for Machine<A> {
 
     fn notify_status(&self, is_primary: bool) {
         if is_primary {
-            self.leads.store(true, Ordering::Relaxed);
+            self.alarm.iter().for_each(|alarm| alarm.wake());
         } else {
             self.end_term();
         }
@@ -419,6 +396,7 @@ impl<A: Application> StateMachine for Machine<A> {
         self.calls.end_all(|| Err(WriteError::Unknown(None)));
         self.changes.lock().clear();
         self.numbered_slots.close();
+        self.alarm.iter().for_each(|alarm| alarm.end());
         self.progress.send_modify(|progress| (progress.is_leader, progress.has_ended) = (false, true));
         self.end_term();
     }

@@ -40,23 +40,21 @@
 //! # Ok(()) }
 //! ```
 //!
-//! | file | job |
+//! | to | use |
 //! |---|---|
-//! | `application.rs` | [`Application`] and [`Codec`]: what a service implements |
-//! | `settings.rs` | [`Settings`] and [`Member`] |
-//! | `handle.rs` | [`Replicated`]: writes, reads, roles |
-//! | `control.rs` | [`ReplicaControl`]: status, counters and settings of the replica below |
-//! | `changes.rs` | adding and removing members, checkpoints, backups |
-//! | `machine.rs` | the application behind the callbacks of a [`StateMachine`](crate::replica::StateMachine) |
-//! | `calls.rs` | the calls that wait for the answer to a request |
-//! | `reads.rs` | consistent reads that ask the replica together |
-//! | `clients.rs` | the last requests of clients that number them |
-//! | `error.rs` | why a call failed |
+//! | write at any member | [`Replicated::write_anywhere`] |
+//! | keep the state in a database | [`DiskApplication`] |
+//! | save checkpoints without a pause | [`Application::snapshot`] |
+//! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
+//! | follow the applied commands | [`Replicated::follow`] |
 //!
 //! The calls need no particular async runtime.
 
+mod alarm;
+mod anywhere;
 mod application;
 mod backups;
+mod batch;
 mod calls;
 mod changes;
 mod clients;
@@ -64,16 +62,27 @@ mod control;
 mod error;
 mod handle;
 mod machine;
+mod notes;
+mod on_disk;
 mod reads;
+mod request;
 mod settings;
-
+mod state;
+mod stream;
+#[cfg(feature = "testing")]
+mod probe;
 #[cfg(test)]
 mod tests;
 
-pub use crate::replica::BackupError;
-pub use application::{Application, Codec};
+pub use crate::replica::{BackupError, Snapshot};
+pub use application::{Application, Codec, Timed};
 pub use backups::restore_backup;
+pub use batch::{Batch, Position};
 pub use control::ReplicaControl;
 pub use error::{ChangeError, ReadError, WriteError};
 pub use handle::{Leader, Progress, Replicated, RequestId};
+pub use notes::Notes;
+pub use on_disk::{DiskApplication, OnDisk, StoreResult};
 pub use settings::{Member, Settings, SettingsError, StartFailure};
+pub use state::Replicable;
+pub use stream::{Applied, Stream, StreamError};

@@ -145,6 +145,7 @@ pub struct Settings {
     members: Option<Vec<Member>>,
     adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
     pub(super) read_timeout: Duration,
+    pub(super) stream_memory: usize,
 }
 
 impl fmt::Debug for Settings {
@@ -181,6 +182,7 @@ impl Settings {
             members: None,
             adjust: Arc::new(|setup| setup),
             read_timeout: Duration::from_secs(30),
+            stream_memory: 8 << 20,
         }
     }
 
@@ -202,6 +204,13 @@ impl Settings {
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
         self.read_timeout = timeout;
+        self
+    }
+
+    /// Sets how many bytes of the newest commands are kept for [`stream`](super::Replicated::stream). Default 8 MiB.
+    #[must_use]
+    pub const fn stream_memory(mut self, bytes: usize) -> Settings {
+        self.stream_memory = bytes;
         self
     }
 

@@ -69,7 +69,7 @@ impl ConfigBuilder {
         ConfigBuilder(Config::defaults(working_dir.into()))
     }
 
-    /// The defaults for a new service: a failed primary is replaced within about four seconds, and the replica asks the
+    /// The defaults for a new service: a failed primary is replaced within a second, and the replica asks the
     /// application about no message. All other parameters have their legacy defaults.
     pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         let mut builder = ConfigBuilder::new(working_dir);

@@ -33,6 +33,8 @@ pub struct Setup {
     /// For tests: other trunks and another disk than those of the runtime.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) disk: Option<FileSystem>,
+    /// For tests: the addresses of the members that this one does not hear.
+    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<Ipv4Addr>>>>,
 }
 
 /// A disk in a setup.
@@ -62,6 +64,7 @@ impl Setup {
             lanes: None,
             trunks: None,
             disk: None,
+            cut_off: None,
         }
         .within_memory()
     }

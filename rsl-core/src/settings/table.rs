@@ -16,27 +16,27 @@ settings! {
     // `Config` has a getter for these, and `ConfigBuilder` a setter. The order is that of the legacy table [API-23].
     parameters {
         /// The replica starts no election for this time after it accepted a new ballot of another member.
-        new_leader_grace_period: Duration = "15 s", new "2 s", in "1 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
+        new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
         /// The longest pause between the decrees of an idle primary, and the delay after a declined promotion.
-        heartbeat_interval: Duration = "2 s", new "1 s", in "1 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
+        heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
         /// A secondary starts an election when it has heard nothing from the primary for this time.
-        election_delay: Duration = "10 s", new "3 s", in "1 s" ..= "1 h", legacy "m_electionDelaySec";
+        election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec";
         /// The upper limit of the random part of the election delay.
         max_election_randomize: Duration = "1 s", in "0 s" ..= "2147483647 s", legacy "m_maxElectionRandomizeSec";
         /// The interval of status queries while the replica initializes.
-        initialize_retry_interval: Duration = "1 s", in "1 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
+        initialize_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
         /// The interval at which a Prepare is sent again to disconnected peers.
-        prepare_retry_interval: Duration = "1 s", in "1 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
+        prepare_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
         /// The interval at which a vote is sent again to disconnected peers.
-        vote_retry_interval: Duration = "3 s", new "1 s", in "1 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
+        vote_retry_interval: Duration = "3 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
         /// The primary steps down when no majority accepted a vote within this time [DEC-2].
         vote_max_outstanding_interval: Duration = "480 s", in "1 s" ..= "1 h", legacy "m_voteMaxOutstandingIntervalSec";
         /// The interval at which a primary searches for a checkpoint to copy.
-        checkpoint_query_interval: Duration = "5 s", new "1 s", in "1 s" ..= "1 h", legacy "m_cPQueryRetryIntervalSec";
+        checkpoint_query_interval: Duration = "5 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_cPQueryRetryIntervalSec";
         /// The time between checkpoints; with zero, only the length of the log causes them.
         max_checkpoint_interval: Duration = "0 s", in "0 s" ..= "9223372036854775807 s", legacy "m_maxCheckpointIntervalSec";
         /// The interval at which Join messages are sent to the members of a new configuration.
-        join_messages_interval: Duration = "1 s", in "1 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
+        join_messages_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
         /// The log length (randomized) at which the replica starts a new log file and saves a checkpoint.
         max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB";
         /// A packet is dropped when nothing of it could be written for this time; the same for learn sockets.
@@ -101,6 +101,16 @@ settings! {
         check_changes: bool = "off", new "on", by bool;
         /// The member with this id asks for leadership whenever it has followed another primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId;
+        /// Elections take milliseconds: a closed connection to the primary begins one, the primary gives signs of life that need no
+        /// disk, and a member stands only if a majority has lost the primary too. Secondaries execute a request as soon as it is
+        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay.**
+        fast_failover: bool = "off", new "on", by bool;
+        /// The primary answers consistent reads by itself while a majority has promised to elect nobody else for this time, which
+        /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual
+        /// machine that is paused. Every member needs the setting; before a start with a shorter time, wait for the longer one.
+        read_lease: Option<Duration> = "", by Duration;
+        /// Secondaries save their checkpoints one after the other, so that one of them can always lead.
+        save_in_turn: bool = "off", new "on", by bool;
         /// After a copied checkpoint or a handover the replica does not end: it aborts its requests, calls
         /// `notify_status(false)` if it was primary, and calls `load_state` [DEC-3] [DEC-13] [HARD-380] [HARD-321].
         reload_in_place: bool = "off", new "on", by bool;
@@ -119,6 +129,8 @@ settings! {
         /// As primary, the replica begins to have several votes in flight (version 7) once all members know that version. **There
         /// is no way back**: legacy members cannot participate then, and releases without version 7 cannot read the log.
         pipelining: bool = "off", by bool;
+        /// A set that this replica founds has several votes in flight from its beginning. Other sets keep their version.
+        found_with_pipelining: bool = "off", new "on", by bool;
         /// The replica starts although its log is damaged, sets the damaged files aside, and votes when it has learned from all
         /// other members; while it runs, it looks for damage and replaces such files by a new checkpoint [HARD-375].
         repair_damage: bool = "off", new "on", by bool;

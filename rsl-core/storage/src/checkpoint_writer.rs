@@ -217,6 +217,21 @@ impl Drop for Scratch<'_> {
     }
 }
 
+/// A checkpoint that is removed when this is dropped.
+pub struct TemporaryCheckpoint<'a> {
+    /// Reads it.
+    pub reader: CheckpointReader,
+    scratch: Scratch<'a>,
+}
+
+impl TemporaryCheckpoint<'_> {
+    /// Where it is.
+    #[must_use]
+    pub fn path(&self) -> &std::path::Path {
+        &self.scratch.path
+    }
+}
+
 /// Bytes of a raw body that are buffered before a write.
 const RAW_BUFFER: u64 = 1024 * 1024;
 
@@ -280,6 +295,23 @@ impl<'a> CheckpointWriter<'a> {
     /// # Errors
     /// When one of these steps or an earlier write fails. Then no checkpoint is published.
     pub fn finish(mut self) -> Result<CheckpointInfo, PublishError> {
+        self.complete()?;
+        self.scratch.publish(self.header.executed, self.promised)
+    }
+
+    /// Completes the file, and leaves it in `Temp` to be read once.
+    ///
+    /// # Errors
+    /// When that or an earlier write fails.
+    pub fn finish_temporary(mut self) -> Result<TemporaryCheckpoint<'a>, PublishError> {
+        self.complete()?;
+        Ok(TemporaryCheckpoint {
+            reader: CheckpointReader::new(Arc::clone(&self.scratch.file))?,
+            scratch: self.scratch,
+        })
+    }
+
+    fn complete(&mut self) -> Result<(), PublishError> {
         if let Some(kind) = self.error {
             return Err(io::Error::from(kind).into());
         }
@@ -288,8 +320,7 @@ impl<'a> CheckpointWriter<'a> {
             self.header.size = self.offset;
         }
         self.scratch.file.set_len(self.offset)?;
-        self.scratch.file.write_at(0, &self.header.encode()?)?;
-        self.scratch.publish(self.header.executed, self.promised)
+        Ok(self.scratch.file.write_at(0, &self.header.encode()?)?)
     }
 
     /// The number of bytes to buffer before a write: the data of one block.

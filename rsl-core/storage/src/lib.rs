@@ -81,6 +81,7 @@ mod replay;
 mod restore;
 mod retention;
 mod rewrite;
+mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
 
@@ -89,7 +90,9 @@ use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_system::limits;
 
 pub use checkpoint_reader::{CheckpointError, CheckpointReader};
-pub use checkpoint_writer::{CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, copy_checkpoint};
+pub use checkpoint_writer::{
+    CheckpointWriter, CopyRequest, NewCheckpoint, PublishError, TemporaryCheckpoint, copy_checkpoint,
+};
 pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file, write_anew};
@@ -121,8 +124,10 @@ pub use restore::{
 };
 pub use retention::{DeleteError, Retention, superfluous};
 pub use rewrite::{
-    CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, make_checkpoint,
+    CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, made_header,
+    make_checkpoint,
 };
+pub use stored_state::{Mismatch, Resume, StoredPosition};
 
 #[cfg(test)]
 mod tests;

@@ -210,6 +210,20 @@ pub fn make_checkpoint(
     members: Option<MemberSet>,
     fill: &mut dyn FnMut(&mut CheckpointRewrite) -> Result<(), RewriteError>,
 ) -> Result<(), RewriteError> {
+    let path = dir.join(FileName::Checkpoint(executed).to_string());
+    replace(disk, &path, made_header(version, executed, number, members)?, |file| fill(file))
+}
+
+/// The header of such a checkpoint.
+///
+/// # Errors
+/// When the decree or the members cannot be used.
+pub fn made_header(
+    version: ProtocolVersion,
+    executed: Decree,
+    number: u32,
+    members: Option<MemberSet>,
+) -> Result<CheckpointHeader, RewriteError> {
     if executed == Decree::ZERO || executed == Decree(u64::MAX) {
         return Err(RewriteError::Decree(executed));
     }
@@ -224,7 +238,7 @@ pub fn make_checkpoint(
     let first = members.nodes.first().filter(|_| named).map_or(MemberId::EMPTY, |node| node.id);
     let ballot = Ballot { id: 1, member: first };
     let next = Header::new(version, first, executed.next(), number, ballot);
-    let header = CheckpointHeader {
+    Ok(CheckpointHeader {
         version,
         member: first,
         executed,
@@ -234,9 +248,7 @@ pub fn make_checkpoint(
         size: 0,
         block_size: CheckpointHeader::block_size_for(version),
         next_vote: Vote::new(next, &VoteContent::default())?,
-    };
-    let path = dir.join(FileName::Checkpoint(executed).to_string());
-    replace(disk, &path, header, |file| fill(file))
+    })
 }
 
 /// The header of a checkpoint with other members. If `version` is given, the header gets that version too. The next

@@ -1,7 +1,7 @@
 //! The local socket for administration. Only its owner may open it, unless somebody changes its permissions.
 
 use std::fs::{self, Permissions};
-use std::io::{self, Read as _, Write};
+use std::io::{self, Write};
 use std::net::Shutdown;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
@@ -111,9 +111,7 @@ fn answer(mut stream: &UnixStream, source: &dyn LearnSource) -> io::Result<()> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(PATIENCE))?;
     let request = Request::decode(&read_frame(&mut stream, MAX_REQUEST)?).map_err(io::Error::other)?;
-    let Some((answer, file)) = source.administer(&request, Caller::Local) else { return Ok(()) };
-    Quiet(stream).write_all(&answer.encode().map_err(io::Error::other)?)?;
-    file.map_or(Ok(()), |file| io::copy(&mut file.file.take(file.length), &mut Quiet(stream)).map(drop))
+    source.administer(&request, Caller::Local, &mut Quiet(stream))
 }
 
 /// Connects, and sends a request.

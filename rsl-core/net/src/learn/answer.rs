@@ -137,11 +137,31 @@ fn answer_tool(
 ) -> io::Result<()> {
     let is_certified = way.tls.as_ref().is_some_and(|tls| tls.names_administrator());
     let caller = if is_certified { Caller::Certified } else { Caller::Other };
-    if let Some((answer, file)) = source.administer(request, caller) {
-        way.send(&answer.encode().map_err(io::Error::other)?)?;
-        file.map_or(Ok(()), |file| send_segment(&mut way, file, time_limit, &mut 0))?;
-    }
+    source.administer(request, caller, &mut Limited { way: &mut way, time_limit, sent: 0 })?;
     way.stream.shutdown(Shutdown::Write)
+}
+
+/// Sends while the time limit allows it.
+struct Limited<'a, 'b> {
+    way: &'a mut Way<'b>,
+    time_limit: TransferLimit,
+    sent: u64,
+}
+
+impl io::Write for Limited<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let chunk = &bytes[..bytes.len().min(CHUNK)];
+        if !self.time_limit.allows(self.sent) {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
+        }
+        self.way.send(chunk)?;
+        self.sent += chunk.len() as u64;
+        Ok(chunk.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Sends a part of a file in chunks while `time_limit` allows it. If the file has become shorter, the answer ends there.

@@ -94,13 +94,17 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
-    /// The answer to the request of a tool, and the file that follows it. By default there is none.
+    /// Writes the answer to the request of a tool, and what follows it. By default there is none.
+    ///
+    /// # Errors
+    /// When the connection fails, or what follows cannot be completed.
     fn administer(
         &self,
         _request: &admin::Request,
         _caller: Caller,
-    ) -> Option<(admin::Answer, Option<Segment>)> {
-        None
+        _into: &mut dyn io::Write,
+    ) -> io::Result<()> {
+        Ok(())
     }
 
     /// The members of the configuration with their addresses. They are served first [HARD-103].

@@ -39,9 +39,9 @@ pub(super) struct Acceptor {
     pub(super) highest_seen: Ballot,
     pub(super) cache: VoteCache,
     /// The application's number in the next VoteAccepted messages.
-    vote_payload: u64,
+    pub(super) vote_payload: u64,
     /// Whether to answer votes and Prepares positively, if the settings replace the question by this flag.
-    accept_messages: bool,
+    pub(super) accept_messages: bool,
     /// Positive answers that wait for the application's consent.
     pub(super) questions: BTreeMap<QuestionId, PositiveAnswer>,
 }
@@ -202,7 +202,7 @@ impl Engine {
                 if is_held && self.promised == vote.ballot {
                     self.acceptor.acknowledged_at = Some(self.now);
                     // Without a ballot it counts for nothing, even at a primary that does not know non-voting members.
-                    let ballot = if self.votes { self.promised } else { Ballot::EMPTY };
+                    let ballot = if self.votes && !self.lacks_state { self.promised } else { Ballot::EMPTY };
                     let header = Header { payload: self.acceptor.vote_payload, ..self.own_header(ballot) };
                     self.answer(&to, Message::VoteAccepted(header));
                     self.election.is_forced |= relinquish;
@@ -234,7 +234,11 @@ impl Engine {
         let position = prepare.header.position();
         let decree = self.accepted.decree();
         let both_vote = self.votes && self.is_voter(prepare.header.member);
-        if self.proposer.relinquishing || position.ballot == Ballot::EMPTY || !both_vote {
+        if self.proposer.relinquishing
+            || position.ballot == Ballot::EMPTY
+            || !both_vote
+            || self.bound_until().is_some()
+        {
             return;
         }
         let newest = self.newest_in(&prepare.header);
@@ -321,7 +325,7 @@ impl Engine {
                 self.pass(self.accepted.clone(), Vec::new(), None);
             }
             let own = self.promised.member == self.settings.member;
-            let delay = if own { self.settings.heartbeat_interval } else { self.election.delay };
+            let delay = if own { self.settings.heartbeat_interval } else { self.silence() };
             self.election.at = Some(received_at.unwrap_or(self.now) + delay);
         }
         let chosen = vote.chosen_before();

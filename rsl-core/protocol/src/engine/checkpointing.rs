@@ -44,6 +44,15 @@ pub(super) struct Checkpointing {
     allowed: bool,
     /// The save that is due, if any.
     pending: Option<PendingSave>,
+    /// An operator wants a checkpoint of this decree or a later one, saved here.
+    wished: Option<Decree>,
+    /// A checkpoint only names the state on this member's disk, so a primary saves its own.
+    pub(super) are_local: bool,
+    /// A secondary saves only when the primary says that it is its turn, and whether it has.
+    pub(super) takes_turns: bool,
+    pub(super) has_turn: bool,
+    /// The oldest save runs beside the execution.
+    pub(super) is_aside: bool,
     /// The saves that the application is working on, in order.
     saving: VecDeque<Decree>,
     /// The application has executed this decree, and waits for `Save` or `Release`.
@@ -76,6 +85,11 @@ impl Checkpointing {
             current: disk.checkpoint,
             allowed: true,
             pending: None,
+            wished: None,
+            are_local: false,
+            takes_turns: false,
+            has_turn: false,
+            is_aside: false,
             saving: VecDeque::new(),
             held_at: None,
             retry_at: None,
@@ -99,10 +113,10 @@ impl Checkpointing {
         self.current.is_some()
     }
 
-    /// An operator wants a checkpoint of this decree or a later one. One that is due earlier is saved first.
+    /// An operator wants a checkpoint of this decree or a later one. It has no effect on those that become due by themselves.
     pub(super) fn want(&mut self, at: Decree) {
-        if self.current().0 < at {
-            self.pending.get_or_insert(PendingSave { at, requested: true });
+        if self.current().0 < at && self.allowed {
+            self.wished = Some(at);
         }
     }
 
@@ -121,11 +135,16 @@ impl Checkpointing {
     /// The lowest decree for the pending checkpoint, if one may be saved now.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
         let waits = self.retry_at.is_some_and(|at| now < at);
-        self.pending.filter(|_| self.allowed && !waits).map(|pending| pending.at)
+        self.save_at().into_iter().chain(self.wished).min().filter(|_| self.allowed && !waits)
     }
 
     pub(super) fn is_saving(&self) -> bool {
         !self.saving.is_empty()
+    }
+
+    /// Whether the application executes nothing at present, because it saves.
+    pub(super) fn stops_execution(&self) -> bool {
+        self.saving.len() > usize::from(self.is_aside)
     }
 
     /// Adopts checkpoint 0, which persists the first member set. Its size is unknown in this run [XFER-8].
@@ -145,7 +164,7 @@ impl Checkpointing {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let retry = self.pending.and(self.retry_at);
+        let retry = self.save_at().or(self.wished).and(self.retry_at);
         [self.query_at, retry].into_iter().flatten().min()
     }
 }
@@ -159,12 +178,40 @@ impl Engine {
     /// The other members save the state after this decree. A primary copies that checkpoint, so that it need not stop for a
     /// save. Any other replica saves its own.
     pub(super) fn want_copy(&mut self, at: Decree) {
-        if self.role == Role::Primary && !self.decides_alone() {
+        if self.copies_checkpoints() {
             self.checkpoints.copy_at = Some(at);
             self.checkpoints.query_at = Some(self.now.max(self.checkpoints.copy_after));
-        } else {
+        } else if self.checkpoints.current().0 < at {
             self.checkpoints.pending = Some(PendingSave { at, requested: true });
         }
+    }
+
+    fn copies_checkpoints(&self) -> bool {
+        self.role == Role::Primary && !self.decides_alone() && !self.checkpoints.are_local
+    }
+
+    /// Whether this replica saves a checkpoint, or would if it were its turn.
+    pub(super) fn wants_turn(&self) -> bool {
+        let is_due = self.checkpoints.wanted_save(self.now).is_some_and(|at| at <= self.passed);
+        self.checkpoints.takes_turns && (is_due || self.checkpoints.is_saving())
+    }
+
+    /// Without a primary nobody begins, so that somebody can stand for election. A request's checkpoint is taken at its decree.
+    fn waits_for_turn(&self) -> bool {
+        let has_turn = self.checkpoints.has_turn && self.last_pulse().is_some();
+        let is_free = self.role == Role::Primary
+            || self.primary_gives_no_pulses()
+            || !self.version.has_primary_cookie();
+        self.checkpoints.takes_turns && !has_turn && !is_free && self.checkpoints.held_at.is_none()
+    }
+
+    /// Whether something here waits for a further vote, even an empty one.
+    pub(super) fn needs_vote(&self) -> bool {
+        let by_time = !self.settings.max_checkpoint_interval.is_zero();
+        let saves = self.checkpoints.wanted_save(self.now).is_some()
+            && !self.checkpoints.is_saving()
+            && !self.waits_for_turn();
+        by_time || saves || self.log.is_full()
     }
 
     /// The files so far are damaged. The next vote starts another log, and a checkpoint for it is due then: a restart needs none of
@@ -206,7 +253,7 @@ impl Engine {
         }
         let at = first.previous();
         let in_vain = self.checkpoints.copy_failures >= COPY_ATTEMPTS && self.log.files().count() > MAX_LOGS;
-        if self.role == Role::Primary && !self.decides_alone() && !in_vain {
+        if self.copies_checkpoints() && !in_vain {
             self.checkpoints.copy_at = Some(at);
             self.checkpoints.query_at = Some(self.now.max(self.checkpoints.copy_after));
         } else {
@@ -259,7 +306,7 @@ impl Engine {
     pub(super) fn save_is_due(&self) -> bool {
         let busy = self.checkpoints.is_saving() && self.checkpoints.held_at.is_none();
         let wanted = self.checkpoints.wanted_save(self.now);
-        !busy && wanted.is_some_and(|wanted| self.state_to_save() >= wanted)
+        !busy && wanted.is_some_and(|wanted| self.state_to_save() >= wanted) && !self.waits_for_turn()
     }
 
     /// A checkpoint is due and the vote after its state is accepted, but the log is not durable up to that
@@ -277,12 +324,13 @@ impl Engine {
 
     pub(super) fn on_saved(&mut self, outcome: SaveOutcome) {
         self.checkpoints.saving.pop_front();
+        (self.checkpoints.is_aside, self.checkpoints.has_turn) = (false, false);
         match outcome {
             SaveOutcome::Done { decree, size } => {
                 self.checkpoints.pending.take_if(|pending| pending.at <= decree);
                 self.install_checkpoint(CheckpointInfo { decree, size });
             }
-            SaveOutcome::Refused => self.checkpoints.allowed = false,
+            SaveOutcome::Refused => (self.checkpoints.allowed, self.checkpoints.wished) = (false, None),
             SaveOutcome::Failed => self.checkpoints.retry_at = Some(self.now + SAVE_RETRY),
         }
     }
@@ -295,6 +343,7 @@ impl Engine {
             self.checkpoints.due_at =
                 next_due(&self.settings, NEXT_CHECKPOINT_PERCENT, &mut self.prng, self.now);
         }
+        self.checkpoints.wished.take_if(|at| *at <= checkpoint.decree);
         self.trim_logs();
     }
 

@@ -36,6 +36,8 @@ pub trait Consensus: Sized + Send {
     fn promised(&self) -> Ballot { self.status().promised }
     /// The last decree that has passed (is committed).
     fn passed(&self) -> Decree { self.status().passed }
+    /// The decree of the newest accepted vote.
+    fn accepted(&self) -> Decree { self.status().accepted.decree }
     /// Whether the set has begun to have several votes in flight.
     fn is_pipelining(&self) -> bool { false }
     /// What the driver has to record as missing in the directory.
@@ -78,7 +80,7 @@ pub trait Consensus: Sized + Send {
             Notice::MayPipeline(yes) => self.allow_pipelining(yes),
             Notice::Vouched => self.vouch(),
             Notice::Newcomer(answer) => self.introduce(answer),
-            Notice::Traffic(_) | Notice::HandOver(_) | Notice::SaveCheckpoint(_) | Notice::DiskFull => {}
+            _ => {}
         }
     }
 
@@ -131,6 +133,10 @@ impl Consensus for Engine {
 
     fn passed(&self) -> Decree {
         self.passed
+    }
+
+    fn accepted(&self) -> Decree {
+        self.accepted.decree()
     }
 
     fn unready(&self, now: Instant) -> Option<Unready> {

@@ -9,17 +9,21 @@ use super::checkpointing::Checkpointing;
 use super::claims::Claims;
 use super::effect::{Apply, Destination, FetchId, QuestionId};
 use super::election::Election;
+use super::forwarding::Forwarder;
 use super::handover::Handover;
 use super::input::{Origin, PeerLink};
 use super::laggards::Laggards;
 use super::learner::Learner;
+use super::lease::Lease;
 use super::log_book::LogBook;
 use super::membership::Membership;
 use super::prng::Prng;
 use super::proposer::Proposer;
+use super::pulses::Pulses;
 use super::reads::Reads;
 use super::returning::Returning;
 use super::status::PeerVote;
+use super::subscription::Subscription;
 use super::timers::randomized_election_delay;
 use super::traffic::Traffic;
 use super::window::Flight;
@@ -113,6 +117,9 @@ pub struct Engine {
     /// Whether this replica is a voting member of it, and how many of the peers are.
     pub(super) votes: bool,
     pub(super) voting_peers: usize,
+    /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
+    /// so its acknowledgements do not count.
+    pub(super) lacks_state: bool,
     /// The last decree that has passed (is committed) and was handed to the application.
     pub(super) passed: Decree,
     /// The last decree that the application has executed.
@@ -134,6 +141,10 @@ pub struct Engine {
     pub(super) laggards: Laggards,
     pub(super) traffic: Traffic,
     pub(super) handover: Handover,
+    pub(super) subscription: Subscription,
+    pub(super) pulses: Pulses,
+    pub(super) lease: Lease,
+    pub(super) forwarder: Forwarder,
 }
 
 impl Engine {
@@ -174,6 +185,7 @@ impl Engine {
             peers: BTreeMap::new(),
             votes: false,
             voting_peers: 0,
+            lacks_state: false,
             passed: disk.executed,
             executed: disk.executed,
             log: LogBook::new(disk.logs, log_limit),
@@ -186,6 +198,10 @@ impl Engine {
             laggards: Laggards::default(),
             traffic: Traffic::default(),
             handover: Handover::default(),
+            subscription: Subscription::default(),
+            pulses: Pulses::default(),
+            lease: Lease::default(),
+            forwarder: Forwarder::default(),
             settings,
         }
     }
@@ -302,6 +318,7 @@ impl Engine {
         }
         self.abort_proposals(AbortReason::ShuttingDown);
         self.abort_bootstrap();
+        self.forwarder.shut_down();
         self.stopped = true;
         tracing::info!(?reason, "replica stops");
         self.out.push(Effect::Stop(reason));

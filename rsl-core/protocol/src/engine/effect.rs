@@ -42,6 +42,11 @@ pub struct FetchId(pub u64);
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestToken(pub u64);
 
+impl RequestToken {
+    /// Stands for a request that was submitted elsewhere, in a vote with forwarded requests. No pointer has this value.
+    pub const OTHER: RequestToken = RequestToken(u64::from_le_bytes(*b"RSLOTHER"));
+}
+
 /// The application's handle on a configuration change that it requested here. It is moved like a
 /// [`RequestToken`].
 #[derive(Debug, PartialEq, Eq)]
@@ -182,7 +187,7 @@ pub enum Apply {
     Execute {
         /// The chosen vote.
         vote: Vote,
-        /// One token per request if the application submitted the requests to this replica, else empty.
+        /// One token per request if the application submitted any of them to this replica, else empty.
         tokens: Vec<RequestToken>,
         /// The token of the configuration change, if the application requested it here.
         change: Option<ChangeToken>,
@@ -291,4 +296,6 @@ pub enum StopReason {
     NetworkFailed(String),
     /// A thread of the replica panicked, in a callback of the application or by a failed assertion.
     Panicked(String),
+    /// The application cannot continue, for instance because its own disk fails.
+    ApplicationFailed(String),
 }

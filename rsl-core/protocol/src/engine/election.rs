@@ -1,15 +1,18 @@
 //! Elections: the status round, the candidacy, and the changes of role.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::core::{Engine, Role};
 use super::effect::{Apply, Destination, Question, QuestionId};
+use super::forwarded::Taken;
 use super::membership::checksum_of;
 use super::proposer::{Candidate, Proposal};
+use super::pulses::Pulses;
 use super::receive::MAX_BALLOT_ID;
 use super::report::Report;
 use super::timers::{RESEND_INTERVAL, is_due};
-use crate::types::{Ballot, Instant};
+use crate::types::{Ballot, Instant, MemberId, RareBranch};
 use crate::wire::{EncodeError, Header, Message, Prepare, PrepareAccepted, PrimaryCookie, Vote, VoteContent};
 
 /// A candidate gives up after this many election delays [PROTO-95].
@@ -19,6 +22,9 @@ const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 /// The longest random pause, in microseconds, before a candidate that cannot win tries another ballot
 /// [HARD-325].
 const MAX_RETRY_PAUSE: u64 = 1_000_000;
+
+/// Each promise repeats the newest vote. With a longer one, a Prepare is not repeated early.
+const SHORT_VOTE: usize = 16 << 10;
 
 /// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
 /// and the legacy library then forgets the call [PROTO-122]. Here the call is valid for one election delay, or
@@ -52,6 +58,11 @@ pub(super) struct Election {
     pub(super) candidate: Option<Candidate>,
     /// The application's data about this primary, which every vote and Prepare carries.
     pub(super) cookie: PrimaryCookie,
+    /// Whether [fast fail-over](super::failover) is on, and the last pause between two tries of a step then.
+    pub(super) is_fast: bool,
+    pub(super) pause: Duration,
+    /// The members whose connection has closed since the last step.
+    pub(super) closed: BTreeSet<MemberId>,
 }
 
 impl Election {
@@ -70,7 +81,7 @@ impl Engine {
         }
         self.election.is_forced = true;
         if !matches!(self.role, Role::Preparing | Role::Primary) {
-            let again_at = self.now + PROMOTION_RETRY;
+            let again_at = self.now + self.next_pause(PROMOTION_RETRY);
             self.election.promotion = Some(Promotion { again_at, until: self.now + patience });
         }
     }
@@ -81,10 +92,9 @@ impl Engine {
             return;
         }
         self.election.promotion.take_if(|promotion| promotion.until <= self.now);
-        if let Some(promotion) =
-            self.election.promotion.as_mut().filter(|promotion| promotion.again_at <= self.now)
-        {
-            promotion.again_at = self.now + PROMOTION_RETRY;
+        if self.election.promotion.as_ref().is_some_and(|promotion| promotion.again_at <= self.now) {
+            let again_at = self.now + self.next_pause(PROMOTION_RETRY);
+            self.election.promotion.iter_mut().for_each(|promotion| promotion.again_at = again_at);
             self.election.is_forced = true;
         }
     }
@@ -116,7 +126,8 @@ impl Engine {
             // The round starts when the running transfer has ended [XFER-21] [HARD-341].
             return;
         }
-        self.election.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
+        self.election.status_round_at =
+            Some(self.now + self.next_pause(self.settings.initialize_retry_interval));
         if self.asks_others() {
             self.query_status();
         } else {
@@ -172,6 +183,7 @@ impl Engine {
         if role != Role::Primary {
             // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
             self.proposer.relinquishing = false;
+            self.proposer.queue.drop_forwarded();
         }
     }
 
@@ -182,7 +194,12 @@ impl Engine {
         if is_due(self.election.at, self.now) || own_ballot || self.election.is_forced {
             // A replica that takes no more requests leaves leadership to the others [HARD-322].
             let draining = self.proposer.draining && !self.decides_alone();
-            if self.votes && !self.checkpoints.is_saving() && !draining {
+            let is_led = self.others_are_led();
+            if is_led {
+                RareBranch::StillLed.reached();
+            }
+            let is_able = self.votes && !self.lacks_state && !self.checkpoints.stops_execution();
+            if is_able && !draining && !is_led && self.bound_until().is_none() {
                 self.checkpoints.cancel_automatic_save();
                 if self.execution_is_ready() {
                     self.election.question = Some(self.ask(Question::CanBecomePrimary));
@@ -190,7 +207,10 @@ impl Engine {
                     return;
                 }
             }
-            self.election.at = Some(self.now + self.settings.heartbeat_interval);
+            let longest =
+                if self.election.is_fast { self.pulse_interval() } else { self.settings.heartbeat_interval };
+            let again_at = self.now + self.next_pause(longest);
+            self.election.at = Some(self.bound_until().unwrap_or(again_at));
         }
         self.become_secondary();
     }
@@ -234,8 +254,8 @@ impl Engine {
         }
         assert!(ballot > self.promised, "a new ballot is above the promise");
         self.set_role(Role::Preparing);
-        self.election.promotion = None;
-        self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
+        (self.election.promotion, self.election.pause) = (None, Duration::ZERO);
+        self.proposer.resend_at = Some(self.now + self.next_pause(RESEND_INTERVAL));
         let header = Header { payload: self.mark_of(&self.newest()), ..self.own_header(ballot) };
         let mut prepare = Prepare { header, cookie: self.election.cookie.clone() };
         if !self.decides_alone() {
@@ -301,7 +321,8 @@ impl Engine {
         self.election.is_forced = false;
         self.set_role(Role::Primary);
         self.proposer.outstanding.clear();
-        self.proposer.chosen_at = None;
+        (self.proposer.chosen_at, self.proposer.taken) = (None, Taken::default());
+        (self.pulses, self.election.pause) = (Pulses::new(self.accepted.decree()), Duration::ZERO);
         if !self.execution_is_idle() {
             self.proposer.execution_held = true;
             self.apply(Apply::Hold(true));
@@ -334,6 +355,7 @@ impl Engine {
     /// [HARD-325].
     pub(super) fn retry_candidacy_soon(&mut self) {
         let pause = Duration::from_micros(self.prng.below(MAX_RETRY_PAUSE));
+        let pause = if self.election.is_fast { pause / 16 } else { pause };
         let at = self.now + pause;
         if let Some(candidate) = &mut self.election.candidate {
             candidate.retry_at.get_or_insert(at);
@@ -353,13 +375,28 @@ impl Engine {
             // for a while, and the Joins of every second would prevent that [PROTO-150]. So the Prepare is also
             // resent after twice that time, whatever else was sent.
             let unheard = candidate.sent_at + self.settings.receive_timeout;
-            self.resend(&message, self.settings.prepare_retry_interval, unheard);
+            let is_cheap = self.accepted.is_linked() || self.accepted.encoded().len() <= SHORT_VOTE;
+            if self.election.is_fast && self.election.pause < RESEND_INTERVAL && is_cheap {
+                // A member ignores it during its own status round.
+                self.resend_to_idle(&message);
+            } else {
+                self.resend(&message, self.settings.prepare_retry_interval, unheard);
+            }
             // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
             if self.now >= unheard + self.settings.receive_timeout {
                 let now = self.now;
                 self.election.candidate.iter_mut().for_each(|candidate| candidate.sent_at = now);
             }
-            self.proposer.resend_at = Some(self.now + RESEND_INTERVAL);
+            self.proposer.resend_at = Some(self.now + self.next_pause(RESEND_INTERVAL));
+        }
+    }
+
+    /// Sends a Prepare again to the voting peers that have not promised, unless packets wait for them.
+    fn resend_to_idle(&mut self, prepare: &Message) {
+        let is_idle = |member: &MemberId| self.peers[member].link.is_none_or(|link| link.unsent == 0);
+        let silent = self.voters().filter(|member| !self.proposer.acks.contains_key(member)).filter(is_idle);
+        for member in silent.collect::<Vec<_>>() {
+            self.send(Destination::Peer(member), prepare.clone());
         }
     }
 
@@ -368,7 +405,7 @@ impl Engine {
         if self.election.at.is_none() {
             let youngest = self.learner.min_received_ago().unwrap_or(i64::MAX).max(0);
             let age = Duration::from_millis(youngest.unsigned_abs());
-            self.election.at = Some(self.now - age.min(self.now.since(Instant(0))) + self.election.delay);
+            self.election.at = Some(self.now - age.min(self.now.since(Instant(0))) + self.silence());
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::wire::Vote;
 impl Engine {
     /// PASS: `vote` is chosen (committed), and the application executes it. A decree may pass twice; decree 0
     /// is not executed [PROTO-70] [PROTO-134].
-    pub(super) fn pass(&mut self, vote: Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
+    pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let decree = vote.decree();
         let version = vote.version();
         if decree == self.passed {
@@ -17,6 +17,7 @@ impl Engine {
             assert!(decree.follows(self.passed), "decrees pass in order [PROTO-12]");
             self.passed = decree;
             self.note_passed(&vote);
+            self.claim_requests(&vote, &mut tokens);
             if let Some(members) = vote.reconfiguration() {
                 let number = self.configuration.number.saturating_add(1);
                 self.membership.state_configurations.push_back(Configuration {

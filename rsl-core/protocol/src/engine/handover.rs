@@ -69,6 +69,7 @@ impl Engine {
                 RareBranch::TookOver.reached();
                 self.attempt_promotion(PATIENCE / 2);
             }
+            Signal::Subscribe => self.on_subscribe(header.member),
             Signal::Named => self.hand_over_to(header.member),
             Signal::Preferred if !self.handover.is_preferred => self.hand_over_to(header.member),
             Signal::Busy | Signal::TakeOver | Signal::Preferred => {}
@@ -80,6 +81,7 @@ impl Engine {
         if leads && self.handover.successor.is_none() && self.is_voter(member) && self.follows(member) {
             tracing::info!(%member, "leadership is handed over");
             self.handover.successor = Some(Successor { member, until: self.now + PATIENCE, told: None });
+            self.give_up_lease();
         }
     }
 

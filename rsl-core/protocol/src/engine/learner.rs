@@ -5,6 +5,7 @@ mod records;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use super::claims::{Claim, Subject};
 use super::core::{Engine, Role};
@@ -29,6 +30,7 @@ struct Answer {
     newest: Newest,
     /// How long ago it received that vote, in milliseconds.
     received_ago: i64,
+    is_primary: bool,
     /// The log and the checkpoint that it can serve.
     log: LogRange,
 }
@@ -102,6 +104,15 @@ impl Learner {
         self.learning.is_some() || self.copying.is_some()
     }
 
+    /// The members that have heard no primary for this long. None if a primary has answered.
+    pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
+        let is_led = self.answers.values().any(|answer| answer.is_primary);
+        let has_lost = move |answer: &&Answer| {
+            !is_led && i128::from(answer.received_ago) >= time.as_millis().cast_signed()
+        };
+        self.answers.values().filter(has_lost).map(|answer| answer.member)
+    }
+
     pub(super) fn min_received_ago(&self) -> Option<i64> {
         self.answers.values().map(|answer| answer.received_ago).min()
     }
@@ -124,6 +135,7 @@ impl Engine {
             learn,
             newest: self.newest_in(&header),
             received_ago: response.last_received_ago,
+            is_primary: response.state == Role::Primary as u32,
             log: response.log,
         };
         let current = self.accepted.position();

@@ -121,6 +121,9 @@ impl Engine {
         // They send no status query before they have a checkpoint.
         added.into_iter().for_each(|member| self.keep_logs_for(member, Decree::ZERO));
         self.configuration = next;
+        // The primary that has decided the change has no lease any more.
+        let primary = self.accepted.ballot().member;
+        self.lease.granted_until = self.now;
         self.membership.changes += 1;
         self.claims.configuration_changed();
         self.acceptor.highest_seen = Ballot::EMPTY;
@@ -132,6 +135,7 @@ impl Engine {
         self.acceptor.questions.clear();
         self.membership.links.clear();
         self.rebuild_peers();
+        self.hasten_first_election(primary);
         if self.is_learning() {
             // The transfer continues. Its end decides the next role [HARD-340] [HARD-341].
             self.set_role(Role::Initializing);

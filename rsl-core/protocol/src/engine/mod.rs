@@ -149,6 +149,9 @@ mod earlier;
 mod effect;
 mod election;
 mod execution;
+mod failover;
+mod forwarded;
+mod forwarding;
 mod handover;
 mod identity;
 mod input;
@@ -156,6 +159,7 @@ mod invariants;
 mod laggards;
 mod leadership;
 mod learner;
+mod lease;
 mod log_book;
 mod membership;
 mod newcomers;
@@ -164,6 +168,7 @@ mod participation;
 mod prng;
 mod progress;
 mod proposer;
+mod pulses;
 mod reads;
 mod receive;
 mod recovered;
@@ -173,6 +178,7 @@ mod settings;
 mod status;
 mod status_answer;
 mod step;
+mod subscription;
 mod timers;
 mod traffic;
 mod turn;
@@ -189,6 +195,7 @@ pub use effect::{
     AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, ChangeToken, Destination, Effect,
     FetchId, FetchKind, Question, QuestionId, RequestToken, SaveRequest, StopReason,
 };
+pub use forwarding::{Fate, Write};
 pub use identity::{IdentityAlert, SetIdentity, Step, View};
 pub use input::{
     Answer, Command, ConnectionId, Direction, FetchOutcome, Input, Origin, PeerLink, Request, SaveOutcome,

@@ -29,6 +29,8 @@ pub enum Unready {
     NoVotes,
     /// It is primary, and no vote was chosen lately.
     NothingChosen,
+    /// It copies the application's state.
+    LacksState,
 }
 
 impl fmt::Display for Unready {
@@ -41,6 +43,7 @@ impl fmt::Display for Unready {
                 write!(f, "it reaches no majority: check that {} run and can be reached", silent.join(", "))
             }
             Unready::CatchesUp => Wait::Learning.fmt(f),
+            Unready::LacksState => f.write_str("it copies the application's state from another member"),
             Unready::Election => f.write_str("it tries to become primary"),
             Unready::NoVotes => f.write_str(
                 "it has acknowledged no vote lately: the set has no primary, the primary cannot reach its packet port, or its disk hangs",
@@ -88,7 +91,7 @@ impl fmt::Display for Absence {
 
 impl Engine {
     /// How old the last acknowledgement of a member may be that takes part.
-    fn lately(&self) -> Duration {
+    pub(super) fn lately(&self) -> Duration {
         self.election.delay.max(2 * self.settings.heartbeat_interval)
     }
 
@@ -107,6 +110,7 @@ impl Engine {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < self.lately());
         match self.role {
             Role::Inactive => Some(Unready::Inactive),
+            _ if self.lacks_state => Some(Unready::LacksState),
             Role::Preparing => Some(Unready::Election),
             Role::Initializing if self.learner.is_busy() => Some(Unready::CatchesUp),
             Role::Initializing => {
@@ -115,7 +119,9 @@ impl Engine {
                 let has_majority = self.voters().count() - silent.len() >= self.others_needed();
                 Some(if has_majority { Unready::Election } else { Unready::NoMajority { silent } })
             }
-            Role::Primary => (!is_recent(self.proposer.chosen_at)).then_some(Unready::NothingChosen),
+            Role::Primary => (!is_recent(self.proposer.chosen_at.max(self.pulses.rested_at))
+                && !self.rests_alone())
+            .then_some(Unready::NothingChosen),
             Role::Secondary => {
                 let is_written = self.log.first_pending().is_none_or(|(_, since)| is_recent(Some(since)));
                 (!is_recent(self.acceptor.acknowledged_at) || !is_written).then_some(Unready::NoVotes)

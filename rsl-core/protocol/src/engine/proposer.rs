@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::core::{Engine, Role};
+use super::core::{Engine, Peer, Role};
 use super::effect::{AppendSeq, Apply, ChangeToken, Destination, Effect, RequestToken};
+use super::forwarded::{Share, Taken};
 use super::leadership::Leadership;
 use super::report::Report;
 use super::status::PeerVote;
 use super::timers::RESEND_INTERVAL;
 use super::{AbortReason, Request, StopReason};
-use crate::types::{Decree, MemberId};
+use crate::types::{Ballot, Decree, MemberId};
 use crate::types::{Instant, MemberSet, ProtocolVersion};
-use crate::wire::{Header, Message, Prepare, Vote, VoteContent};
+use crate::wire::{BatchId, Header, Message, Prepare, Vote, VoteContent};
 
 /// The largest vote that requests are batched into, in bytes [WIRE-89].
 pub(crate) const MAX_BATCH: u64 = 10 * 1024 * 1024;
@@ -64,6 +65,8 @@ pub(super) struct Outstanding {
 #[derive(Debug, Default)]
 pub(super) struct QueuedVote {
     requests: Vec<Bytes>,
+    /// The forwarded ones among them.
+    shares: Vec<Share>,
     /// The calls of the application that wait for it.
     proposal: Proposal,
     /// The new member set, if this vote changes the configuration.
@@ -90,19 +93,54 @@ impl Queue {
         self.0.front().is_none_or(|next| !next.relinquish && next.members.is_none())
     }
 
-    /// Adds a request to the last vote, if that is open and not full; otherwise to a new vote [PROTO-97].
-    fn push(&mut self, request: Request, envelope: u64, max_len: u64) {
-        let len = 4 + request.payload.len() as u64;
-        let exclusive = request.exclusive || request.last_decree;
+    /// Forwarded requests belong to their term. A sole voter's queue outlives a change of the members.
+    pub(super) fn drop_forwarded(&mut self) {
+        self.0.retain_mut(|vote| {
+            if std::mem::take(&mut vote.shares).is_empty() {
+                return true;
+            }
+            let mut tokens = vote.proposal.tokens.iter();
+            vote.requests.retain(|_| tokens.next() != Some(&RequestToken::OTHER));
+            vote.proposal.tokens.retain(|token| *token != RequestToken::OTHER);
+            !vote.requests.is_empty()
+        });
+    }
+
+    /// The length of all votes, in bytes.
+    pub(super) fn len(&self) -> u64 {
+        self.0.iter().map(|vote| vote.len).sum()
+    }
+
+    /// The last vote, if that is open and has room for `len` more bytes; otherwise a new one [PROTO-97].
+    fn vote_for(&mut self, len: u64, exclusive: bool, envelope: u64, max_len: u64) -> &mut QueuedVote {
         let joins = !exclusive && self.0.back().is_some_and(|last| !last.closed && last.len + len <= max_len);
         if !joins {
             self.0.push_back(QueuedVote { len: envelope, closed: exclusive, ..QueuedVote::default() });
         }
-        if let Some(last) = self.0.back_mut() {
-            last.requests.push(request.payload);
-            last.proposal.tokens.push(request.token);
-            last.len += len;
-        }
+        let last = self.0.back_mut().expect("there is one now");
+        last.len += len;
+        last
+    }
+
+    fn push(&mut self, request: Request, envelope: u64, max_len: u64) {
+        let exclusive = request.exclusive || request.last_decree;
+        let vote = self.vote_for(4 + request.payload.len() as u64, exclusive, envelope, max_len);
+        vote.requests.push(request.payload);
+        vote.proposal.tokens.push(request.token);
+    }
+
+    pub(super) fn push_batch(
+        &mut self,
+        (member, id): (MemberId, BatchId),
+        requests: Vec<Bytes>,
+        envelope: u64,
+        max_len: u64,
+    ) {
+        let len = requests.iter().map(|request| 4 + request.len() as u64).sum();
+        let vote = self.vote_for(len, false, envelope, max_len);
+        vote.shares.push(Share { member, id, first: u32::try_from(vote.requests.len()).unwrap_or(u32::MAX) });
+        vote.requests.extend(requests);
+        vote.proposal.tokens.resize_with(vote.requests.len(), || RequestToken::OTHER);
     }
 }
 
@@ -121,6 +159,7 @@ pub(super) struct Proposer {
     pub(super) outstanding: VecDeque<Outstanding>,
     /// The votes that this primary has not proposed yet.
     pub(super) queue: Queue,
+    pub(super) taken: Taken,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
     pub(super) relinquishing: bool,
     /// When that vote is chosen, the replica continues as a secondary instead of ending [HARD-321].
@@ -231,7 +270,10 @@ impl Engine {
             header.payload = self.passed.0;
         }
         match Vote::with_link(header, &content, link) {
-            Ok(vote) => self.propose(vote, next.proposal),
+            Ok(vote) => {
+                self.tell_places(vote.decree(), next.shares);
+                self.propose(vote, next.proposal);
+            }
             Err(error) => {
                 tracing::error!(%error, "a queued vote cannot be encoded; the admission should have refused it");
                 self.abort(next.proposal, AbortReason::NotPrimary);
@@ -250,7 +292,11 @@ impl Engine {
     pub(super) fn heartbeat_at(&self) -> Option<Instant> {
         let idle =
             self.proposer.is_primary && self.proposer.outstanding.is_empty() && !self.proposer.draining;
-        idle.then(|| self.proposer.proposed_at + self.settings.heartbeat_interval)
+        match idle {
+            true if self.lacks_fence() => Some(self.now),
+            true if !self.all_rest() => Some(self.proposer.proposed_at + self.settings.heartbeat_interval),
+            _ => None,
+        }
     }
 
     /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a
@@ -263,6 +309,10 @@ impl Engine {
         assert!(!self.proposer.relinquishing, "nothing follows a relinquish vote [PROTO-113]");
         self.proposer.relinquishing = vote.relinquish();
         self.proposer.proposed_at = self.now;
+        self.pulses.proposed(self.passed);
+        if vote.relinquish() {
+            self.give_up_lease();
+        }
         if self.log.all_durable() {
             self.proposer.leadership.begin(self.now);
         }
@@ -295,7 +345,9 @@ impl Engine {
             return;
         }
         let mut counts = false;
-        if let Some(peer) = self.peers.get_mut(&header.member) {
+        // A voting member that acknowledges without a ballot lacks the application's state.
+        let takes_part = |peer: &&mut Peer| !peer.votes || header.ballot != Ballot::EMPTY;
+        if let Some(peer) = self.peers.get_mut(&header.member).filter(takes_part) {
             counts = peer.votes;
             let before = peer.vote.unwrap_or_default();
             // The primary has proposed nothing above its newest vote, so the peer cannot have accepted more.
@@ -346,7 +398,9 @@ impl Engine {
         if self.proposer.outstanding.is_empty() {
             self.proposer.resend_at = None;
         }
-        self.proposer.chosen_at = Some(self.now);
+        if self.proposer.chosen_at.replace(self.now).is_none() {
+            self.pulses.next_at = self.now;
+        }
         self.refute_objections(chosen.proposed_at);
         let took = self.now.since(chosen.proposed_at);
         self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
@@ -407,7 +461,7 @@ impl Engine {
     }
 
     fn abort(&mut self, proposal: Proposal, reason: AbortReason) {
-        for token in proposal.tokens {
+        for token in proposal.tokens.into_iter().filter(|token| *token != RequestToken::OTHER) {
             self.apply(Apply::Abort { token, reason });
         }
         if let Some(token) = proposal.change {

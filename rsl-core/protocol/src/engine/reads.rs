@@ -5,6 +5,9 @@
 //! that vote or a later one on stable storage, and every two majorities share a member. The highest decree in the answers
 //! of a majority is therefore late enough. Legacy replicas answer the same question in every version [PROTO-48].
 //!
+//! A primary knows what was chosen under its ballot, so it needs only the answers of members that have promised a higher one. With
+//! a [lease](super::lease) it asks nobody.
+//!
 //! A secondary learns from the vote for the next decree that its newest one is chosen. So that a read need not wait for
 //! that, the answer of the primary says it.
 //!
@@ -16,7 +19,7 @@ use std::time::Duration;
 use super::core::{Engine, Role};
 use super::effect::{Destination, Effect};
 use super::timers::RESEND_INTERVAL;
-use crate::types::{Decree, Instant, MemberId, Position, RareBranch};
+use crate::types::{Ballot, Decree, Instant, MemberId, Position, RareBranch};
 use crate::wire::{Message, Numbered, StatusResponse};
 
 /// The most rounds whose decree has not passed yet.
@@ -34,7 +37,9 @@ struct Round {
     asked_at: Instant,
     /// The configuration that was asked.
     configuration: u32,
-    /// The newest accepted decree of this replica, if it votes.
+    /// The ballot of this replica, if it was primary.
+    led: Option<Ballot>,
+    /// The newest accepted decree of this replica, if it votes. Of a primary, the last that has passed.
     own: Decree,
     /// The same of each member that has answered.
     answers: BTreeMap<MemberId, Decree>,
@@ -82,7 +87,10 @@ impl Engine {
         if self.reads.waiting.is_none() && self.reads.rounds.is_empty() {
             return;
         }
-        self.pass_chosen();
+        if self.reads.waiting.is_some() && self.lease_until().is_some() {
+            RareBranch::LeaseRead.reached();
+            self.reads.found = self.reads.waiting.take().map(|last| (last, self.passed));
+        }
         if self.may_ask() && self.reads_are_due() {
             self.ask_for_reads();
         }
@@ -140,7 +148,12 @@ impl Engine {
             last,
             asked_at: self.now,
             configuration: self.configuration.number,
-            own: if self.votes { self.accepted.decree() } else { Decree::ZERO },
+            led: self.is_established().then_some(self.promised),
+            own: match self.votes {
+                true if self.is_established() => self.passed,
+                true => self.accepted.decree(),
+                false => Decree::ZERO,
+            },
             answers: BTreeMap::new(),
         };
         self.reads.rounds.insert(number, round);
@@ -152,19 +165,31 @@ impl Engine {
         }
     }
 
-    /// Passes the newest vote of a secondary, if the primary that has proposed it says that it is chosen. Only the owner
-    /// of the ballot counts: a replica that has learned an old vote may hold it under another ballot than its own
-    /// [XFER-16]. Votes that end a configuration or a leadership take their usual course.
-    fn pass_chosen(&mut self) {
-        let position = self.accepted.position();
-        let is_plain = self.accepted.reconfiguration().is_none() && !self.accepted.relinquish();
-        if self.reads.chosen.take_if(|chosen| *chosen == position).is_some()
-            && self.role == Role::Secondary
-            && self.passed < position.decree
-            && is_plain
+    /// The owner of this ballot says that its vote is chosen. Only the owner counts: a replica that has learned an old vote may hold it
+    /// under another ballot than its own [XFER-16].
+    pub(super) fn hear_chosen(&mut self, chosen: Position) {
+        if self.reads.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree)
         {
+            self.reads.chosen = Some(chosen);
+        }
+    }
+
+    /// Passes the votes of a secondary that their primary has said to be chosen. Votes that end a configuration or a leadership take
+    /// their usual course. A checkpoint that is due goes first, because it needs a vote after its state.
+    pub(super) fn pass_chosen(&mut self) {
+        let position = self.accepted.position();
+        let Some(chosen) = self.reads.chosen.filter(|chosen| chosen.ballot == position.ballot) else {
+            return;
+        };
+        if self.role != Role::Secondary || self.stopped || chosen.decree <= self.passed {
+            return;
+        }
+        let is_plain = self.accepted.reconfiguration().is_none() && !self.accepted.relinquish();
+        if chosen.decree <= position.decree && self.accepted.is_linked() {
+            self.pass_before(chosen.decree.next());
+        }
+        if chosen == position && is_plain && !self.save_is_due() {
             RareBranch::ChosenByAnswer.reached();
-            self.pass_before(position.decree);
             self.pass(self.accepted.clone(), Vec::new(), None);
         }
     }
@@ -172,7 +197,7 @@ impl Engine {
     /// Counts an answer, unless the member may have lost its history: it does not vote either.
     pub(super) fn note_read_answer(&mut self, number: u64, response: &StatusResponse) {
         if response.is_chosen() {
-            self.reads.chosen = Some(response.header.position());
+            self.hear_chosen(response.header.position());
         }
         self.pass_chosen();
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
@@ -180,7 +205,10 @@ impl Engine {
             && self.is_voter(response.header.member)
             && let Some(round) = self.reads.rounds.get_mut(&number)
         {
-            round.answers.insert(response.header.member, response.header.decree);
+            let confirms = round.led.is_some_and(|ballot| response.max_ballot <= ballot);
+            round
+                .answers
+                .insert(response.header.member, if confirms { Decree::ZERO } else { response.header.decree });
         }
     }
 }

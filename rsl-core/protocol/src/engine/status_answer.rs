@@ -33,7 +33,6 @@ impl Engine {
         let newest = state.newest.position;
         // The mark counts the members of the present configuration.
         let is_current = state.configuration == self.configuration.number;
-        let since = self.acceptor.received_at.unwrap_or_default();
         let mut response = StatusResponse {
             header: Header {
                 decree: newest.decree,
@@ -42,7 +41,7 @@ impl Engine {
                 ..self.own_header(newest.ballot)
             },
             query: query.position(),
-            last_received_ago: i64::try_from(self.now.since(since).as_millis()).unwrap_or(i64::MAX),
+            last_received_ago: i64::try_from(self.primary_heard_ago().as_millis()).unwrap_or(i64::MAX),
             log: self.log_range(),
             max_ballot: state.promised,
             state: self.role as u32,

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::{Effect, Engine, Input, ReadToken, Recovered, Settings, Window};
+use super::lease::Lease;
+use super::{Effect, Engine, Fate, Input, ReadToken, Recovered, Settings, Window, Write};
 use crate::format::Progress;
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{StatusResponse, Vote};
@@ -27,6 +28,16 @@ pub struct Options {
     pub spare_logs: u64,
     /// This replica asks for leadership whenever it has followed another primary for a while.
     pub prefers_to_lead: bool,
+    /// Elections take milliseconds, and an idle set writes nothing.
+    pub fast_failover: bool,
+    /// The length of the leases that this replica grants and asks for.
+    pub read_lease: Option<Duration>,
+    /// A secondary saves a checkpoint only while no other one does.
+    pub saves_in_turn: bool,
+    /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
+    pub stores_state: bool,
+    /// That state has to be copied from another member first, until [`Notice::StateArrived`].
+    pub lacks_state: bool,
 }
 
 /// An input that has no effect of its own, and so needs no place in the order of a step. The next step acts on it, and
@@ -57,6 +68,14 @@ pub enum Notice<'a> {
     SaveCheckpoint(Decree),
     /// Space is short, so no log files are kept for other members.
     DiskFull,
+    /// Requests for the primary, whichever member that is.
+    Forward(Vec<Write>),
+    /// The connection to this member has closed, or was refused.
+    Closed(MemberId),
+    /// The oldest save continues beside the execution.
+    SavesAside,
+    /// The application has the state that it lacked.
+    StateArrived,
 }
 
 /// What steps leave for the driver.
@@ -70,6 +89,10 @@ pub struct Output {
     pub reads: Option<(ReadToken, Decree)>,
     /// For the progress file, once the appends among the effects are durable. The file is never synced.
     pub progress: Option<Progress>,
+    /// Forwarded requests that this replica will not execute with their tokens.
+    pub returned: Vec<(Write, Fate)>,
+    /// Until this time a read needs only what has passed here. It counts, and so does its end, before any of the effects.
+    pub lease: Option<Instant>,
 }
 
 impl Engine {
@@ -84,6 +107,11 @@ impl Engine {
         engine.flight.window = options.window;
         engine.laggards.limit = options.spare_logs;
         engine.handover.is_preferred = options.prefers_to_lead;
+        engine.election.is_fast = options.fast_failover;
+        engine.lease = Lease::new(options.read_lease, now);
+        engine.lacks_state = options.lacks_state;
+        engine.checkpoints.are_local = options.stores_state;
+        engine.checkpoints.takes_turns = options.saves_in_turn && !options.stores_state;
         engine
     }
 
@@ -101,6 +129,10 @@ impl Engine {
             Notice::HandOver(member) => self.handover.wanted = Some(member),
             Notice::SaveCheckpoint(decree) => self.checkpoints.want(decree),
             Notice::DiskFull => self.laggards.lacks_space = true,
+            Notice::Forward(writes) => self.forwarder.add(writes),
+            Notice::Closed(member) => drop(self.election.closed.insert(member)),
+            Notice::StateArrived => self.lacks_state = false,
+            Notice::SavesAside => self.checkpoints.is_aside = true,
         }
     }
 
@@ -109,6 +141,8 @@ impl Engine {
         let last = self.log.last();
         self.turn(now, inputs, &mut output.effects);
         output.reads = self.reads.found.take().max(output.reads);
+        output.returned.append(&mut self.forwarder.returned);
+        output.lease = self.lease_until();
         if self.log.last() > last {
             output.progress = self.progress_to_note().or(output.progress);
         }

@@ -18,7 +18,7 @@ impl Engine {
         }
         if self.role == Role::Secondary && self.acceptor.cache.is_empty() {
             // A learned re-proposal does not set this timer, and a higher promise may keep out all later votes [PROTO-117].
-            self.election.at.get_or_insert(self.now + self.election.delay);
+            self.election.at.get_or_insert(self.now + self.silence());
         }
         self.renew_promotion();
         let resend_due = is_due(self.proposer.resend_at, self.now);
@@ -73,6 +73,9 @@ impl Engine {
             self.bootstrap_deadline(),
             self.laggards.deadline(),
             self.handover.deadline(),
+            self.subscription_deadline(),
+            self.pulses_deadline(),
+            self.forwarding_deadline(),
         ];
         [by_role, invite, self.reads_deadline(), self.loss_deadline()]
             .into_iter()
@@ -87,6 +90,7 @@ impl Engine {
         let demotion = self.role != Role::Primary && self.proposer.is_primary && !self.remains_primary();
         demotion
             || self.handover.wanted.is_some()
+            || self.forwarding_can_continue()
             || match self.role {
                 Role::Primary => {
                     accepts

@@ -14,6 +14,8 @@ pub(super) struct Traffic {
     pub(super) moving: BTreeSet<MemberId>,
     /// No other member is asked for patience before this time.
     signal_at: Instant,
+    /// When a secondary has last been asked for patience, or seen a long message move.
+    pub(super) heard_at: Instant,
 }
 
 impl Engine {
@@ -37,6 +39,7 @@ impl Engine {
 
     pub(super) fn postpone_election(&mut self) {
         if self.role == Role::Secondary {
+            self.traffic.heard_at = self.now;
             self.election.at = self.election.at.map(|at| at.max(self.now + self.election.delay));
         }
     }

@@ -8,7 +8,7 @@ use super::invariants::Snapshot;
 use super::receive::is_acceptable;
 use super::{AbortReason, Command, Effect, Input};
 use crate::types::Instant;
-use crate::wire::Message;
+use crate::wire::{Message, Parcel};
 
 impl Engine {
     /// Runs one turn: handles the inputs, proposals and timers, and appends what the driver has to do to `effects`
@@ -32,14 +32,20 @@ impl Engine {
         }
         self.on_cached_votes();
         self.on_messages(messages);
+        self.on_closed_connections();
         self.review_loss();
+        self.pass_chosen();
+        self.run_forwarding();
         self.run_handover();
         self.propose_or_demote();
         self.run_timers();
         self.invite_members();
         self.watch_laggards();
         self.request_save();
+        self.pass_chosen();
         self.run_reads();
+        self.run_subscription();
+        self.run_pulses();
         before.check(self);
         *effects = mem::take(&mut self.out);
     }
@@ -63,6 +69,10 @@ impl Engine {
                 if from.direction != Direction::Outbound =>
             {
                 self.on_status_query(&from, &query);
+            }
+            Input::Message { from, message: Message::Prepare(carrier) } if Parcel::is_in(&carrier) => {
+                self.note_caller(&from, &carrier.header);
+                self.on_parcel(&from, &carrier);
             }
             Input::Message { from, message } => {
                 self.note_caller(&from, message.header());
@@ -90,7 +100,13 @@ impl Engine {
             Input::Saved(outcome) => self.on_saved(outcome),
             Input::MembersPersisted { members, written } => self.on_members_persisted(members, written),
             Input::Answered { question, answer } => self.on_answered(question, answer),
-            Input::Fetched { fetch, records } => self.on_fetched(fetch, records),
+            Input::Fetched { fetch, records } => {
+                // They pass while they are taken.
+                let newest = records.iter().map(|record| record.position().decree.next()).max();
+                self.forwarder.learned = self.forwarder.learned.max(newest.unwrap_or_default());
+                self.on_fetched(fetch, records);
+                self.forwarder.learned = self.forwarder.learned.min(self.accepted.decree());
+            }
             Input::FetchEnded { fetch, outcome } => self.on_fetch_ended(fetch, outcome),
             Input::Links(links) => {
                 self.membership.links = links;

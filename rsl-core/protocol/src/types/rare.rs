@@ -67,6 +67,16 @@ branches! {
     LogsKept,
     /// Timers wait for a long message.
     LongMessage,
+    /// An idle primary leaves its heartbeat out.
+    Rested,
+    /// A secondary loses its connection to the primary.
+    PrimaryClosed,
+    /// A member does not stand for election, because others still hear a primary.
+    StillLed,
+    /// A primary answers a read by its lease.
+    LeaseRead,
+    /// A forwarded request goes to the next primary.
+    ForwardedAgain,
     /// A member stands for election because the primary asks it to.
     TookOver,
     /// A directory follows as a non-voting member because a sound majority has answered.

@@ -33,11 +33,13 @@ pub enum Request {
     Transfer(MemberId),
     /// Begins to save a checkpoint of this decree or a later one.
     Checkpoint(Decree),
-    /// Sends the newest checkpoint.
+    /// Sends the newest checkpoint, or a state on disk.
     Backup,
     /// Has a primary copy a checkpoint of this decree or a later one from another member. One that is not primary, or is the only
     /// voter, saves it.
     CopyCheckpoint(Decree),
+    /// Sends a state on disk, if it has executed this decree. It needs no permission, like the copy of a checkpoint.
+    State(Decree),
 }
 
 /// One change of the members.
@@ -66,6 +68,8 @@ pub enum Answer {
     Failed(String),
     /// So many bytes of a file follow.
     File(u64),
+    /// The state after this decree follows, in pieces with a length and a checksum. It has this configuration, and these members.
+    State(Decree, u32, MemberSet),
 }
 
 /// A replica and its set.
@@ -168,6 +172,8 @@ impl Request {
             }),
             Request::Backup => frame(7, |_| Ok(())),
             Request::CopyCheckpoint(decree) => frame(8, |out| {
+ out.put_u64_le(decree.0); Ok(()) }),
+ Request::State(decree) => frame(9, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
@@ -193,6 +199,7 @@ impl Request {
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
             7 => Request::Backup,
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
+ 9 => Request::State(Decree(reader.u64("decree")?)),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
@@ -211,6 +218,11 @@ impl Answer {
             Answer::Failed(why) => frame(4, |out| {
                 put_text(why, out);
                 Ok(())
+            }),
+            Answer::State(decree, configuration, members) => frame(6, |out| {
+                out.put_u64_le(decree.0);
+                out.put_u32_le(*configuration);
+                encode_member_set(members, LAYOUT, CookieLimit::OwnLog, out)
             }),
             Answer::File(length) => frame(5, |out| {
                 out.put_u64_le(*length);
@@ -231,6 +243,11 @@ impl Answer {
             3 => Answer::NotPrimary,
             4 => Answer::Failed(text(&mut reader)?),
             5 => Answer::File(reader.u64("length")?),
+            6 => Answer::State(
+                Decree(reader.u64("decree")?),
+                reader.u32("configuration")?,
+                reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
+            ),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
@@ -306,6 +323,7 @@ mod tests {
             Request::Describe,
             Request::Transfer(id),
             Request::Checkpoint(Decree(9)),
+            Request::State(Decree(9)),
             Request::Backup,
             Request::CopyCheckpoint(Decree(9)),
         ]) {

@@ -33,6 +33,7 @@ pub mod learn;
 mod message;
 mod numbered;
 pub mod packet;
+mod parcel;
 mod signal;
 mod traits;
 mod vote;
@@ -53,6 +54,7 @@ pub use message::{
 };
 pub(crate) use numbered::{Doubt, Numbered};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
+pub use parcel::{BatchId, Follows, Parcel, Pulse};
 pub(crate) use signal::Signal;
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};

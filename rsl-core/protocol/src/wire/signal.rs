@@ -15,11 +15,13 @@ pub(crate) enum Signal {
     Named = u64::from_le_bytes(*b"RSLnamed"),
     /// The settings of the sender prefer it as primary.
     Preferred = u64::from_le_bytes(*b"RSLprefd"),
+    /// The sender asks the primary for [parcels](super::Parcel).
+    Subscribe = u64::from_le_bytes(*b"RSLsubs "),
 }
 
 impl Signal {
     pub(crate) fn of(query: &Header) -> Option<Signal> {
-        let all = [Signal::Busy, Signal::TakeOver, Signal::Named, Signal::Preferred];
+        let all = [Signal::Busy, Signal::TakeOver, Signal::Named, Signal::Preferred, Signal::Subscribe];
         all.into_iter().find(|signal| *signal as u64 == query.checksum)
     }
 

@@ -306,6 +306,17 @@ impl Vote {
         })
     }
 
+    /// The requests in order, without a reference count for each.
+    pub fn request_slices(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.0.encoded[self.0.requests_at..];
+        std::iter::from_fn(move || {
+            let (length, after) = rest.split_first_chunk::<4>()?;
+            let request;
+            (request, rest) = after.split_at(u32::from_le_bytes(*length) as usize);
+            Some(request)
+        })
+    }
+
     /// The complete encoded message, checksum included.
     #[must_use]
     pub fn encoded(&self) -> &Bytes {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
-use super::{Fault, Plan, Stop, settings, versions, weather};
+use super::{Fault, Plan, Service, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
 use rsl_core_protocol::engine::Window;
@@ -165,6 +165,7 @@ impl Plan {
             loses_minority: rng.chance(500),
             exceeds_model: rng.chance(300),
             non_voting: 0,
+            service: Service::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,
@@ -172,6 +173,7 @@ impl Plan {
             faults: faults(rng, &kinds, nodes, delay, safety),
         }
         .with_operations()
+        .with_service()
     }
 
     /// Adds slow links, non-voting members, checked changes and handovers.

@@ -1,7 +1,7 @@
 //! Answers the requests of `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,12 +10,11 @@ use parking_lot::Mutex;
 
 use crate::engine::Notice;
 use crate::net::admin::Caller;
-use crate::net::learn::Segment;
-use crate::replica::api::{ChangeRefused, Check, Replica};
-use crate::replica::files::Files;
+use crate::replica::api::{ChangeRefused, Check, Replica, StateMachine, WholeState};
+use crate::replica::files::{Files, send_state};
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
-use crate::types::MemberId;
+use crate::types::{Decree, MemberId};
 use crate::wire::admin::{Answer, Description, Edit, Request};
 
 /// The name of the local socket in the data directory.
@@ -25,18 +24,23 @@ const CHANGE: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Answers for one run of a replica.
-#[derive(Debug)]
 pub(crate) struct Administration {
     replica: Replica,
+    machine: Arc<dyn StateMachine>,
     files: Arc<Files>,
     /// Held during a change. The next one has to begin with its result.
     changing: Mutex<()>,
 }
 
+impl std::fmt::Debug for Administration {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Administration")
+    }
+}
+
 impl Administration {
-    pub(crate) fn new(replica: &Replica, files: &Arc<Files>) -> Administration {
-        Administration {
-            replica: replica.of_this_run(),
+pub(crate) fn new(replica: &Replica, machine: &Arc<dyn StateMachine>, files: &Arc<Files>) -> Administration {
+ Administration { machine: Arc::clone(machine), replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
         }
@@ -52,20 +56,23 @@ impl Administration {
         Some(std::path::absolute(&path).unwrap_or(path))
     }
 
-    pub(crate) fn answer(&self, request: &Request, caller: Caller) -> (Answer, Option<Segment>) {
+    /// Writes the answer, and what follows it.
+    pub(crate) fn answer(&self, request: &Request, caller: Caller, into: &mut dyn Write) -> io::Result<()> {
         let shared = self.replica.run();
         let _span = shared.span.enter();
-        if *request == Request::Describe {
-            return (
-                self.describe()
-                    .map(Box::new)
-                    .map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
-                None,
-            );
+        match request {
+            Request::Describe => {
+                return send(
+                    &self.describe().map(Box::new).map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
+                    into,
+                );
+            }
+            Request::State(at_least) => return self.send_state(*at_least, into),
+            _ => {}
         }
         if let Err(why) = permit(shared.config.admin.as_ref(), caller) {
             tracing::debug!(?request, why, "a request of a tool was refused");
-            return (failed(why), None);
+            return send(&failed(why), into);
         }
         tracing::info!(?request, ?caller, "administration");
         let answer = match request {
@@ -85,13 +92,28 @@ impl Administration {
                 shared.mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(*decree)));
                 Answer::Done
             }
+            Request::Backup if shared.stored.is_on() => return self.send_state(Decree::ZERO, into),
             Request::Backup => match self.newest_checkpoint() {
-                Ok(file) => return (Answer::File(file.length), Some(file)),
+                Ok((length, mut file)) => {
+                    return send(&Answer::File(length), into)
+                        .and_then(|()| io::copy(&mut file, into).map(drop));
+                }
                 Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
             },
             _ => failed("this release does not know that request"),
         };
-        (answer, None)
+        send(&answer, into)
+    }
+
+    fn send_state(&self, at_least: Decree, into: &mut dyn Write) -> io::Result<()> {
+        match WholeState::of(&self.replica.run(), &*self.machine, at_least) {
+            Ok(WholeState { decree, configuration, write }) => {
+                tracing::info!(%decree, "the application's state is sent");
+                send(&Answer::State(decree, configuration.number, (*configuration.members).clone()), into)?;
+                send_state(into, write)
+            }
+            Err(error) => send(&failed(error), into),
+        }
     }
 
     fn describe(&self) -> Option<Description> {
@@ -149,11 +171,15 @@ impl Administration {
         )
     }
 
-    fn newest_checkpoint(&self) -> io::Result<Segment> {
+    fn newest_checkpoint(&self) -> io::Result<(u64, File)> {
         let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
         let file = File::open(self.files.checkpoint_path(decree))?;
-        Ok(Segment { length: file.metadata()?.len(), file, offset: 0 })
+        Ok((file.metadata()?.len(), file))
     }
+}
+
+fn send(answer: &Answer, into: &mut dyn Write) -> io::Result<()> {
+    into.write_all(&answer.encode().map_err(io::Error::other)?)
 }
 
 fn failed(why: impl std::fmt::Display) -> Answer {

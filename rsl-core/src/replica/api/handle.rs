@@ -321,15 +321,10 @@ impl Replica {
         self.current_primary().filter(|primary| follows && primary.id != shared.node.id)
     }
 
-    /// The other members save a checkpoint after executing `decree`, and this primary copies it. Returns false if there are no
-    /// others.
+    /// Wants a checkpoint of `decree` or a later one. A primary copies it from the others, if there are any.
     #[cfg(feature = "replicated")]
-    pub(crate) fn copy_checkpoint(&self, decree: Decree) -> bool {
-        let has_others = self.configuration().1.voters().count() > 1;
-        if has_others {
-            self.shared().mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(decree)));
-        }
-        has_others
+    pub(crate) fn want_checkpoint(&self, decree: Decree) {
+        self.shared().mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(decree)));
     }
 
     /// The configuration in the executed state, and its number. The number is 0 before the bootstrap [API-93].

@@ -1,14 +1,15 @@
 //! The callbacks that the application implements: those of the legacy `RSLStateMachine` as a Rust trait.
 
 use std::fmt;
-use std::io::{Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
 use super::handle::Replica;
 use super::names::addresses;
 use crate::replica::shared::{Cookie, Refused};
-use crate::storage::SaveAnswer;
+use crate::storage::{SaveAnswer, StoredPosition};
 use crate::types::{Decree, Node};
+use crate::wire::Vote;
 
 /// The request that is being executed.
 #[derive(Debug)]
@@ -45,6 +46,9 @@ impl Execution {
         self.save_state
     }
 }
+
+/// Writes the state as it was when the application handed this out. It runs on a thread of the library, beside all callbacks.
+pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// Receives the primary cookie from [`StateMachine::can_become_primary`] [API-27].
 #[derive(Debug, Default)]
@@ -92,6 +96,11 @@ pub trait StateReader: Read + Seek + fmt::Debug {
     fn header_len(&self) -> u64 {
         0
     }
+
+    /// The last decree in the state.
+    fn decree(&self) -> Decree {
+        Decree::ZERO
+    }
 }
 
 /// The application. One object serves all threads; the table of [API-61] says what can overlap:
@@ -128,6 +137,47 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
+
+    /// Executes the requests of a decree, each with its cookie. Returns whether one of them has asked for a checkpoint.
+    #[doc(hidden)]
+    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
+        let mut save_state = false;
+        self.before_execute();
+        for request in vote.request_slices() {
+            let mut execution = Execution::new(vote.decree(), cookies());
+            self.execute(request, &mut execution);
+            save_state |= execution.wants_save();
+        }
+        self.after_execute();
+        save_state
+    }
+
+    /// For a state on disk: makes everything durable that was executed, and returns how far that is. The application stores the
+    /// decree of each request together with its effect; [`Replica::set_identity`] has the set. `None`, the default, means a state
+    /// in memory. All members of a set must be of one kind.
+    ///
+    /// The replica asks before each `load_state`, and in place of saving a checkpoint. With a state on disk:
+    ///
+    /// - A start calls `load_state(None)`, which means "continue with what you have", and executes the later decrees only. It
+    ///   fails if the state is ahead of the log, or belongs to another set.
+    /// - The whole state is saved only for a member that needs it, and for a backup.
+    /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Store [`StateReader::decree`] last, and
+    ///   position 0 first unless the rest is one transaction.
+    ///
+    /// # Errors
+    /// Then the replica ends.
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
+        Ok(None)
+    }
+
+    /// Hands out the present state, to be written while execution continues. With `None`, the default, the replica calls
+    /// [`save_state`](Self::save_state) and executes nothing meanwhile.
+    ///
+    /// # Errors
+    /// Then there is no checkpoint or copy, and it is tried again later.
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        Ok(None)
+    }
 
     /// Executes a fast read. The state is as new as the read needs it.
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {

@@ -8,7 +8,7 @@ use crate::engine::{Answer, Input, Question, QuestionId, Status, StopReason};
 use crate::replica::api::{CookieSink, StateMachine};
 use crate::replica::catch_up::{Copier, StateCopy};
 use crate::replica::peers::Resolver;
-use crate::replica::shared::{Ending, Refused, Shared, aborts};
+use crate::replica::shared::{Announcement, Ending, Refused, Shared, aborts};
 use crate::runtime::ThreadGroup;
 use crate::threads::{Signal, catch_panic};
 use crate::types::Node;
@@ -59,6 +59,8 @@ impl CallbackTasks {
         unloader: Option<Sender<Ending>>,
     ) {
         shared.mailbox.close();
+        shared.progress.set_lease(None);
+        shared.stored.canceller.cancel();
         shared.execution.engine_gone();
         if let Some(CallbackTask::Finish { reason, last, .. }) =
             self.send(CallbackTask::Finish { reason, last, unloader })
@@ -197,6 +199,10 @@ impl CallbackThread {
         groups.execution.join();
         let mut left = shared.execution.take_announcements();
         left.extend(late.into_iter().flat_map(|command| aborts(command, Refused::ShuttingDown)));
+        let unsent = shared.admission.take_forwards().into_iter();
+        left.extend(
+            unsent.map(|write| Announcement::Abort { token: write.token, why: Refused::NotForwarded }),
+        );
         announce(&shared, &*machine, |decree| copier.checkpoint_path(decree), left);
         // This releases the directory. It may be opened again as soon as the replica has ended.
         drop(copier);

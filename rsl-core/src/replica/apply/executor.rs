@@ -4,12 +4,13 @@ use std::io;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 
-use crate::engine::{ChangeToken, Command, Input, RequestToken, Role, SaveOutcome, SaveRequest};
-use crate::replica::api::{Execution, StateMachine};
+use super::state_copy::copy_state;
+use crate::engine::{ChangeToken, RequestToken, Role, SaveRequest};
+use crate::replica::api::StateMachine;
 use crate::replica::files::{Files, Saved};
-use crate::replica::shared::{Cookie, Job, NextVote, Refused, Shared, Step};
+use crate::replica::shared::{Cookie, Job, Refused, Shared, Step};
 use crate::storage::SaveAnswer;
 use crate::threads::Next;
 use crate::types::{Configuration, Decree};
@@ -35,6 +36,11 @@ pub(crate) trait ExecutionDisk: Send {
 
     /// The path of the checkpoint of a decree.
     fn checkpoint_path(&self, decree: Decree) -> PathBuf;
+
+    /// The files, for other threads and for copies of a state.
+    fn files(&self) -> Option<&Arc<Files>> {
+        None
+    }
 }
 
 impl ExecutionDisk for Arc<Files> {
@@ -56,40 +62,58 @@ impl ExecutionDisk for Arc<Files> {
     fn checkpoint_path(&self, decree: Decree) -> PathBuf {
         Files::checkpoint_path(self, decree)
     }
+
+    fn files(&self) -> Option<&Arc<Files>> {
+        Some(self)
+    }
 }
 
 /// The execution thread.
-pub(crate) struct Executor<D> {
-    shared: Arc<Shared>,
-    machine: Arc<dyn StateMachine>,
-    disk: D,
-    /// Whether a decree was skipped. No later decree is executed then.
-    gap: bool,
+pub(crate) struct Executor<D: ExecutionDisk> {
+    pub(super) shared: Arc<Shared>,
+    pub(super) machine: Arc<dyn StateMachine>,
+    pub(super) disk: D,
+    /// Whether a decree was skipped or has failed. No later decree is executed then.
+    pub(super) gap: bool,
+    /// The thread that writes a snapshot.
+    pub(super) saving: Option<JoinHandle<()>>,
 }
 
-impl<D> Drop for Executor<D> {
+impl<D: ExecutionDisk> Drop for Executor<D> {
     fn drop(&mut self) {
         self.shared.execution.ended();
+        self.join_save();
     }
 }
 
 impl<D: ExecutionDisk> Executor<D> {
     pub(crate) fn new(shared: Arc<Shared>, machine: Arc<dyn StateMachine>, disk: D) -> Executor<D> {
-        Executor { shared, machine, disk, gap: false }
+        Executor { shared, machine, disk, gap: false, saving: None }
     }
 
     /// Runs until the queue is stopped and empty. A task returns false when it has to wait.
     pub(crate) fn run(&mut self) -> bool {
         let shared = Arc::clone(&self.shared);
         let queue = &shared.execution;
+        if let Some(files) = self.disk.files().filter(|_| shared.progress.lacks_state() && !self.gap) {
+            copy_state(&shared, &*self.machine, files);
+            self.gap = shared.progress.lacks_state();
+        }
+        // A restart refuses a state on disk that is ahead of the log.
+        let may_run = |decree| !shared.stored.is_on() || shared.progress.is_logged(decree);
         loop {
-            let step = match queue.next(shared.progress.executed()) {
+            let step = match queue.next(shared.progress.executed(), may_run) {
                 Next::Work(step) => step,
                 Next::Nothing => return false,
-                Next::End => return true,
+                Next::End => {
+                    self.join_save();
+                    return true;
+                }
             };
+            self.gap |= shared.failure().is_some()
+                || matches!(&step, Step::Job(Job::Execute { vote, .. }) | Step::Last(Job::Execute { vote, .. }) if !may_run(vote.decree()));
             match step {
-                Step::Save(request, next) => self.save(&request, next),
+                Step::Save(request, next) => self.save(request, next),
                 Step::Job(job) if self.gap && job.is_decree() => self.abandon(job),
                 Step::Job(job) => self.perform(job),
                 // Votes that are only on disk are not executed during the end, nor are the decrees after them
@@ -108,7 +132,7 @@ impl<D: ExecutionDisk> Executor<D> {
     fn abandon(&self, job: Job) {
         if let Job::Execute { tokens, change, .. } = job {
             let (_guard, _inside) = self.shared.callbacks.exclusive();
-            for token in tokens {
+            for token in tokens.into_iter().filter(|token| *token != RequestToken::OTHER) {
                 self.machine.abort_request(Refused::ShuttingDown, Cookie(token.0));
             }
             if let Some(token) = change.filter(is_of_application) {
@@ -147,6 +171,9 @@ impl<D: ExecutionDisk> Executor<D> {
         let shared = &self.shared;
         let save_state = execute_vote(shared, &*self.machine, vote, tokens, change);
         shared.progress.remove_pending(1);
+        if shared.failure().is_some() {
+            return;
+        }
         let decree = vote.decree();
         shared.reads.executed(decree);
         if save_state {
@@ -176,62 +203,6 @@ impl<D: ExecutionDisk> Executor<D> {
         self.shared.counters.log_read(bytes, now.since(started));
         let reached = votes.last().map_or(first, Vote::decree);
         self.shared.execution.read_back(votes, (reached < last).then(|| (reached.next(), last)), now);
-    }
-
-    /// Saves a checkpoint. Fast reads may run meanwhile, but no decree is executed [XFER-36] [XFER-37].
-    fn save(&mut self, request: &SaveRequest, head: Option<NextVote>) {
-        let shared = Arc::clone(&self.shared);
-        if !shared.allows_saving.load(Ordering::SeqCst) {
-            shared.mailbox.input(Input::Saved(SaveOutcome::Refused));
-            // A permission that has overtaken the refusal still counts.
-            if shared.allows_saving.load(Ordering::SeqCst) {
-                shared.mailbox.input(Input::Command(Command::AllowSaveState(true)));
-            }
-            return;
-        }
-        shared.progress.set_saving(true);
-        shared.reads.wake();
-        let outcome = match self.next_vote(request, head) {
-            Ok(next_vote) => self.save_with(request, &next_vote),
-            Err(error) => {
-                tracing::error!(at = request.at.0, %error, "cannot save a checkpoint");
-                SaveOutcome::Failed
-            }
-        };
-        shared.progress.set_saving(false);
-        shared.reads.wake();
-        shared.mailbox.input(Input::Saved(outcome));
-    }
-
-    /// The vote for the checkpoint's header. It must have the decree after the state [XFER-34] [PROTO-24].
-    fn next_vote(&mut self, request: &SaveRequest, head: Option<NextVote>) -> io::Result<Vote> {
-        let executed = self.shared.progress.executed();
-        if request.at != executed {
-            // The name of such a file would not match its contents.
-            return Err(io::Error::other(format!("the state is at decree {executed} already")));
-        }
-        let next = request.at.next();
-        let vote = match (&request.next_vote, head) {
-            (Some(vote), _) => Some(vote.clone()),
-            (None, Some(NextVote::Known(vote))) => Some(vote),
-            (None, Some(NextVote::OnDisk)) => self.disk.read_votes(next, next, 0)?.into_iter().next(),
-            (None, None) => None,
-        };
-        vote.filter(|vote| vote.decree() == next)
-            .ok_or_else(|| io::Error::other(format!("the vote of decree {next} is not known")))
-    }
-
-    fn save_with(&mut self, request: &SaveRequest, next_vote: &Vote) -> SaveOutcome {
-        let (_guard, _inside) = self.shared.callbacks.shared();
-        let machine = &self.machine;
-        match self.disk.save(request, next_vote, &mut |writer| machine.save_state(writer)) {
-            Saved::Done { size } => {
-                machine.state_saved(request.at, &self.disk.checkpoint_path(request.at));
-                SaveOutcome::Done { decree: request.at, size }
-            }
-            Saved::Refused => SaveOutcome::Refused,
-            Saved::Failed => SaveOutcome::Failed,
-        }
     }
 }
 
@@ -271,24 +242,22 @@ pub(crate) fn execute_requests(
     assert!(decree.follows(executed), "decree {decree} cannot be executed after {executed}");
     assert!(tokens.is_empty() || tokens.len() == vote.request_count() as usize, "one token per request");
     shared.progress.set_executed(decree);
-    if vote.request_count() == 0 {
+    if vote.request_count() == 0 || decree <= shared.stored.skips_through() {
+        assert!(tokens.is_empty(), "a request of this run is chosen after the state that the run began with");
         return false;
     }
-    let mut save_state = false;
-    machine.before_execute();
+    shared.stored.give(decree);
+    let own = tokens.iter().zip(vote.request_slices()).filter(|(token, _)| **token != RequestToken::OTHER);
+    let (count, len) = own.fold((0, 0), |(count, sum), (_, request)| (count + 1, sum + request.len() as u64));
+    shared.admission.release(count, len);
     let mut tokens = tokens.into_iter();
-    for request in vote.requests() {
-        let token = tokens.next();
-        let cookie = token.as_ref().map_or(Cookie::NONE, |token| Cookie(token.0));
-        let mut execution = Execution::new(decree, cookie);
-        machine.execute(&request, &mut execution);
-        save_state |= execution.wants_save();
-        if token.is_some() {
-            shared.admission.executed(request.len() as u64);
-        }
-    }
-    machine.after_execute();
-    save_state
+    let mut cookie = || {
+        tokens
+            .next()
+            .filter(|token| *token != RequestToken::OTHER)
+            .map_or(Cookie::NONE, |token| Cookie(token.0))
+    };
+    machine.execute_decree(vote, &mut cookie)
 }
 
 fn is_of_application(token: &ChangeToken) -> bool {

@@ -3,6 +3,8 @@
 mod announcing;
 mod callback_thread;
 mod executor;
+mod saving;
+mod state_copy;
 
 pub(crate) use announcing::answer_read;
 pub(crate) use callback_thread::{CallbackTask, CallbackTasks, CallbackThread, Reload, ThreadGroups};

@@ -17,13 +17,13 @@ use crate::net::lane::Lanes;
 use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
 use crate::replica::admin::Administration;
-use crate::replica::api::Replica;
+use crate::replica::api::{Replica, StateMachine};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::settings::Setup;
 use crate::threads::event_loop::Place;
 use crate::types::{Decree, Instant, MemberId};
-use crate::wire::admin::{Answer, Request};
+use crate::wire::admin::Request;
 use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
@@ -43,6 +43,7 @@ impl Servers {
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
+ machine: &Arc<dyn StateMachine>,
         files: &Arc<Files>,
         place: Option<Place>,
     ) -> io::Result<Servers> {
@@ -52,7 +53,7 @@ impl Servers {
             send_timeout: setup.config.send_timeout(),
             ..LearnSettings::new(setup.listeners()[1])
         };
-        let (shared, administration) = (&replica.run(), Administration::new(replica, files));
+let (shared, administration) = (&replica.run(), Administration::new(replica, machine, files));
         let socket = administration.socket();
         let source: Arc<dyn LearnSource> = Arc::new(LearnFiles {
             files: Arc::clone(files),
@@ -108,8 +109,8 @@ impl LearnSource for LearnFiles {
         receiver.recv_timeout(STATUS_WAIT).ok()
     }
 
-    fn administer(&self, request: &Request, caller: Caller) -> Option<(Answer, Option<Segment>)> {
-        Some(self.administration.answer(request, caller))
+    fn administer(&self, request: &Request, caller: Caller, into: &mut dyn io::Write) -> io::Result<()> {
+        self.administration.answer(request, caller, into)
     }
 
     fn span(&self) -> tracing::Span {

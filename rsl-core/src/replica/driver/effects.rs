@@ -41,6 +41,9 @@ impl<C: Consensus> Driver<C> {
         {
             self.callback_task(CallbackTask::Announce(last));
         }
+        if let Some(last) = self.shared.execution.give_back(&self.shared, output.returned) {
+            self.callback_task(CallbackTask::Announce(last));
+        }
         rest.later.into_iter().for_each(|task| self.callback_task(task));
         if rest.clean_up {
             self.transfers.clean_up();
@@ -68,6 +71,9 @@ impl<C: Consensus> Driver<C> {
         let Some(released) = self.appends.written(through, &self.shared.progress) else { return Ok(()) };
         let now = self.shared.clock.now();
         self.batch_delay.written(written.took);
+        if self.shared.stored.is_on() {
+            self.shared.execution.logged();
+        }
         for (to, message) in released {
             self.send(now, to, &message);
         }

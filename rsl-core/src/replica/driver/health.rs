@@ -13,7 +13,8 @@ impl<C: Consensus> Driver<C> {
     /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
     pub(super) fn unready(&self) -> Option<String> {
         let (now, progress) = (self.shared.clock.now(), &self.shared.progress);
-        let is_far = self.lag.exceeds(self.shared.config.election_delay, now, progress.executed());
+        let lately = self.shared.config.election_delay.max(2 * self.shared.config.heartbeat_interval);
+        let is_far = self.lag.exceeds(lately, now, progress.executed());
         let unready = self.engine.unready(now).map(|why| why.to_string());
         unready.or_else(|| {
             is_far.then(|| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Driver;
-use crate::engine::{Consensus, Destination, Notice, Origin, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Notice, Origin, Role, SetIdentity, Step, View};
 use crate::format::Identity;
 use crate::replica::files::write_identity;
 use crate::replica::shared::LoopMessage;
@@ -33,7 +33,7 @@ impl IdentityState {
         self.machine.announcement()
     }
 
-    const fn settled(&self) -> Option<SetId> {
+    pub(crate) const fn settled(&self) -> Option<SetId> {
         self.machine.settled()
     }
 
@@ -95,11 +95,19 @@ impl<C: Consensus> Driver<C> {
     }
 
     /// Lets a primary begin to have several votes in flight if the operator wants that, and all other members are connected
-    /// and know version 7.
+    /// and know version 7. A new set does not wait for its last founder.
     pub(super) fn allow_pipelining(&mut self) {
+        let (config, is_pipelining) = (&self.shared.config, self.engine.is_pipelining());
+        let is_new = config.found_with_pipelining && self.engine.passed() == Decree::ZERO;
+        // Each configuration begins anew.
+        self.wants_pipelining |= config.found_with_pipelining && is_pipelining;
         // In every role, because a replica proposes its first vote in the turn in which it becomes primary.
-        if self.shared.config.pipelining && !self.engine.is_pipelining() {
-            let is_ready = |identity: &IdentityState| identity.machine.may_pipeline(&self.net.links());
+        if !is_pipelining && (self.wants_pipelining || config.found_with_pipelining) {
+            self.wants_pipelining |= is_new && self.engine.role() == Role::Primary;
+            let is_ready = |identity: &IdentityState| {
+                (is_new && !self.net.has_legacy_peers())
+                    || (self.wants_pipelining && identity.machine.may_pipeline(&self.net.links()))
+            };
             self.engine.notice(Notice::MayPipeline(self.identity.as_ref().is_some_and(is_ready)));
         }
     }

@@ -76,6 +76,8 @@ pub(crate) struct Driver<C> {
     /// The inputs and events of the next turn.
     inputs: Vec<Input>,
     events: Vec<NetEvent>,
+    /// The setting says so, or the set was founded so.
+    wants_pipelining: bool,
     paused: bool,
     /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
     /// checkpoint. So messages wait in their sockets.
@@ -142,6 +144,7 @@ impl<C: Consensus> Driver<C> {
             scrub: config.repair_damage.then(|| Schedule::new(config.scrub_interval, shared.clock.now())),
             inputs,
             events: Vec::new(),
+            wants_pipelining: config.pipelining,
             paused: false,
             persisting: false,
             ending: None,
@@ -226,11 +229,16 @@ impl<C: Consensus> Driver<C> {
             self.engine.notice(Notice::ReadInterval(interval));
             self.inputs.push(Input::Links(self.net.links()));
         }
+        let forwards = self.shared.admission.take_forwards();
+        if !forwards.is_empty() {
+            self.engine.notice(Notice::Forward(forwards));
+        }
         let mut output = Output::default();
         self.engine.step(now, std::mem::take(&mut self.inputs), &mut output);
         if self.shared.config.accept_all_messages {
             self.accept_messages(now, &mut output);
         }
+        self.shared.progress.set_lease(output.lease);
         if let Some((last, decree)) = output.reads {
             self.shared.reads.found(last, decree);
         }
@@ -254,6 +262,9 @@ impl<C: Consensus> Driver<C> {
             return Turned::stop(reason);
         }
         let turned = self.perform(now, output);
+        if self.shared.progress.lacks_state() {
+            self.shared.progress.set_accepted(self.engine.accepted());
+        }
         // A learn query is answered in the same turn or never [WIRE-34].
         self.callers.learn_queries.clear();
         turned
@@ -326,9 +337,17 @@ impl<C: Consensus> Driver<C> {
                 LoopMessage::Introduce(members, probes, done) => {
                     drop(done.send(self.introduce(&members, &probes)))
                 }
+                LoopMessage::Sources(asker) => {
+                    let (mut peers, primary) = (self.sources().peers, self.engine.promised().member);
+                    peers.sort_by_key(|peer| self.net.member_at(*peer) == Some(primary));
+                    drop(asker.send(peers));
+                }
                 LoopMessage::Notice(notice) => self.engine.notice(notice),
                 LoopMessage::CopyState { cookie, caller } => {
-                    let copy = self.copier.prepare(cookie, self.sources());
+                    let mut sources = self.sources();
+                    // Another member's checkpoint points to that member's disk.
+                    sources.peers.retain(|_| !self.shared.stored.is_on());
+                    let copy = self.copier.prepare(cookie, sources);
                     match caller {
                         Some(caller) => drop(caller.send(Box::new(|| copy.start()))),
                         None => self.callback_task(CallbackTask::Start(copy)),
@@ -382,11 +401,16 @@ impl<C: Consensus> Driver<C> {
             match event {
                 NetEvent::Message { from, message } => {
                     self.shared.counters.received();
-                    if self.admits(now, &from, &message, &mut announcements) {
+                    if self.admits(now, &from, &message, &mut announcements)
+                        && self.shared.hears(from.address)
+                    {
                         self.inputs.push(Input::Message { from, message });
                     }
                 }
-                NetEvent::Unreachable(member) => self.members.unreachable(member, &self.net),
+                NetEvent::Unreachable(member) => {
+                    self.members.unreachable(member, &self.net);
+                    self.engine.notice(Notice::Closed(member));
+                }
             }
         }
     }
@@ -398,7 +422,10 @@ impl<C: Consensus> Driver<C> {
         let links = self.net.links().into_iter();
         let links = links.filter(|link| !link.ip.is_unspecified() && is_known(link.member));
         Sources {
-            peers: links.map(|link| SocketAddrV4::new(link.ip, link.learn_port)).collect(),
+            peers: links
+                .map(|link| SocketAddrV4::new(link.ip, link.learn_port))
+                .filter(|peer| self.shared.hears(*peer))
+                .collect(),
             version: status.version,
             promised: status.promised,
             at_least: status.log_range.checkpointed_decree,
@@ -433,5 +460,6 @@ impl<C: Consensus> Driver<C> {
         });
         // Whoever ends the replica makes these announcements.
         self.shared.execution.submit(&self.shared, applies);
+        self.shared.execution.give_back(&self.shared, output.returned);
     }
 }

@@ -1,14 +1,17 @@
 //! A backup is a checkpoint under any name. This writes one, and makes the directory of a member of a new set from it.
 
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::format::FileName;
 use crate::runtime::random;
-use crate::storage::{CheckpointReader, DirectoryError, Disk, OsDisk, RewriteError, change_set};
-use crate::types::{Decree, MemberSet};
+use crate::storage::{
+    CheckpointReader, CheckpointRewrite, DirectoryError, Disk, OsDisk, RewriteError, StoredPosition,
+    change_set, made_header,
+};
+use crate::types::{Decree, MemberSet, ProtocolVersion};
 
 /// Why a backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +42,30 @@ pub enum BackupError {
 /// # Errors
 /// When the checkpoint is incomplete or damaged, or cannot be written. An earlier backup stays then.
 pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree> {
+    replace_backup(path, |file, _| io::copy(checkpoint, file).map(drop))
+}
+
+/// Like [`write_backup`], for the state after `decree` that `state` writes, in the configuration with this number and these members.
+///
+/// # Errors
+/// Like [`write_backup`].
+pub fn write_state_backup(
+    (decree, number, members): (Decree, u32, MemberSet),
+    state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    path: &Path,
+) -> io::Result<Decree> {
+    let header = made_header(ProtocolVersion::V6, decree, number, Some(members)).map_err(io::Error::other)?;
+    replace_backup(path, |_, temporary| {
+        let mut file = CheckpointRewrite::create(Arc::new(OsDisk), header, temporary)?;
+        state(&mut file)?;
+        file.finish()
+    })
+}
+
+fn replace_backup(
+    path: &Path,
+    write: impl FnOnce(&mut fs::File, &Path) -> io::Result<()>,
+) -> io::Result<Decree> {
     let (path, before) = match fs::metadata(path) {
         Ok(before) if before.is_file() => (fs::canonicalize(path)?, Some(before.permissions())),
         Ok(_) => return Err(io::Error::other(format!("{} is not a regular file", path.display()))),
@@ -50,8 +77,10 @@ pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree
     let temporary = directory.join(format!("rsl-backup-{:016x}.tmp", random()));
     let mut copy = fs::File::create_new(&temporary)?;
     let replace = || {
+        // Until it is written, it is at most as open as the earlier one, and its owner can write.
+        before.clone().map_or(Ok(()), |permissions| copy.set_permissions(writable(permissions)))?;
+        write(&mut copy, &temporary)?;
         before.map_or(Ok(()), |permissions| copy.set_permissions(permissions))?;
-        io::copy(checkpoint, &mut copy)?;
         copy.sync_all()?;
         drop(copy);
         // Reading verifies the checksums. The checkpoint may have been damaged since it was saved.
@@ -63,6 +92,17 @@ pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree
     };
     let decree = replace().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
     OsDisk.sync_dir(directory).map(|()| decree)
+}
+
+#[cfg(unix)]
+fn writable(permissions: fs::Permissions) -> fs::Permissions {
+    use std::os::unix::fs::PermissionsExt as _;
+    fs::Permissions::from_mode(permissions.mode() | 0o600)
+}
+
+#[cfg(not(unix))]
+const fn writable(permissions: fs::Permissions) -> fs::Permissions {
+    permissions
 }
 
 /// Makes the data directory `own` of a member of a new set. Every member is made from the same backup, with the same members. The
@@ -78,7 +118,13 @@ pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Resul
     let members = crate::settings::without_stand_ins(members);
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let unreadable = |error| RewriteError::Unreadable { path: backup.to_owned(), error };
-    let executed = CheckpointReader::open(&*disk, backup).map_err(unreadable)?.header().executed;
+    let mut state = CheckpointReader::open(&*disk, backup).map_err(unreadable)?;
+    if StoredPosition::pointer_in(&mut state).map_err(failed(backup))?.is_some() {
+        return Err(failed(backup)(io::Error::other(
+            "it only points to a state on disk: take a backup with `rsl backup`",
+        )));
+    }
+    let executed = state.header().executed;
     // The root of a volume has this entry.
     if own.read_dir().is_ok_and(|files| files.flatten().any(|file| file.file_name() != "lost+found")) {
         return Err(BackupError::NotEmpty(own.to_owned()));

@@ -14,10 +14,10 @@ use crate::replica::shared::Checkpoints;
 use crate::settings::ByteSize;
 use crate::storage::{
     CheckpointWriter, CopyRequest, Directory, LogIndex, NewCheckpoint, PublishError, Retention, SaveAnswer,
-    copy_checkpoint,
+    TemporaryCheckpoint, copy_checkpoint,
 };
-use crate::types::{Decree, MemberId, Position};
-use crate::wire::Vote;
+use crate::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
+use crate::wire::{Header, Vote, VoteContent};
 
 /// There is no current checkpoint.
 const NONE: u64 = u64::MAX;
@@ -152,7 +152,7 @@ impl Files {
         &self,
         decree: Decree,
         size: u64,
-        promised: crate::types::Ballot,
+        promised: Ballot,
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
@@ -165,6 +165,30 @@ impl Files {
             drop(checkpoints);
             self.alert(info);
         })
+    }
+
+    /// Keeps the state of another member in a file until the application has loaded it.
+    pub(crate) fn keep_copy(
+        &self,
+        executed: Decree,
+        configuration: Configuration,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<TemporaryCheckpoint<'_>, PublishError> {
+        let (member, version, promised) = (self.settings.member, ProtocolVersion::V6, Ballot::EMPTY);
+        let next = Header::new(version, member, executed.next(), configuration.number, promised);
+        let next_vote = Vote::new(next, &VoteContent::default())?;
+        let new = NewCheckpoint {
+            member,
+            version,
+            executed,
+            next_vote,
+            promised,
+            configuration,
+            state_saved: true,
+        };
+        let mut writer = CheckpointWriter::new(&self.directory, new)?;
+        write(&mut RateLimited::new(self.making_room(&mut writer), self.settings.checkpoint_rate))?;
+        writer.finish_temporary()
     }
 
     fn alert(&self, info: &CheckpointInfo) {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use self::explored::Mutex;
 
 use super::result::{Cookie, Refused};
-use crate::engine::{ChangeToken, Command, Request, RequestToken};
+use crate::engine::{ChangeToken, Command, Request, RequestToken, Write};
 use crate::types::{MemberSet, ProtocolVersion};
 use crate::wire::member_set_size;
 
@@ -64,6 +64,8 @@ struct State {
     /// Commands in order of submission. The requests after the last other command are in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
+    /// Requests for whichever member is primary.
+    forwards: Vec<Write>,
     /// When the first of `requests` was submitted.
     since: Option<Instant>,
     /// A submitter wakes the loop when `requests` reaches this number.
@@ -121,6 +123,10 @@ impl Admission {
             return Err(Refused::InvalidParameter);
         }
         state.check()?;
+        self.check_space(len)
+    }
+
+    fn check_space(&self, len: u64) -> Result<(), Refused> {
         let queued = self.queued.load(Ordering::Relaxed);
         if queued > 0 && queued + len + OVERHEAD > self.queue_limit {
             return Err(Refused::QueueFull);
@@ -154,6 +160,24 @@ impl Admission {
             self.is_due.store(true, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// Accepts a request in any role.
+    pub(crate) fn forward(&self, write: Write) -> Result<(), Refused> {
+        let (len, mut state) = (write.payload.len() as u64, self.state.lock());
+        if len == 0 || !self.fits(&state, len) {
+            return Err(Refused::InvalidParameter);
+        } else if state.draining || state.stopped {
+            return Err(Refused::ShuttingDown);
+        }
+        self.check_space(len)?;
+        self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
+        state.forwards.push(write);
+        Ok(())
+    }
+
+    pub(crate) fn take_forwards(&self) -> Vec<Write> {
+        std::mem::take(&mut self.state.lock().forwards)
     }
 
     /// Accepts a valid configuration change [PROTO-101] [API-90].
@@ -268,10 +292,10 @@ impl Admission {
         self.queued.load(Ordering::Relaxed)
     }
 
-    /// Counts the execution of a request with a payload of `len` bytes. The sum does not include requests of an
+    /// Counts the end of so many requests with payloads of `len` bytes in all. The sum does not include requests of an
     /// earlier term, so it may briefly be too low.
-    pub(crate) fn executed(&self, len: u64) {
-        let less = |queued: u64| Some(queued.saturating_sub(len + OVERHEAD));
+    pub(crate) fn release(&self, count: u64, len: u64) {
+        let less = |queued: u64| Some(queued.saturating_sub(len + count * OVERHEAD));
         let _ = self.queued.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 }
@@ -409,7 +433,7 @@ mod tests {
         }
         assert_eq!(of(900), Err(Refused::QueueFull));
         assert_eq!(accepted, LIMIT / (900 + OVERHEAD));
-        admission.executed(900);
+        admission.release(1, 900);
         assert_eq!(of(900), Ok(()));
         assert_eq!(of(900), Err(Refused::QueueFull));
         admission.close();

@@ -1,7 +1,7 @@
 //! What the callback thread tells the application between two decrees: changes of the role, and what they abort.
 
 use super::result::Refused;
-use crate::engine::{AbortReason, ChangeToken, Command, RequestToken};
+use crate::engine::{AbortReason, ChangeToken, Command, Fate, RequestToken};
 
 /// A callback that has its place among the decrees, and runs on the thread that asks the consensus questions. So it overlaps
 /// neither [API-61].
@@ -22,6 +22,16 @@ impl From<AbortReason> for Refused {
         match reason {
             AbortReason::NotPrimary => Refused::NotPrimary,
             AbortReason::ShuttingDown => Refused::ShuttingDown,
+        }
+    }
+}
+
+impl From<Fate> for Refused {
+    fn from(fate: Fate) -> Refused {
+        match fate {
+            Fate::NotTaken => Refused::NotForwarded,
+            Fate::Busy => Refused::QueueFull,
+            Fate::Unknown => Refused::NotPrimary,
         }
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::announcement::{Announcement, aborts};
 use super::result::Refused;
 use super::run::Shared;
-use crate::engine::{Apply, ChangeToken, RequestToken, SaveRequest};
+use crate::engine::{Apply, ChangeToken, Fate, RequestToken, SaveRequest, Write};
 use crate::threads::{Next, Signal};
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
@@ -134,6 +134,23 @@ impl ExecutionQueue {
         last
     }
 
+    /// Aborts forwarded requests. Returns the number of the last announcement, if there are any.
+    pub(crate) fn give_back(&self, shared: &Shared, writes: Vec<(Write, Fate)>) -> Option<u64> {
+        let mut queue = (!writes.is_empty()).then(|| self.queue.lock())?;
+        for (write, fate) in writes {
+            shared.admission.release(1, write.payload.len() as u64);
+            queue.announce(Announcement::Abort { token: write.token, why: fate.into() });
+        }
+        self.changed.notify_one();
+        Some(queue.queued)
+    }
+
+    /// Further votes are in the log.
+    pub(crate) fn logged(&self) {
+        drop(self.queue.lock());
+        self.changed.notify_one();
+    }
+
     /// For the callback thread: waits until announcements are due, and lets `announce` make them, until that with the number
     /// `last` is made. A task returns false when it has to wait.
     pub(crate) fn announce(&self, last: u64, mut announce: impl FnMut(Vec<Announcement>)) -> bool {
@@ -216,8 +233,8 @@ impl ExecutionQueue {
         self.queue.lock().asked = Some(decree);
     }
 
-    /// Waits for the next step after the decree `executed`.
-    pub(crate) fn next(&self, executed: Decree) -> Next<Step> {
+    /// Waits for the next step after the decree `executed`. A decree waits until it `may_run`, or the loop has ended.
+    pub(crate) fn next(&self, executed: Decree, may_run: impl Fn(Decree) -> bool) -> Next<Step> {
         let mut queue = self.queue.lock();
         loop {
             if queue.stopping || queue.is_engine_gone {
@@ -240,7 +257,10 @@ impl ExecutionQueue {
             }
             // Only decrees wait for the engine. Its word on a checkpoint may need a question that follows an announcement.
             let waits = queue.hold || queue.asked.is_some();
-            let held = waits && queue.jobs.front().is_some_and(Job::is_decree);
+            let is_early =
+                matches!(queue.jobs.front(), Some(Job::Execute { vote, .. }) if !may_run(vote.decree()));
+            let has_loop = !queue.stopping && !queue.is_engine_gone;
+            let held = (waits && queue.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
             if !held
                 && !is_announcing
                 && let Some(job) = queue.jobs.pop_front()

@@ -53,6 +53,8 @@ pub(crate) enum LoopMessage {
         /// The channel for the result. If it is dropped, the replica has ended.
         done: Sender<Result<(), Refused>>,
     },
+    /// A request for the learn ports from which a state can be copied, that of the primary last.
+    Sources(Sender<Vec<std::net::SocketAddrV4>>),
     /// A notice for the engine.
     Notice(Notice<'static>),
     /// Proposed members with their answers, and the channel for those that would not take part.

@@ -13,6 +13,7 @@ mod reads;
 mod result;
 mod run;
 mod stats;
+mod stored;
 
 pub(crate) use admission::Admission;
 pub use admission::Grouping;

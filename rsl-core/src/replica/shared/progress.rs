@@ -13,6 +13,12 @@ pub(crate) struct Progress {
     /// Never decreases while a replica runs [API-103].
     executed: AtomicU64,
     passed: AtomicU64,
+    /// The decree of the newest vote. Kept only while `lacks_state` is set.
+    accepted: AtomicU64,
+    /// A state on disk has to be copied from another member.
+    lacks_state: AtomicBool,
+    /// The end of the primary's lease in microseconds of the replica's clock, or 0.
+    lease: AtomicU64,
     saving: AtomicBool,
     leading: AtomicBool,
     pipelining: AtomicBool,
@@ -51,6 +57,33 @@ impl Progress {
 
     pub(crate) fn set_passed(&self, decree: Decree) {
         self.passed.store(decree.0, Ordering::Release);
+    }
+
+    pub(crate) fn set_accepted(&self, decree: Decree) {
+        self.accepted.store(decree.0, Ordering::SeqCst);
+    }
+
+    /// Whether the log reaches this chosen decree for good.
+    pub(crate) fn holds(&self, decree: Decree) -> bool {
+        self.accepted.load(Ordering::SeqCst) >= decree.0
+            && self.passed().next() >= decree
+            && self.is_logged(decree)
+    }
+
+    pub(crate) fn lacks_state(&self) -> bool {
+        self.lacks_state.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_lacks_state(&self, yes: bool) {
+        self.lacks_state.store(yes, Ordering::SeqCst);
+    }
+
+    pub(crate) fn lease(&self) -> Option<Instant> {
+        Some(Instant(self.lease.load(Ordering::SeqCst))).filter(|until| until.0 > 0)
+    }
+
+    pub(crate) fn set_lease(&self, until: Option<Instant>) {
+        self.lease.store(until.map_or(0, |until| until.0), Ordering::SeqCst);
     }
 
     /// Whether a checkpoint is being saved.

@@ -165,7 +165,8 @@ impl FastReads {
         let distance = at.0.saturating_sub(self.progress.executed().0);
         // Legacy's distance is signed: it accepts a read that is 2^63 or more ahead, and aborts it at its deadline [HARD-562].
         let is_ahead = distance.cast_signed() > 0;
-        if is_ahead && (distance > self.threshold || timeout.is_zero() || self.progress.is_saving()) {
+        let is_late = distance > self.threshold || timeout.is_zero() || self.progress.is_saving();
+        if (is_ahead && is_late) || self.progress.lacks_state() {
             return Err(Refused::FastReadStale);
         }
         self.check_space(queue, len)?;
@@ -286,10 +287,10 @@ impl FastReads {
 
     fn is_reached(&self, read: &Read) -> bool {
         let reached = if read.whole { self.finished() } else { self.progress.executed() };
-        reached >= read.at
+        reached >= read.at && !self.progress.lacks_state()
     }
 
-    fn finished(&self) -> Decree {
+    pub(crate) fn finished(&self) -> Decree {
         Decree(self.finished.load(Ordering::SeqCst))
     }
 

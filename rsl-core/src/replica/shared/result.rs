@@ -27,6 +27,9 @@ pub enum Refused {
     /// The waiting requests exceed the size limit; try again later [DEC-16].
     #[error("the request queue is full")]
     QueueFull = 100,
+    /// No primary has taken a forwarded request in time. It is never executed.
+    #[error("no primary has taken the request")]
+    NotForwarded = 101,
 }
 
 impl Refused {
@@ -47,6 +50,7 @@ impl Refused {
             Refused::BootstrapFailed => "RSLBootstrapFailed",
             Refused::InvalidParameter => "RSLInvalidParameter",
             Refused::QueueFull => "RSLQueueFull",
+            Refused::NotForwarded => "RSLNotForwarded",
         }
     }
 }

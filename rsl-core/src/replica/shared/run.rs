@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -17,6 +17,7 @@ use super::progress::Progress;
 use super::reads::FastReads;
 use super::result::Refused;
 use super::stats::Counters;
+use super::stored::Stored;
 use crate::engine::{Status, StopReason};
 use crate::net::learn::LearnTimeouts;
 use crate::net::tls::Tls;
@@ -66,6 +67,11 @@ pub(crate) struct Shared {
     pub(crate) mailbox: Mailbox,
     pub(crate) callbacks: CallbackLock,
     pub(crate) counters: Counters,
+    pub(crate) stored: Stored,
+    /// Why the application cannot continue.
+    failure: OnceLock<String>,
+    /// For tests: the addresses of the members that this one does not hear.
+    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<std::net::Ipv4Addr>>>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
     /// Whether the application allows checkpoints. It counts at once, also for a save that the engine has ordered [API-99].
@@ -151,6 +157,9 @@ impl Shared {
             mailbox: Mailbox::default(),
             callbacks: CallbackLock::default(),
             counters: Counters::default(),
+            stored: Stored::default(),
+            failure: OnceLock::new(),
+            cut_off: setup.cut_off.clone(),
             vote_payload: AtomicU64::new(0),
             allows_saving: AtomicBool::new(true),
             is_promoting: AtomicBool::new(false),
@@ -283,6 +292,22 @@ impl Shared {
             self.unload_wanted.store(true, Ordering::Release);
         }
         self.mailbox.post(LoopMessage::Stop(reason));
+    }
+
+    /// Ends the replica, because the application cannot continue.
+    pub(crate) fn fail(&self, why: String) {
+        if self.failure.set(why.clone()).is_ok() {
+            tracing::error!(alert = true, why, "the application cannot continue: the replica stops");
+            self.stop(StopReason::ApplicationFailed(why));
+        }
+    }
+
+    pub(crate) fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    pub(crate) fn hears(&self, from: SocketAddrV4) -> bool {
+        self.cut_off.as_ref().is_none_or(|cut_off| !cut_off.read().contains(from.ip()))
     }
 
     /// Ends the replica, because a chosen vote cannot be read from the log [HARD-376].

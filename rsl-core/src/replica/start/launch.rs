@@ -131,6 +131,7 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
         matches!(IdentityAtStart::read(&**directory.disk(), directory.path()), IdentityAtStart::Absent);
     let identity =
         C::HAS_IDENTITY.then(|| open_identity(setup, &directory)).transpose()?.map(IdentityState::new);
+    *shared.set_identity.lock() = identity.as_ref().and_then(IdentityState::settled);
     let mut restored = restore_state(setup, shared, &**machine, &directory, *restore, is_first)?;
     let device = choose_device(journal, &directory, &mut restored.log)?;
     let shares_threads = if device.has_writer() {
@@ -165,7 +166,7 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     };
     let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
     files.make_room(0);
-    let servers = Servers::start(setup, &launcher.replica, &files, learn_place)
+let servers = Servers::start(setup, &launcher.replica, machine, &files, learn_place)
         .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
     let failed = |error: &dyn std::fmt::Display| {
@@ -181,6 +182,9 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     // Retention keeps as many files on the disk anyway.
     options.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
     options.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
+    (options.fast_failover, options.read_lease) = (config.fast_failover, config.read_lease);
+    options.saves_in_turn = config.save_in_turn;
+    (options.stores_state, options.lacks_state) = (shared.stored.is_on(), shared.progress.lacks_state());
     let Restored { recovered, log, saving_refused, .. } = restored;
     let configuration = recovered.voting_configuration.clone();
     let engine = C::start(
@@ -223,11 +227,24 @@ fn restore_state(
         refuse_damaged_tail: false,
         zeroes_ahead: if setup.config.zeroed_log { Preallocation::ZEROES } else { 0 },
     };
-    let mut target = Target { shared, machine, directory: directory.path() };
-    let restored = restore(directory, &settings, &mut target).map_err(|error| match *error.reason {
+    let mut target = Target { resumes: true, ..Target::new(shared, machine, directory.path()) };
+    let restored = restore(directory, &settings, &mut target);
+    if let Some(why) = shared.failure() {
+        return Err(StartError::Restore(format!("the application has failed: {why}")));
+    }
+    let restored = restored.map_err(|error| match *error.reason {
         RestoreReason::NoMembers => StartError::NoMemberSet,
         _ => StartError::Restore(error.to_string()),
     })?;
+    if let Some(resume) = target.resume {
+        resume.check(&restored.recovered).map_err(|mismatch| StartError::Restore(mismatch.to_string()))?;
+        let members = &restored.recovered.voting_configuration.members.nodes;
+        if resume.lacks_state() && members.iter().all(|node| node.id == setup.node.id) {
+            let why = "the application's state is older than the checkpoint, and there is no other member to copy it from";
+            return Err(StartError::Restore(why.to_owned()));
+        }
+        shared.progress.set_lacks_state(resume.lacks_state());
+    }
     for note in &restored.notes {
         match note {
             // The files do not tell this from a legacy directory whose logs were deleted, so the replica is as careful.

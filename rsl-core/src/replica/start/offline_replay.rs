@@ -60,7 +60,7 @@ impl Replica {
         let (replica, replayed) = run(&disk, directory, max, machine)?;
         if let Some(replayed) = replayed {
             let shared = replica.shared();
-            let mut target = Target { shared: &shared, machine: &**machine, directory: into };
+            let mut target = Target::new(&shared, &**machine, into);
             save_offline_replay(&disk, into, &replayed, named, &mut target)?;
         }
         Ok(replica)
@@ -92,7 +92,7 @@ fn run(
         return Ok((replica, None));
     }
     machine.attach(&replica);
-    let mut target = Target { shared: &shared, machine: &**machine, directory };
+    let mut target = Target::new(&shared, &**machine, directory);
     let replayed = offline_replay(disk, directory, max, &mut target)?;
     for note in &replayed.notes {
         tracing::warn!(?note, "while replaying");

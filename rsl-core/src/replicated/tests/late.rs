@@ -102,7 +102,7 @@ async fn a_handover_reloads_nothing() {
 #[tokio::test]
 async fn a_checkpoint_is_not_awaited_in_a_later_term() {
     use crate::replica::StateMachine as _;
-    let machine = machine::Machine::new(Box::new(Texts::default));
+    let machine = machine::Machine::new(Texts::default(), None, 0);
     machine.notify_status(true);
     let mut checkpoint = pin!(machine.checkpoint_of(crate::types::Decree(5), machine.term()));
     begin(checkpoint.as_mut());

@@ -1,8 +1,12 @@
 //! Whole sets in one process.
 
 mod changes;
+mod anywhere;
+mod checkpoints;
 mod late;
+mod on_disk;
 mod once;
+mod time;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -13,6 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::testing::TestSet;
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A map of texts. The command is `key=value`; the answer is the old value.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -65,6 +72,14 @@ async fn leader<A: Application>(set: &[Replicated<A>]) -> usize {
             return index;
         }
         assert!(Instant::now() < until, "no leader");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn until(mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < end, "it does not happen");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -348,9 +363,10 @@ impl Application for Troubled {
 /// A command that no replica could read is refused where it is written.
 #[test]
 fn unreadable_commands_are_not_replicated() {
-    super::machine::request(None, &OneWay("command")).unwrap_err();
+    super::request::encode(super::request::Kind::Command, None, &OneWay("command")).unwrap_err();
     let id = RequestId { client: 1, number: 1 };
-    let request = super::machine::request(Some(id), &"command".to_owned()).unwrap();
+    let request =
+        super::request::encode(super::request::Kind::Numbered(id), None, &"command".to_owned()).unwrap();
     assert!(request.ends_with(b"command"));
 }
 
@@ -387,7 +403,7 @@ async fn a_troubled_application_hangs_no_call() {
 fn a_failed_save_is_no_refusal() {
     use crate::replica::{SaveAnswer, StateMachine as _};
     let has_failed = Arc::new(AtomicBool::new(false));
-    let machine = super::machine::Machine::new(Box::new(move || Troubled(Arc::clone(&has_failed))));
+    let machine = super::machine::Machine::new(Troubled(has_failed), None, 0);
     let answers = [(); 2].map(|()| machine.save_state(&mut Vec::new()));
     assert_eq!(answers, [SaveAnswer::Failed, SaveAnswer::Saved]);
 }

@@ -1,7 +1,8 @@
 //! Repeated requests of clients that the set has forgotten.
 
 use super::super::clients::MAX_CLIENTS;
-use super::super::machine::{cookie_of, request};
+use super::super::machine::cookie_of;
+use super::super::request::{Kind, encode};
 use super::late::begin;
 use super::*;
 use crate::net::tls::fixture::Place;
@@ -106,7 +107,10 @@ async fn a_logged_repeat_is_executed_as_by_earlier_releases() {
     write_all(&only, 0..1).await;
     write_all(&only, 1..=MANY).await;
     for client in [MANY, 0] {
-        only.submit(request(Some(first_of(client)), &()).unwrap(), cookie_of).unwrap().await.unwrap();
+        only.submit(encode(Kind::Numbered(first_of(client)), None, &()).unwrap(), cookie_of)
+            .unwrap()
+            .await
+            .unwrap();
     }
     assert_eq!(only.read(|count| count.0).await, Ok(MANY + 2));
     only.shutdown().await;

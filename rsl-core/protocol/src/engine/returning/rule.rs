@@ -158,7 +158,7 @@ impl Engine {
 
     /// Whether a replica that is no founder has called lately. In a later configuration, those who have left call too.
     fn is_called_by_stranger(&self, loss: &Loss) -> bool {
-        let is_recent = |at: Instant| self.now.since(at) < 2 * self.election.delay;
+        let is_recent = |at: Instant| self.now.since(at) < 2 * self.silence();
         let is_stranger = |member: MemberId| !self.configuration.members.contains(member);
         self.configuration.number <= 1
             && loss.callers.iter().any(|(member, at)| is_recent(*at) && is_stranger(*member))

@@ -1,0 +1,324 @@
+//! Requests at any member. They go to the primary in numbered batches, and end here, when this replica executes them.
+//!
+//! A primary [takes](super::forwarded) each batch once, and says where it has put it. When its term ends first, this replica waits
+//! until nothing of that term can be chosen any more. A request whose bytes have not passed by then was not executed, and goes to
+//! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::core::{Engine, Role};
+use super::effect::RequestToken;
+use super::subscription::Term;
+use crate::types::{Decree, Instant, RareBranch};
+use crate::wire::{BatchId, Parcel, Vote};
+
+/// A batch has this many bytes at most, unless it is one request.
+const BATCH: usize = 1 << 20;
+/// The batches that may be on their way. Further requests gather meanwhile.
+const WINDOW: usize = 4;
+/// The shortest time between two searches for requests whose time is over.
+const SWEEP: Duration = Duration::from_millis(5);
+
+/// A request for the primary, whichever member that is.
+#[derive(Debug)]
+pub struct Write {
+    /// At least one byte, and within the message limit.
+    pub payload: Bytes,
+    /// It ends in an execution here, or in [`Output::returned`](super::Output::returned).
+    pub token: RequestToken,
+    /// The caller waits no longer.
+    pub until: Instant,
+}
+
+/// Why a [`Write`] has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// No primary has taken it in time. It is never executed.
+    NotTaken,
+    /// The primary had no room for it. It is never executed.
+    Busy,
+    /// It may have been executed, or may still be.
+    Unknown,
+}
+
+#[derive(Debug)]
+struct Batch {
+    /// `None`: the caller has given up.
+    writes: Vec<Option<Write>>,
+    payloads: Vec<Bytes>,
+    /// What had passed here when it left.
+    after: Decree,
+    /// Whether the primary is known to have it.
+    has_arrived: bool,
+    /// Its decree, and the index of its first request there.
+    place: Option<(Decree, usize)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Forwarder {
+    /// No primary has these.
+    waiting: VecDeque<Write>,
+    /// The batches of `term`, by number.
+    sent: BTreeMap<u64, Batch>,
+    term: Term,
+    last: u64,
+    resend_at: Instant,
+    /// For the bytes of each sent request: how many have them, and the last decree that had them for an unknown caller.
+    sightings: BTreeMap<Bytes, (usize, Decree)>,
+    /// Votes up to this decree may have come from a log, under another ballot than their proposer's.
+    pub(super) learned: Decree,
+    /// No request's time is over before.
+    expires_at: Option<Instant>,
+    pub(super) returned: Vec<(Write, Fate)>,
+    /// Requests have come since the last step.
+    has_news: bool,
+}
+
+impl Forwarder {
+    pub(super) fn add(&mut self, writes: Vec<Write>) {
+        self.expires_at = writes.iter().map(|write| write.until).chain(self.expires_at).min();
+        self.waiting.extend(writes);
+        self.has_news = true;
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !self.waiting.is_empty() || !self.sent.is_empty()
+    }
+
+    /// Forgets a batch. Returns its requests, each with whether its bytes have passed.
+    fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
+        let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
+        let was_seen = |payload: &Bytes| {
+            let (count, seen) = self.sightings.get_mut(payload).expect("every sent request is counted");
+            let was_seen = *seen > batch.after;
+            *count -= 1;
+            if *count == 0 {
+                self.sightings.remove(payload);
+            }
+            was_seen
+        };
+        batch.writes.into_iter().zip(batch.payloads.iter().map(was_seen)).collect()
+    }
+
+    fn give_back(&mut self, number: u64, fate: Fate) {
+        let writes = self.remove(number).into_iter().filter_map(|(write, _)| write);
+        self.returned.extend(writes.map(|write| (write, fate)));
+    }
+
+    /// Ends the requests whose time is over at `now`.
+    fn expire(&mut self, now: Instant) {
+        let is_late = |write: &Write| write.until <= now;
+        let (late, waiting): (VecDeque<_>, _) = mem::take(&mut self.waiting).into_iter().partition(is_late);
+        self.waiting = waiting;
+        self.returned.extend(late.into_iter().map(|write| (write, Fate::NotTaken)));
+        let sent = self.sent.values_mut().flat_map(|batch| &mut batch.writes);
+        let late = sent.filter_map(|write| write.take_if(|write| is_late(write)));
+        self.returned.extend(late.map(|write| (write, Fate::Unknown)));
+        let left = self.sent.values().flat_map(|batch| &batch.writes).flatten().chain(&self.waiting);
+        self.expires_at = left.map(|write| write.until.max(now + SWEEP)).min();
+    }
+
+    /// The primary takes batches in order, so one that has not arrived stays although nobody waits for it.
+    fn forget_abandoned(&mut self) {
+        let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
+        let over: Vec<u64> =
+            self.sent.iter().filter(|(_, batch)| is_over(batch)).map(|(number, _)| *number).collect();
+        over.into_iter().for_each(|number| drop(self.remove(number)));
+    }
+
+    /// The batches that the primary may lack.
+    fn open(&self) -> impl Iterator<Item = u64> + '_ {
+        self.sent.iter().rev().take_while(|(_, batch)| !batch.has_arrived).map(|(number, _)| *number)
+    }
+
+    fn arrived(&mut self, number: u64) {
+        let earlier = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.has_arrived);
+        earlier.for_each(|(_, batch)| batch.has_arrived = true);
+    }
+
+    pub(super) fn shut_down(&mut self) {
+        self.expire(Instant(u64::MAX));
+    }
+}
+
+impl Engine {
+    /// The fence of the present term, as soon as its primary takes forwarded requests.
+    fn fence(&self) -> Option<Decree> {
+        self.own_fence()
+            .or_else(|| self.last_pulse().map(|(pulse, _)| pulse.fence).filter(|fence| *fence > Decree::ZERO))
+    }
+
+    /// Whether there is a primary to send to. One whose connection has closed may be dead, and the outcome would stay open for long.
+    fn can_forward(&self) -> bool {
+        let follows = self.role == Role::Secondary && !self.subscription.is_closed && !self.lacks_state;
+        self.fence().is_some() && (follows || self.takes_writes())
+    }
+
+    pub(super) fn forwarding_deadline(&self) -> Option<Instant> {
+        let forwarder = &self.forwarder;
+        let is_current = forwarder.term == self.term() && self.can_forward();
+        let resend = (is_current && forwarder.open().next().is_some()).then_some(forwarder.resend_at);
+        let expiry = forwarder.expires_at.filter(|_| forwarder.has_writes());
+        [forwarder.has_news.then_some(self.now), resend, expiry].into_iter().flatten().min()
+    }
+
+    /// Whether the rest of the last turn has made room for requests, or has ended a term.
+    pub(super) fn forwarding_can_continue(&self) -> bool {
+        let forwarder = &self.forwarder;
+        if forwarder.term != self.term() {
+            return forwarder.has_writes() && self.is_term_settled();
+        }
+        !forwarder.waiting.is_empty() && self.can_forward() && forwarder.open().count() < WINDOW
+    }
+
+    pub(super) fn run_forwarding(&mut self) {
+        self.forwarder.has_news = false;
+        if self.stopped {
+            return self.forwarder.shut_down();
+        }
+        if !self.forwarder.has_writes() {
+            self.forwarder.expires_at = None;
+            return;
+        }
+        if self.forwarder.term != self.term() && self.is_term_settled() {
+            self.close_term();
+        }
+        if self.forwarder.expires_at.is_some_and(|at| at <= self.now) {
+            self.forwarder.expire(self.now);
+            self.forwarder.forget_abandoned();
+        }
+        if self.forwarder.term != self.term() || !self.can_forward() {
+            return;
+        }
+        let open: Vec<u64> = self.forwarder.open().collect();
+        if self.now >= self.forwarder.resend_at {
+            open.iter().rev().for_each(|number| self.send_batch(*number));
+        }
+        while !self.forwarder.waiting.is_empty() && self.forwarder.open().count() < WINDOW {
+            let number = self.make_batch();
+            self.send_batch(number);
+        }
+    }
+
+    /// Whether nothing that was sent in an earlier term can still be chosen. A change of the members is the last decree of its
+    /// configuration.
+    fn is_term_settled(&self) -> bool {
+        self.forwarder.sent.is_empty()
+            || self.configuration.number > self.forwarder.term.configuration
+            || self.fence().is_some_and(|fence| self.passed >= fence)
+    }
+
+    fn close_term(&mut self) {
+        let (term, forwarder) = (self.term(), &mut self.forwarder);
+        while let Some(number) = forwarder.sent.keys().next_back().copied() {
+            for (write, was_seen) in forwarder.remove(number).into_iter().rev() {
+                match write {
+                    Some(write) if was_seen => forwarder.returned.push((write, Fate::Unknown)),
+                    Some(write) => {
+                        RareBranch::ForwardedAgain.reached();
+                        forwarder.waiting.push_front(write);
+                    }
+                    None => {}
+                }
+            }
+        }
+        (forwarder.term, forwarder.last) = (term, 0);
+    }
+
+    fn make_batch(&mut self) -> u64 {
+        let (forwarder, mut len) = (&mut self.forwarder, 0);
+        let most = BATCH.min(usize::try_from(self.settings.max_vote_len / 2).unwrap_or(BATCH));
+        let fits = |write: &&Write| {
+            len += 8 + write.payload.len();
+            len <= most
+        };
+        let count = forwarder.waiting.iter().take_while(fits).count().max(1);
+        let writes: Vec<_> = forwarder.waiting.drain(..count).map(Some).collect();
+        let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
+        payloads.iter().for_each(|payload| forwarder.sightings.entry(payload.clone()).or_default().0 += 1);
+        forwarder.last += 1;
+        let batch = Batch { writes, payloads, after: self.passed, has_arrived: false, place: None };
+        forwarder.sent.insert(forwarder.last, batch);
+        forwarder.last
+    }
+
+    fn send_batch(&mut self, number: u64) {
+        let Some(batch) = self.forwarder.sent.get(&number) else { return };
+        let (id, payloads) = (BatchId { run: self.returning.run, number }, batch.payloads.clone());
+        if self.forwarder.open().last() == Some(number) {
+            self.forwarder.resend_at = self.now + self.election.delay;
+        }
+        if self.role == Role::Primary {
+            self.forwarder.arrived(number);
+            self.on_writes(self.settings.member, id, payloads);
+        } else {
+            self.send_parcel(self.promised.member, &Parcel::Writes(id, payloads));
+        }
+    }
+
+    /// Handles what the primary of the present term says about batches.
+    pub(super) fn on_receipt(&mut self, receipt: Parcel) {
+        let (run, is_current) = (self.returning.run, self.forwarder.term == self.term());
+        let forwarder = &mut self.forwarder;
+        match receipt {
+            _ if !is_current => return,
+            Parcel::Placed(decree, places) => {
+                for (id, index) in places.into_iter().filter(|(id, _)| id.run == run) {
+                    forwarder.arrived(id.number);
+                    if decree <= self.passed {
+                        forwarder.give_back(id.number, Fate::Unknown);
+                    } else if let Some(batch) = forwarder.sent.get_mut(&id.number) {
+                        batch.place = Some((decree, index as usize));
+                    }
+                }
+            }
+            Parcel::Repeated(id) if id.run == run => {
+                forwarder.arrived(id.number);
+                forwarder.forget_abandoned();
+            }
+            Parcel::Refused(id) if id.run == run => {
+                forwarder.arrived(id.number);
+                forwarder.give_back(id.number, Fate::Busy);
+            }
+            _ => return,
+        }
+        forwarder.resend_at = self.now + self.election.delay;
+    }
+
+    /// Puts the tokens of this replica's forwarded requests among those of a vote that passes.
+    pub(super) fn claim_requests(&mut self, vote: &Vote, tokens: &mut Vec<RequestToken>) {
+        let (forwarder, decree) = (&mut self.forwarder, vote.decree());
+        if forwarder.sent.is_empty() {
+            return;
+        }
+        let requests: Vec<Bytes> = vote.requests().collect();
+        let term = Term { configuration: vote.header().configuration, ballot: vote.ballot() };
+        let is_proposal = term == forwarder.term && decree > forwarder.learned;
+        let placed = forwarder.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
+        let placed: Vec<_> = placed.filter(|(_, (at, _))| *at == decree).collect();
+        tokens.resize_with(requests.len(), || RequestToken::OTHER);
+        for (number, (_, first)) in placed {
+            let payloads = &forwarder.sent[&number].payloads;
+            if !requests.get(first..).is_some_and(|rest| rest.starts_with(payloads)) {
+                // Another primary has used the decree. The end of the term settles the rest.
+            } else if is_proposal {
+                for (token, (write, _)) in tokens[first..].iter_mut().zip(forwarder.remove(number)) {
+                    *token = write.map_or(RequestToken::OTHER, |write| write.token);
+                }
+            } else {
+                forwarder.give_back(number, Fate::Unknown);
+            }
+        }
+        for (request, _) in requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER)
+        {
+            forwarder.sightings.get_mut(request).into_iter().for_each(|(_, seen)| *seen = decree);
+        }
+        if tokens.iter().all(|token| *token == RequestToken::OTHER) {
+            tokens.clear();
+        }
+    }
+}

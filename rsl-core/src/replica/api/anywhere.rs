@@ -1,0 +1,58 @@
+//! Calls that work on any member, and need no more than the local replica where that is possible.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::handle::Replica;
+use crate::engine::{RequestToken, Write};
+use crate::replica::shared::{Cookie, Refused};
+
+impl Replica {
+    /// Submits a request on any member. It goes to the primary over the set's own connections, and waits through elections for up
+    /// to `timeout`. It is executed once at most. The primary must run this release or a later one. Never blocks.
+    ///
+    /// After `Ok`, exactly one callback of this replica returns the cookie: `execute`, or `abort_request` with
+    ///
+    /// | reason | the request |
+    /// |---|---|
+    /// | `NotForwarded`, `QueueFull` | is never executed |
+    /// | `NotPrimary`, `ShuttingDown` | may be executed without its cookie |
+    ///
+    /// # Errors
+    /// `InvalidParameter` when the request is empty or above the message limit, `QueueFull`, `ShuttingDown`, or `NotForwarded`
+    /// while the replica copies a state on disk. Then no callback gets the cookie.
+    pub fn forward(
+        &self,
+        request: impl Into<Bytes>,
+        cookie: Cookie,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
+        let shared = self.shared();
+        if shared.progress.lacks_state() {
+            return Err(Refused::NotForwarded);
+        } else if !shared.takes_reads() {
+            return Err(Refused::ShuttingDown);
+        }
+        let until = shared.clock.now() + timeout;
+        shared.admission.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
+        shared.mailbox.wake();
+        Ok(())
+    }
+
+    /// Whether the local state is known to contain everything that was answered before this call, without asking anybody. That needs
+    /// a primary with a [lease](crate::replica::Setup::read_lease). Otherwise use [`when_current`](Self::when_current).
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        let shared = self.shared();
+        let (passed, until) = (shared.progress.passed(), shared.progress.lease());
+        until.is_some_and(|until| shared.clock.now() < until) && shared.reads.finished() >= passed
+    }
+
+    /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the
+    /// present decree. Call it inside the callback that fails, and return from that as usual. The others continue, and a restart
+    /// executes the decree again.
+    pub fn fail(&self, reason: impl Into<String>) {
+        self.shared().fail(reason.into());
+    }
+}

@@ -1,0 +1,97 @@
+//! A state on its way to another member or to a backup. Its size is not known before, so it travels in pieces: a length of four
+//! bytes, the bytes, and the checksum of the state so far. An empty piece is the end.
+
+use std::io::{self, BufWriter, Read, Write};
+
+use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+
+use crate::wire::Checksum;
+
+/// The longest piece.
+const PIECE: usize = 256 << 10;
+
+/// Sends what `state` writes.
+pub(crate) fn send_state(
+    into: &mut dyn Write,
+    state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut pieces = BufWriter::with_capacity(PIECE, Pieces { into, sum: Checksum::new() });
+    state(&mut pieces)?;
+    pieces.into_inner().map_err(io::IntoInnerError::into_error)?.put(&[])
+}
+
+struct Pieces<'a> {
+    into: &'a mut dyn Write,
+    sum: Checksum,
+}
+
+impl Pieces<'_> {
+    fn put(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.sum.update(piece);
+        let mut bytes = Vec::with_capacity(piece.len() + 12);
+        bytes.write_u32::<LE>(u32::try_from(piece.len()).map_err(io::Error::other)?)?;
+        bytes.extend_from_slice(piece);
+        bytes.write_u64::<LE>(self.sum.value())?;
+        self.into.write_all(&bytes)
+    }
+}
+
+impl Write for Pieces<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE)];
+        if !piece.is_empty() {
+            self.put(piece)?;
+        }
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Copies the state that a replica sends after its answer.
+///
+/// # Errors
+/// When it is damaged, ends early, or cannot be written.
+pub fn receive_state(from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
+    let (mut sum, mut piece) = (Checksum::new(), Vec::new());
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
+    loop {
+        let length = from.read_u32::<LE>()? as usize;
+        piece.resize(Some(length).filter(|length| *length <= PIECE).ok_or_else(damaged)?, 0);
+        from.read_exact(&mut piece)?;
+        sum.update(&piece);
+        if from.read_u64::<LE>()? != sum.value() {
+            return Err(damaged());
+        } else if piece.is_empty() {
+            return Ok(());
+        }
+        into.write_all(&piece)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_arrives_whole_or_not_at_all() {
+        let received = |sent: &[u8]| {
+            let mut state = Vec::new();
+            receive_state(&mut &sent[..], &mut state).map(|()| state).ok()
+        };
+        for length in [0, 5, 2 * PIECE + 1] {
+            let (state, mut sent) = (vec![7; length], Vec::new());
+            send_state(&mut sent, |into| into.write_all(&state)).unwrap();
+            assert_eq!(received(&sent), Some(state));
+            assert_eq!(received(&sent[..sent.len() - 12]), None);
+            let middle = sent.len() / 2;
+            sent[middle] ^= 1;
+            assert_eq!(received(&sent), None);
+        }
+        let mut sent = Vec::new();
+        send_state(&mut sent, |into| into.write_all(b"part").and(Err(io::Error::other("disk")))).unwrap_err();
+        assert_eq!(received(&sent), None);
+    }
+}

@@ -1,0 +1,57 @@
+//! What the threads of a replica know of an application that keeps its state on disk.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::net::learn::LearnCanceller;
+use crate::storage::{Resume, StoredPosition};
+use crate::types::Decree;
+
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    is_on: AtomicBool,
+    /// The application is not given the decrees up to this one.
+    skips_through: AtomicU64,
+    /// The last decree that it was given.
+    given: AtomicU64,
+    /// Ends the copy of the state from another member.
+    pub(crate) canceller: LearnCanceller,
+    /// Held while the state is sent to somebody.
+    pub(crate) sending: Mutex<()>,
+}
+
+impl Stored {
+    pub(crate) fn resume(&self, resume: &Resume) {
+        self.is_on.store(true, Ordering::SeqCst);
+        self.skip_through(resume.skips_through());
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn skip_through(&self, decree: Decree) {
+        self.skips_through.store(decree.0, Ordering::SeqCst);
+    }
+
+    pub(crate) fn skips_through(&self) -> Decree {
+        Decree(self.skips_through.load(Ordering::SeqCst))
+    }
+
+    pub(crate) fn give(&self, decree: Decree) {
+        self.given.store(decree.0, Ordering::Relaxed);
+    }
+
+    /// Checks what the application says to have made durable. The log before it may be deleted.
+    pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
+        let (said, given) = (said.unwrap_or_default(), Decree(self.given.load(Ordering::Relaxed)));
+        if said.decree < given {
+            return Err(io::Error::other(format!(
+                "its stored position is {said}, although it has executed {given}"
+            )));
+        }
+        Ok(said)
+    }
+}

@@ -1,0 +1,148 @@
+//! What the library keeps in the store of a [`DiskApplication`](super::DiskApplication), so that it is as new as the state.
+//!
+//! | key | value |
+//! |---|---|
+//! | 0 | `RSLNOTE1`, the position, the time, and the highest key that counts |
+//! | 1 | the clients of `write_once`, as a checkpoint has them |
+//! | from 2 | the answers to them since then, a batch each |
+
+use std::io::{self, Read};
+
+use byteorder::{LE, ReadBytesExt as _};
+
+use super::RequestId;
+use super::clients::{Clients, read_answer, write_answer};
+use super::request::Time;
+use crate::replica::StoredPosition;
+
+const MAGIC: &[u8; 8] = b"RSLNOTE1";
+/// The clients are written anew when the answers since then are so many batches, or longer than the clients by so many bytes.
+const MOST_KEYS: u32 = 4096;
+const SLACK: usize = 64 << 10;
+
+/// Values that the application stores under their keys, in place of earlier ones.
+#[derive(Debug, Default)]
+#[must_use = "a restart needs them"]
+pub struct Notes(Vec<(u32, Vec<u8>)>);
+
+impl IntoIterator for Notes {
+    type Item = (u32, Vec<u8>);
+    type IntoIter = std::vec::IntoIter<(u32, Vec<u8>)>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+/// Reads a note from the application's store.
+pub(super) type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
+
+/// Knows which notes the store has.
+#[derive(Debug, Default)]
+pub(super) struct Notebook {
+    /// The highest key that counts.
+    last: u32,
+    /// The lengths of note 1, and of all later ones.
+    base: usize,
+    later: usize,
+    /// The answers of the present batch.
+    answers: Vec<u8>,
+    is_outdated: bool,
+}
+
+/// The fields of note 0.
+pub(super) fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
+    let Some(head) = note(0)? else { return Ok(Default::default()) };
+    let mut head = head
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| io::Error::other("note 0 is damaged, or of a later release"))?;
+    Ok((StoredPosition::read(&mut head)?, Time(head.read_u64::<LE>()?), head.read_u32::<LE>()?))
+}
+
+impl Notebook {
+    pub(super) fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Clients)> {
+        let (_, time, last) = read_head(note)?;
+        let (mut notebook, mut clients) = (Notebook { last, ..Notebook::default() }, Clients::default());
+        for key in 1..=last {
+            let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
+            let mut rest = &bytes[..];
+            if key == 1 {
+                (notebook.base, clients) = (bytes.len(), Clients::load(&mut rest)?.0);
+                continue;
+            }
+            notebook.later += bytes.len();
+            while !rest.is_empty() {
+                let (client, number, answer) = read_answer(&mut rest as &mut dyn Read)?;
+                clients.answered(client, number, answer);
+            }
+        }
+        Ok((notebook, time, clients))
+    }
+
+    pub(super) fn answered(&mut self, id: RequestId, answer: Option<&[u8]>) {
+        write_answer(id.client, id.number, answer, &mut self.answers).expect("memory takes it");
+    }
+
+    /// The clients have changed in another way than by an answer.
+    pub(super) const fn rewrite(&mut self) {
+        self.is_outdated = true;
+    }
+
+    /// The notes that bring the store to this state.
+    pub(super) fn notes(&mut self, position: StoredPosition, time: Time, clients: &Clients) -> Notes {
+        let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
+        let is_full =
+            self.last == 0 || self.last >= MOST_KEYS || self.later + answers.len() > self.base + SLACK;
+        if self.is_outdated || (is_full && !answers.is_empty()) {
+            let mut base = Vec::new();
+            clients.save(Time::default(), &mut base).expect("memory takes it");
+            *self = Notebook { last: 1, base: base.len(), ..Notebook::default() };
+            notes.push((1, base));
+        } else if !answers.is_empty() {
+            (self.last, self.later) = (self.last + 1, self.later + answers.len());
+            notes.push((self.last, answers));
+        }
+        notes.push((
+            0,
+            [&MAGIC[..], &position.encode(), &time.0.to_le_bytes(), &self.last.to_le_bytes()].concat(),
+        ));
+        Notes(notes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::types::Decree;
+
+    #[test]
+    fn the_notes_give_the_clients_back_and_stay_small() {
+        let (mut store, mut notebook, mut clients) =
+            (BTreeMap::new(), Notebook::default(), Clients::default());
+        let saved = |clients: &Clients| {
+            let mut bytes = Vec::new();
+            clients.save(Time(0), &mut bytes).map(|()| bytes).unwrap()
+        };
+        for number in 1..3000 {
+            let (id, answer) = (RequestId { client: number % 7, number }, vec![1; 1000]);
+            if number % 3 > 0 {
+                notebook.answered(id, Some(&answer));
+                clients.answered(id.client, id.number, Some(answer));
+            }
+            let position = StoredPosition { set: None, decree: Decree(number) };
+            store.extend(notebook.notes(position, Time(number), &clients));
+            if number % 100 == 0 {
+                let note = |key| Ok(store.get(&key).cloned());
+                let (read, time, found) = Notebook::read(&note).unwrap();
+                assert_eq!(
+                    (read_head(&note).unwrap().0, time, saved(&found)),
+                    (position, Time(number), saved(&clients))
+                );
+                notebook = read;
+            }
+        }
+        assert!(store.values().map(Vec::len).sum::<usize>() < 2 * SLACK);
+    }
+}

@@ -1,0 +1,122 @@
+//! An application that keeps its state on disk.
+
+use std::error::Error;
+use std::io::{self, Read};
+use std::ops::Deref;
+use std::time::SystemTime;
+
+use super::state::{Replicable, Store};
+use super::{Batch, Codec, Notes, Snapshot};
+
+/// Any error of an application's store. It ends this member alone, which loses nothing by it.
+pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// A state in a database or other files of the application, for [`Replicated::start_on_disk`](super::Replicated::start_on_disk).
+/// As with an [`Application`](super::Application), the state and the batch alone decide each result.
+///
+/// Beside its own data it keeps a small table of [`Notes`], which say how far it has come. A restart reads them, and applies only
+/// what follows. The log is deleted up to what is durable here. A whole copy is made only for a member that needs one, and for a
+/// backup.
+pub trait DiskApplication: Send + Sync + 'static {
+    /// What changes the state.
+    type Command: Codec;
+    /// What a write returns.
+    type Answer: Codec;
+
+    /// Applies a batch with [`Batch::run`], and stores the notes from that in the same transaction. The transaction need not be
+    /// durable yet, but a crash must keep or lose it as a whole, and with all later ones. An invalid command needs an answer that
+    /// says so, not an error.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn apply(&mut self, batch: Batch<'_, Self::Command, Self::Answer>) -> StoreResult<()>;
+
+    /// Stores these notes, of which there may be none, and makes everything durable. It is called about once a second while there
+    /// are writes.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn sync(&mut self, notes: Notes) -> StoreResult<()>;
+
+    /// The note that was stored last under this key.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>>;
+
+    /// Hands out the present state, for instance as a read transaction. It is written on another thread while batches are applied.
+    ///
+    /// # Errors
+    /// Then the copy or the backup fails, and this member continues.
+    fn snapshot(&self) -> StoreResult<Snapshot>;
+
+    /// Replaces the state by what a snapshot has written. It may take several transactions if it leaves the notes alone: after a
+    /// crash it is called again.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn load(&mut self, from: &mut dyn Read) -> StoreResult<()>;
+
+    /// When the application wants a batch, even an empty one, for instance to end a lease. It is asked after each batch.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn alarm(&self) -> StoreResult<Option<SystemTime>> {
+        Ok(None)
+    }
+}
+
+/// A [`DiskApplication`] inside a [`Replicated`](super::Replicated). Reads reach it through `Deref`.
+#[derive(Debug)]
+pub struct OnDisk<D>(pub(crate) D);
+
+impl<D> Deref for OnDisk<D> {
+    type Target = D;
+
+    fn deref(&self) -> &D {
+        &self.0
+    }
+}
+
+impl<D: DiskApplication> Replicable for OnDisk<D> {
+    type Command = D::Command;
+    type Answer = D::Answer;
+
+    fn keeps_time(&mut self) -> bool {
+        true
+    }
+
+    fn run_batch(&mut self, batch: Batch<'_, D::Command, D::Answer>) -> io::Result<()> {
+        self.0.apply(batch).map_err(io::Error::other)
+    }
+
+    fn next_alarm(&mut self) -> io::Result<Option<SystemTime>> {
+        self.0.alarm().map_err(io::Error::other)
+    }
+
+    fn take_snapshot(&self) -> io::Result<Option<Snapshot>> {
+        self.0.snapshot().map(Some).map_err(io::Error::other)
+    }
+
+    fn write_state(&self, into: &mut dyn io::Write) -> io::Result<()> {
+        self.0.snapshot().map_err(io::Error::other)?(into)
+    }
+
+    fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        self.0.load(from).map_err(io::Error::other)
+    }
+
+    fn as_store(&mut self) -> Option<&mut dyn Store> {
+        Some(self)
+    }
+}
+
+impl<D: DiskApplication> Store for OnDisk<D> {
+    fn sync(&mut self, notes: Notes) -> io::Result<()> {
+        self.0.sync(notes).map_err(io::Error::other)
+    }
+
+    fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>> {
+        self.0.note(key).map_err(io::Error::other)
+    }
+}

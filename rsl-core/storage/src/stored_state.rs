@@ -1,0 +1,150 @@
+//! A state that the application keeps on its own disk. Its checkpoints hold only a *pointer*: the position that the state had reached
+//! durably. A restart executes what follows the stored position, and a state that is older than the pointer is copied from a member.
+
+use std::fmt;
+use std::io::{self, Read, Seek, Write};
+
+use super::checkpoint_reader::CheckpointReader;
+use crate::engine::Recovered;
+use crate::types::{Decree, SetId};
+
+/// A pointer has these bytes, the identity of the set or zeroes, and the decree.
+const MAGIC: &[u8; 8] = b"RSLSTORE";
+const POINTER: usize = 8 + StoredPosition::SIZE;
+
+/// How far a state on disk has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoredPosition {
+    /// The set whose requests it has executed, if that had an identity.
+    pub set: Option<SetId>,
+    /// The last of their decrees. 0 for an empty state.
+    pub decree: Decree,
+}
+
+impl fmt::Display for StoredPosition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "decree {}", self.decree)?;
+        self.set.map_or(Ok(()), |set| write!(f, " of set {set}"))
+    }
+}
+
+impl StoredPosition {
+    /// The length of its bytes.
+    pub const SIZE: usize = 24;
+
+    /// Its bytes.
+    #[must_use]
+    pub fn encode(&self) -> [u8; Self::SIZE] {
+        let mut bytes = [0; Self::SIZE];
+        bytes[..16].copy_from_slice(&self.set.map(SetId::to_bytes).unwrap_or_default());
+        bytes[16..].copy_from_slice(&self.decree.0.to_le_bytes());
+        bytes
+    }
+
+    /// Reads those bytes.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    pub fn read(from: &mut dyn Read) -> io::Result<StoredPosition> {
+        let (mut set, mut decree) = ([0; 16], [0; 8]);
+        from.read_exact(&mut set).and_then(|()| from.read_exact(&mut decree))?;
+        Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
+    }
+
+    /// Writes the state of the checkpoint of decree `at`. The position may be later, if the state is a copy or has outlived a restart.
+    ///
+    /// # Errors
+    /// Those of `into`.
+    pub fn write_pointer(&self, at: Decree, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(MAGIC)?;
+        into.write_all(&StoredPosition { decree: self.decree.min(at), ..*self }.encode())
+    }
+
+    /// The pointer in a checkpoint. `None` if it holds a whole state, which can be read next.
+    ///
+    /// # Errors
+    /// When the checkpoint is damaged.
+    pub fn pointer_in(checkpoint: &mut CheckpointReader) -> io::Result<Option<StoredPosition>> {
+        if checkpoint.len() != POINTER as u64 {
+            return Ok(None);
+        }
+        let mut bytes = [0; POINTER];
+        checkpoint.read_exact(&mut bytes).and_then(|()| checkpoint.rewind())?;
+        bytes.strip_prefix(MAGIC).map(|mut position| StoredPosition::read(&mut position)).transpose()
+    }
+}
+
+/// Why a stored state does not belong to a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the application's state is at {stored}, and the log at {log}: {}. Give the replica its own state, or an empty one",
+    if *is_foreign { "the state belongs to another set" } else { "the state is ahead of the log" }
+)]
+pub struct Mismatch {
+    stored: StoredPosition,
+    log: StoredPosition,
+    is_foreign: bool,
+}
+
+/// What a restart does with a stored state.
+#[derive(Clone, Copy, Debug)]
+pub struct Resume {
+    stored: StoredPosition,
+    /// The set of the directory.
+    set: Option<SetId>,
+    is_foreign: bool,
+    /// The state is older than the checkpoint.
+    is_short: bool,
+    /// The checkpoint holds a whole state.
+    is_whole: bool,
+}
+
+impl Resume {
+    /// Compares a stored state with the checkpoint that the restart has chosen, in a directory of the set `set`.
+    ///
+    /// # Errors
+    /// When the checkpoint is damaged.
+    pub fn new(
+        stored: StoredPosition,
+        set: Option<SetId>,
+        checkpoint: Option<&mut CheckpointReader>,
+    ) -> io::Result<Resume> {
+        let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
+        let pointer = checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten();
+        // A set that was recovered from its directories has a new identity.
+        let is_foreign = ![None, set, pointer.and_then(|pointer| pointer.set)].contains(&stored.set);
+        let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
+        Ok(Resume { stored, set, is_foreign, is_short: stored.decree < needed, is_whole: pointer.is_none() })
+    }
+
+    /// Whether the application has to load the checkpoint in place of its state.
+    #[must_use]
+    pub const fn loads_checkpoint(&self) -> bool {
+        self.is_short && self.is_whole && !self.is_foreign
+    }
+
+    /// Whether the replica has to copy the state from another member before it executes anything.
+    #[must_use]
+    pub const fn lacks_state(&self) -> bool {
+        self.is_short && !self.is_whole
+    }
+
+    /// The last decree that the application is not given, because it has executed it or cannot.
+    #[must_use]
+    pub const fn skips_through(&self) -> Decree {
+        if self.is_foreign || self.lacks_state() { Decree(u64::MAX) } else { self.stored.decree }
+    }
+
+    /// Checks the state against the log. A replica executes a decree only when its own log has it, so the state is never ahead
+    /// unless the directory knows of a loss.
+    ///
+    /// # Errors
+    /// When the state belongs to another set, or is ahead.
+    pub fn check(&self, recovered: &Recovered) -> Result<(), Mismatch> {
+        let log = StoredPosition { set: self.set, decree: recovered.accepted.decree() };
+        if self.is_foreign || (self.stored.decree > log.decree && recovered.relearn.is_none()) {
+            return Err(Mismatch { stored: self.stored, log, is_foreign: self.is_foreign });
+        }
+        Ok(())
+    }
+}
