@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::handle::blocking;
 use super::machine::Change;
 use super::settings::member_set;
-use super::{Replicable, ChangeError, Member, Replicated, WriteError};
+use super::{ChangeError, Member, Replicable, Replicated, WriteError};
 use crate::net::tls::Tls;
 use crate::replica::{ChangeRefused, Check, Refused, Role, ask_one, describe};
 use crate::types::{Decree, MemberId, Node, ProtocolVersion};

@@ -64,13 +64,13 @@ mod handle;
 mod machine;
 mod notes;
 mod on_disk;
+#[cfg(feature = "testing")]
+mod probe;
 mod reads;
 mod request;
 mod settings;
 mod state;
 mod stream;
-#[cfg(feature = "testing")]
-mod probe;
 #[cfg(test)]
 mod tests;
 

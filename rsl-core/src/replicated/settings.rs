@@ -200,6 +200,13 @@ impl Settings {
         self
     }
 
+    /// Like [`setup`](Self::setup), after the change that this has.
+    #[cfg(feature = "testing")]
+    pub(crate) fn then_setup(self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
+        let before = Arc::clone(&self.adjust);
+        self.setup(move |setup| change(before(setup)))
+    }
+
     /// Sets how long a read waits for a majority and for this member to catch up. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {

@@ -172,8 +172,10 @@ impl Request {
             }),
             Request::Backup => frame(7, |_| Ok(())),
             Request::CopyCheckpoint(decree) => frame(8, |out| {
- out.put_u64_le(decree.0); Ok(()) }),
- Request::State(decree) => frame(9, |out| {
+                out.put_u64_le(decree.0);
+                Ok(())
+            }),
+            Request::State(decree) => frame(9, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
@@ -199,7 +201,7 @@ impl Request {
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
             7 => Request::Backup,
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
- 9 => Request::State(Decree(reader.u64("decree")?)),
+            9 => Request::State(Decree(reader.u64("decree")?)),
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }

@@ -39,8 +39,14 @@ impl std::fmt::Debug for Administration {
 }
 
 impl Administration {
-pub(crate) fn new(replica: &Replica, machine: &Arc<dyn StateMachine>, files: &Arc<Files>) -> Administration {
- Administration { machine: Arc::clone(machine), replica: replica.of_this_run(),
+    pub(crate) fn new(
+        replica: &Replica,
+        machine: &Arc<dyn StateMachine>,
+        files: &Arc<Files>,
+    ) -> Administration {
+        Administration {
+            machine: Arc::clone(machine),
+            replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
         }
@@ -63,7 +69,10 @@ pub(crate) fn new(replica: &Replica, machine: &Arc<dyn StateMachine>, files: &Ar
         match request {
             Request::Describe => {
                 return send(
-                    &self.describe().map(Box::new).map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
+                    &self
+                        .describe()
+                        .map(Box::new)
+                        .map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
                     into,
                 );
             }

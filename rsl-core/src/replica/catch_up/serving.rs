@@ -43,7 +43,7 @@ impl Servers {
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
- machine: &Arc<dyn StateMachine>,
+        machine: &Arc<dyn StateMachine>,
         files: &Arc<Files>,
         place: Option<Place>,
     ) -> io::Result<Servers> {
@@ -53,7 +53,7 @@ impl Servers {
             send_timeout: setup.config.send_timeout(),
             ..LearnSettings::new(setup.listeners()[1])
         };
-let (shared, administration) = (&replica.run(), Administration::new(replica, machine, files));
+        let (shared, administration) = (&replica.run(), Administration::new(replica, machine, files));
         let socket = administration.socket();
         let source: Arc<dyn LearnSource> = Arc::new(LearnFiles {
             files: Arc::clone(files),

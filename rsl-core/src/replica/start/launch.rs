@@ -166,7 +166,7 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     };
     let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
     files.make_room(0);
-let servers = Servers::start(setup, &launcher.replica, machine, &files, learn_place)
+    let servers = Servers::start(setup, &launcher.replica, machine, &files, learn_place)
         .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
     let failed = |error: &dyn std::fmt::Display| {

@@ -1,7 +1,7 @@
 //! Whole sets in one process.
 
-mod changes;
 mod anywhere;
+mod changes;
 mod checkpoints;
 mod late;
 mod on_disk;

@@ -1,0 +1,102 @@
+//! Writes at any member, and the stream of what was applied.
+
+use super::*;
+
+const SHORT: Duration = Duration::from_millis(300);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_member_answers_its_writes_and_has_them() {
+    let set = TestSet::start(3, Texts::default).await;
+    for round in 1..=30 {
+        let (member, id) = (set.member(round % 3), RequestId { client: 1, number: round as u64 });
+        let old = member.write_once_anywhere(id, &format!("a={round}"), PATIENCE).await.unwrap();
+        assert_eq!(old, if round == 1 { String::new() } else { (round - 1).to_string() });
+        assert_eq!(member.read_local(|texts| texts.0["a"].clone()), round.to_string());
+        assert_eq!(
+            set.member(0).write_once_anywhere(id, &"a=again".to_owned(), PATIENCE).await.unwrap(),
+            old
+        );
+    }
+    assert!(set.member(0).0.replica.is_pipelining(), "a new set begins with version 7");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_waits_through_an_election_or_says_what_is_known() {
+    let mut set = TestSet::start(3, Texts::default).await;
+    let leader = set.leader().await;
+    let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    set.member(other).write_anywhere(&"a=1".to_owned(), PATIENCE).await.unwrap();
+    // It goes to a leader that does not hear it, and then to the next one.
+    set.partition(&[leader]);
+    assert_eq!(set.member(other).write_anywhere(&"a=2".to_owned(), PATIENCE).await.unwrap(), "1");
+    set.stop(third).await;
+    set.restart(other).await;
+    let error = set.member(other).write_anywhere(&"a=3".to_owned(), SHORT).await.unwrap_err();
+    assert!(matches!(error, WriteError::NotTaken) && error.is_not_executed(), "{error}");
+    set.heal();
+    assert_eq!(set.same_state(|texts| texts.0["a"].clone()).await, "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn forwarded_writes_have_a_limit() {
+    let small =
+        |settings: Settings| settings.setup(|setup| setup.queue_limit(crate::replica::ByteSize::bytes(1000)));
+    let mut set = TestSet::start(2, Texts::default).await.with(small).await;
+    set.stop(0).await;
+    let (member, long) = (set.member(1), format!("a={}", "x".repeat(600)));
+    for _ in 0..2 {
+        let (first, second) =
+            tokio::join!(biased; member.write_anywhere(&long, SHORT), member.write_anywhere(&long, SHORT));
+        assert!(
+            matches!(
+                (&first, &second),
+                (Err(WriteError::NotTaken | WriteError::Unknown(_)), Err(WriteError::Busy))
+            ),
+            "{first:?} {second:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_has_each_command_once_until_its_reader_falls_behind() {
+    let set = TestSet::start(3, Texts::default).await.with(|settings| settings.stream_memory(8 << 10)).await;
+    set.write(&"a=0".to_owned()).await;
+    let (before, mut stream) = set.member(1).follow(|texts| texts.0["a"].clone()).await.unwrap();
+    let id = RequestId { client: 1, number: 1 };
+    for command in ["a=1", "a=repeat"] {
+        set.member(0).write_once_anywhere(id, &command.to_owned(), PATIENCE).await.unwrap();
+    }
+    set.write(&"a=2".to_owned()).await;
+    let first = stream.next().await.unwrap();
+    let second = set.member(2).stream(first.position.next()).next().await.unwrap();
+    assert_eq!(
+        [Some(before), first.command, second.command.clone()],
+        ["0", "a=1", "a=2"].map(|text| Some(text.to_owned()))
+    );
+    assert_eq!(stream.next().await, Ok(second));
+    for _ in 0..20 {
+        set.write(&format!("b={}", "x".repeat(1000))).await;
+    }
+    set.same_state(|_| ()).await;
+    assert!(
+        matches!(stream.next().await, Err(StreamError::FellBehind { oldest }) if oldest > first.position)
+    );
+}
+
+/// The leader's lease lets it read while it hears nobody, and keeps the others from electing meanwhile.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_ends_before_another_member_leads() {
+    let leased = |settings: Settings| settings.setup(|setup| setup.read_lease(Duration::from_secs(2)));
+    let set = TestSet::start(3, Texts::default).await.with(leased).await;
+    let has_lease = |member: &usize| set.member(*member).0.replica.is_current();
+    let mut leader = None;
+    until(|| {
+        leader = (0..3).find(has_lease);
+        leader.is_some()
+    })
+    .await;
+    let leader = leader.unwrap();
+    set.partition(&[leader]);
+    assert_ne!(set.leader().await, leader);
+    assert!(!has_lease(&leader));
+}

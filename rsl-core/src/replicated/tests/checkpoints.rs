@@ -1,0 +1,88 @@
+//! Checkpoints that stop nothing, or one member only.
+
+use std::sync::atomic::AtomicUsize;
+
+use parking_lot::RwLock;
+
+use super::*;
+
+/// Saves wait while somebody holds the gate.
+#[derive(Default)]
+struct Saves {
+    gate: RwLock<()>,
+    begun: AtomicUsize,
+}
+
+impl Saves {
+    fn save(&self, texts: &Texts, into: &mut dyn Write) -> io::Result<()> {
+        self.begun.fetch_add(1, Ordering::SeqCst);
+        drop(self.gate.read());
+        texts.save(into)
+    }
+}
+
+struct Slow {
+    texts: Texts,
+    saves: Arc<Saves>,
+    has_snapshot: bool,
+}
+
+impl Application for Slow {
+    type Command = String;
+    type Answer = String;
+
+    fn apply(&mut self, command: String) -> String {
+        self.texts.apply(command)
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.saves.save(&self.texts, into)
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        self.texts.load(from)
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        let (texts, saves) = (self.texts.clone(), Arc::clone(&self.saves));
+        self.has_snapshot.then(|| Box::new(move |into: &mut dyn Write| saves.save(&texts, into)) as _)
+    }
+}
+
+/// While one save hangs, the set loses its leader and continues.
+#[expect(clippy::await_holding_lock, reason = "only threads of the replicas wait for it")]
+async fn fail_over_during_a_save(has_snapshot: bool) {
+    let saves = Arc::<Saves>::default();
+    let shared = Arc::clone(&saves);
+    let mut set =
+        TestSet::start(3, move || Slow { texts: Texts::default(), saves: Arc::clone(&shared), has_snapshot })
+            .await;
+    let (gate, leader) = (saves.gate.write(), set.leader().await);
+    set.write(&"a=1".to_owned()).await;
+    tokio::select! {
+        taken = set.member(leader).checkpoint() => panic!("{taken:?}"),
+        () = until(|| saves.begun.load(Ordering::SeqCst) > 0) => {}
+    }
+    set.write(&"a=2".to_owned()).await;
+    let value = |slow: &Slow| slow.texts.0.get("a").cloned().unwrap_or_default();
+    let current = || (0..3).filter(|member| set.member(*member).read_local(value) == "2").count();
+    until(|| current() >= if has_snapshot { 3 } else { 2 }).await;
+    assert_eq!(saves.begun.load(Ordering::SeqCst), 1);
+    set.stop(leader).await;
+    set.leader().await;
+    drop(gate);
+    assert_eq!(set.write(&"a=3".to_owned()).await, "2");
+    set.member(set.leader().await).checkpoint().await.unwrap();
+    set.restart((leader + 1) % 3).await;
+    assert_eq!(set.same_state(value).await, "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_stops_nobody() {
+    fail_over_during_a_save(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_snapshot_one_member_saves_at_a_time() {
+    fail_over_during_a_save(false).await;
+}

@@ -1,0 +1,191 @@
+//! A state on disk: restarts, copies, backups and failures.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::*;
+use crate::replica::{ByteSize, StopReason};
+
+/// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The file `broken` makes it fail.
+struct Ledger {
+    directory: PathBuf,
+    kept: (Vec<String>, BTreeMap<u32, Vec<u8>>),
+    /// The commands that were applied since it was opened, and the states that were loaded.
+    applied: usize,
+    loads: usize,
+}
+
+impl Ledger {
+    fn open(directory: &Path) -> StoreResult<Ledger> {
+        let kept = fs::read(directory.join("ledger"))
+            .map_or(Ok(Default::default()), |bytes| serde_json::from_slice(&bytes))?;
+        Ok(Ledger { directory: directory.to_owned(), kept, applied: 0, loads: 0 })
+    }
+}
+
+impl DiskApplication for Ledger {
+    type Command = String;
+    type Answer = u64;
+
+    fn apply(&mut self, batch: Batch<'_, String, u64>) -> StoreResult<()> {
+        if self.directory.join("broken").exists() {
+            return Err("the disk is broken".into());
+        }
+        let notes = batch.run(|command, _| {
+            self.kept.0.push(command.chars().take(8).collect());
+            self.applied += 1;
+            StoreResult::Ok(self.kept.0.len() as u64)
+        })?;
+        self.kept.1.extend(notes);
+        Ok(())
+    }
+
+    fn sync(&mut self, notes: Notes) -> StoreResult<()> {
+        self.kept.1.extend(notes);
+        Ok(fs::write(self.directory.join("ledger"), serde_json::to_vec(&self.kept)?)?)
+    }
+
+    fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self.kept.1.get(&key).cloned())
+    }
+
+    fn snapshot(&self) -> StoreResult<Snapshot> {
+        let commands = self.kept.0.clone();
+        Ok(Box::new(move |into| Ok(serde_json::to_writer(into, &commands)?)))
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> StoreResult<()> {
+        (self.kept.0, self.loads) = (serde_json::from_reader(from)?, self.loads + 1);
+        Ok(())
+    }
+}
+
+type Set = TestSet<OnDisk<Ledger>>;
+const ID: RequestId = RequestId { client: 7, number: 1 };
+
+async fn three() -> Set {
+    TestSet::start_on_disk(3, Ledger::open).await
+}
+
+async fn commands(set: &Set) -> String {
+    set.same_state(|ledger| ledger.kept.0.join(" ")).await
+}
+
+/// Writes "once" with a number, and returns the answer.
+async fn once(member: &Replicated<OnDisk<Ledger>>) -> u64 {
+    member.write_once_anywhere(ID, &"once".to_owned(), PATIENCE).await.unwrap()
+}
+
+/// Makes the store of a member durable, and stops it.
+async fn stop_in_sync(set: &mut Set, member: usize) {
+    commands(set).await;
+    crate::replica::StateMachine::stored_position(&*set.member(member).0.machine).unwrap();
+    set.stop(member).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_applies_only_what_follows_and_repeats_answers() {
+    let mut set = three().await;
+    set.write(&"a".to_owned()).await;
+    assert_eq!(once(set.member(0)).await, 2);
+    stop_in_sync(&mut set, 0).await;
+    set.write(&"b".to_owned()).await;
+    set.restart(0).await;
+    assert_eq!(once(set.member(0)).await, 2);
+    assert_eq!(commands(&set).await, "a once b");
+    assert_eq!(set.member(0).read_local(|ledger| (ledger.applied, ledger.loads)), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
+    let short = |settings: Settings| {
+        settings.config(|config| config.max_log_len(ByteSize::bytes(1 << 20)).max_logs(1).max_checkpoints(1))
+    };
+    let mut set = three().await.with(short).await;
+    once(set.member(0)).await;
+    set.stop(0).await;
+    for _ in 0..12 {
+        set.write(&"x".repeat(400_000)).await;
+    }
+    let has_first_log = |member: &usize| set.directory(*member).join(format!("log/{member}/0.log")).exists();
+    until(|| !(1..3).any(|member| has_first_log(&member))).await;
+    set.restart(0).await;
+    let all = commands(&set).await;
+    assert_eq!((set.member(0).read_local(|ledger| ledger.loads), once(set.member(0)).await), (1, 1));
+
+    set.stop(1).await;
+    fs::remove_file(set.directory(1).join("store/ledger")).unwrap();
+    set.restart(1).await;
+    assert_eq!(commands(&set).await, all);
+    set.restart(1).await;
+    assert_eq!((commands(&set).await, set.member(1).read_local(|ledger| ledger.loads)), (all, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_state_ahead_of_the_log_or_of_another_set_is_refused() {
+    let (mut set, mut other) = (three().await, three().await);
+    for set in [&mut set, &mut other] {
+        until(|| set.member(0).replica().set_identity().is_some()).await;
+        set.write(&"a".to_owned()).await;
+        stop_in_sync(set, 0).await;
+    }
+    let ledger = |set: &Set| set.directory(0).join("store/ledger");
+    fs::copy(ledger(&set), ledger(&other)).unwrap();
+    let error = other.try_restart(0).await.unwrap_err().to_string();
+    let ids = [&set, &other].map(|set| set.member(1).replica().set_identity().unwrap().to_string());
+    assert!(error.contains("another set") && ids.iter().all(|id| error.contains(id)), "{error}");
+
+    let log = set.directory(0).join("log/0");
+    for file in fs::read_dir(&log).unwrap().flatten().filter(|file| file.file_name() != "identity.dat") {
+        fs::remove_file(file.path()).or_else(|_| fs::remove_dir_all(file.path())).unwrap();
+    }
+    let error = set.try_restart(0).await.unwrap_err().to_string();
+    assert!(error.contains("ahead of the log") && error.contains("the log at decree 0"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_of_the_store_ends_its_member_alone() {
+    let mut set = three().await;
+    let member = (set.leader().await + 1) % 3;
+    let broken = set.directory(member).join("store/broken");
+    fs::write(&broken, "").unwrap();
+    set.write(&"a".to_owned()).await;
+    assert_eq!(set.member(member).read(|_| ()).await, Err(ReadError::Stopped));
+    assert_eq!(
+        set.member(member).ended().await,
+        Some(StopReason::ApplicationFailed("the disk is broken".to_owned()))
+    );
+    set.write(&"b".to_owned()).await;
+    set.stop(member).await;
+    fs::remove_file(broken).unwrap();
+    set.restart(member).await;
+    assert_eq!(commands(&set).await, "a b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_holds_the_whole_state() {
+    let (set, place, members) = (three().await, crate::net::tls::fixture::Place::new(), members(1));
+    once(set.member(0)).await;
+    let (backup, id) = (place.0.join("backup"), members[0].id());
+    let pointer = set.member(set.leader().await).checkpoint().await.unwrap();
+    assert!(
+        restore_backup(&pointer, &place.0, id, &members).unwrap_err().to_string().contains("only points")
+    );
+    set.member(2).backup(&backup).await.unwrap();
+    restore_backup(&backup, &place.0, id, &members).unwrap();
+    for loads in [1, 0] {
+        let settings = Settings::new(&place.0, "1", &members).unwrap();
+        let restored = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
+        assert_eq!(once(&restored).await, 1);
+        assert_eq!(restored.read_local(|ledger| (ledger.kept.0.len(), ledger.loads)), (1, loads));
+        restored.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_survives_random_faults() {
+    assert_eq!(
+        three().await.shake(2, 8, |number| number.to_string(), |ledger| ledger.kept.0.clone()).await,
+        Ok(())
+    );
+}

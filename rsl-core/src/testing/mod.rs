@@ -1,0 +1,305 @@
+//! A whole set of an application inside one test, with real replicas on loopback and in a temporary directory. It needs a runtime of
+//! tokio with timers.
+//!
+//! ```
+//! # use std::io::{self, Read, Write};
+//! # use std::time::Duration;
+//! # use rsl_core::replicated::{Application, Codec};
+//! # #[derive(Default)]
+//! # struct Sum(u64);
+//! # impl Application for Sum {
+//! #     type Command = u64;
+//! #     type Answer = u64;
+//! #     fn apply(&mut self, more: u64) -> u64 { self.0 += more; self.0 }
+//! #     fn save(&self, into: &mut dyn Write) -> io::Result<()> { self.0.encode(into) }
+//! #     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+//! #         let mut bytes = [0; 8];
+//! #         from.read_exact(&mut bytes).map(|()| self.0 = u64::from_le_bytes(bytes))
+//! #     }
+//! # }
+//! # #[tokio::main] async fn main() {
+//! let mut set = rsl_core::testing::TestSet::start(3, Sum::default).await;
+//! assert_eq!(set.write(&5).await, 5);
+//! set.stop(set.leader().await).await;
+//! assert_eq!(set.write(&2).await, 7);
+//! assert_eq!(set.same_state(|sum| sum.0).await, 7);
+//! # }
+//! ```
+//!
+//! The methods panic where a test would, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
+
+mod shake;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::{self, Debug};
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::RwLock;
+use tempfile::TempDir;
+
+use crate::replica::Setup;
+use crate::replicated::{
+    Application, DiskApplication, Member, OnDisk, Replicable, Replicated, RequestId, Settings, StartFailure,
+};
+use crate::runtime::random;
+pub use shake::Flaw;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_millis(2);
+/// Checkpoints and members that return wait for these intervals.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
+/// Makes an application with its own files in a directory, and starts a member with such a one.
+type Open<A> = Box<dyn Fn(&Path) -> A + Send + Sync>;
+type Start<A> = Box<dyn Fn(Settings, &Path) -> Starting<A> + Send + Sync>;
+
+/// The members of a set, which are numbered from 0. Dropping it ends them and removes their files.
+pub struct TestSet<A: Replicable> {
+    running: Vec<Option<Replicated<A>>>,
+    members: Vec<Member>,
+    addresses: Vec<Ipv4Addr>,
+    /// Whom each member does not hear.
+    cut_off: Vec<Arc<RwLock<Vec<Ipv4Addr>>>>,
+    open: Open<A>,
+    start: Start<A>,
+    adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
+    /// Each call of `write` is a client of its own.
+    clients: AtomicU64,
+    directory: TempDir,
+}
+
+impl<A: Replicable> Debug for TestSet<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TestSet").field("members", &self.members).finish_non_exhaustive()
+    }
+}
+
+impl<A: Replicable> Drop for TestSet<A> {
+    fn drop(&mut self) {
+        self.running.iter().flatten().for_each(|member| member.replica().unload());
+    }
+}
+
+impl<A: Application> TestSet<A> {
+    /// Starts so many members, and waits for their leader. `create` makes an application without any state.
+    pub async fn start(count: u8, create: impl Fn() -> A + Clone + Send + Sync + 'static) -> TestSet<A> {
+        let again = create.clone();
+        let start: Start<A> =
+            Box::new(move |settings, _| Box::pin(Replicated::start(settings, again.clone())));
+        TestSet::found(count, Box::new(move |_| create()), start).await
+    }
+}
+
+impl<D: DiskApplication> TestSet<OnDisk<D>> {
+    /// Like [`start`](TestSet::start). `open` opens or creates the application's store in a directory that exists.
+    pub async fn start_on_disk<E: Debug>(
+        count: u8,
+        open: impl Fn(&Path) -> Result<D, E> + Clone + Send + Sync + 'static,
+    ) -> TestSet<OnDisk<D>> {
+        let open = move |path: &Path| open(path).expect("the application opens its store");
+        let again = open.clone();
+        let start: Start<OnDisk<D>> =
+            Box::new(move |settings, path| Box::pin(Replicated::start_on_disk(settings, again(path))));
+        TestSet::found(count, Box::new(move |path| OnDisk(open(path))), start).await
+    }
+}
+
+/// So many addresses on loopback, and a port that is free on all of them, with the next one.
+fn free_addresses(count: u8) -> (Vec<Ipv4Addr>, u16) {
+    let draw = |_| {
+        let [a, b, high, low, ..] = random().to_le_bytes();
+        let addresses: Vec<_> = (1..=count).map(|last| Ipv4Addr::new(127, a | 0x40, b, last)).collect();
+        let port = 10_000 + u16::from_le_bytes([high, low]) % 10_000;
+        let is_free =
+            |ip: &Ipv4Addr| [port, port + 1].iter().all(|port| TcpListener::bind((*ip, *port)).is_ok());
+        addresses.iter().all(is_free).then_some((addresses, port))
+    };
+    (0..100).find_map(draw).expect("addresses in 127.0.0.0/8 can be used")
+}
+
+impl<A: Replicable> TestSet<A> {
+    async fn found(count: u8, open: Open<A>, start: Start<A>) -> TestSet<A> {
+        assert!((1..255).contains(&count), "a set has 1 to 254 members");
+        let (addresses, port) = free_addresses(count);
+        let member = |(id, ip): (usize, _)| {
+            Member::new(&id.to_string(), &format!("{ip}:{port}")).expect("a valid member")
+        };
+        let mut set = TestSet {
+            running: addresses.iter().map(|_| None).collect(),
+            members: addresses.iter().enumerate().map(member).collect(),
+            cut_off: addresses.iter().map(|_| Arc::default()).collect(),
+            addresses,
+            open,
+            start,
+            adjust: Box::new(|settings| settings),
+            clients: AtomicU64::new(u64::MAX),
+            directory: tempfile::tempdir().expect("a temporary directory"),
+        };
+        for member in 0..usize::from(count) {
+            set.restart(member).await;
+        }
+        set.leader().await;
+        set
+    }
+
+    /// Restarts all members with other settings, which later restarts keep.
+    pub async fn with(mut self, adjust: impl Fn(Settings) -> Settings + Send + Sync + 'static) -> TestSet<A> {
+        self.adjust = Box::new(adjust);
+        for member in 0..self.members.len() {
+            self.restart(member).await;
+        }
+        self.leader().await;
+        self
+    }
+
+    /// A member that runs. Keep no clone of it when it stops: its store would stay open.
+    ///
+    /// # Panics
+    /// When it is stopped.
+    #[must_use]
+    pub fn member(&self, member: usize) -> &Replicated<A> {
+        self.running[member].as_ref().unwrap_or_else(|| panic!("member {member} is stopped"))
+    }
+
+    /// The directory of a member. The application's store is in `store` there, and the log in `log`.
+    #[must_use]
+    pub fn directory(&self, member: usize) -> PathBuf {
+        self.directory.path().join(member.to_string())
+    }
+
+    /// The members that run and are on the side of the majority.
+    fn connected(&self) -> impl Iterator<Item = usize> + '_ {
+        let is_connected = |member: &usize| 2 * self.cut_off[*member].read().len() < self.members.len();
+        let runs = |member: &usize| {
+            self.running[*member].as_ref().is_some_and(|run| !run.watch().borrow().has_ended)
+        };
+        (0..self.members.len()).filter(runs).filter(is_connected)
+    }
+
+    /// Waits until a member leads that is not cut off from the majority.
+    pub async fn leader(&self) -> usize {
+        wait("a leader", || self.connected().find(|member| self.member(*member).is_leader())).await
+    }
+
+    /// Applies a command exactly once, through any election, and returns its answer.
+    ///
+    /// # Panics
+    /// When it fails.
+    pub async fn write(&self, command: &A::Command) -> A::Answer {
+        let id = RequestId { client: self.clients.fetch_sub(1, Ordering::Relaxed), number: u64::MAX };
+        let answer = self.member(self.leader().await).write_once_anywhere(id, command, PATIENCE).await;
+        answer.unwrap_or_else(|error| panic!("the write has failed: {error}"))
+    }
+
+    /// Ends a member without a handover, if it runs.
+    pub async fn stop(&mut self, member: usize) {
+        if let Some(running) = self.running[member].take() {
+            let exists = running.stop_at_once().await;
+            wait("the end of all clones of the member", || (!exists()).then_some(())).await;
+        }
+    }
+
+    /// Stops a member, and starts it on its files.
+    ///
+    /// # Panics
+    /// When it does not start.
+    pub async fn restart(&mut self, member: usize) {
+        self.try_restart(member)
+            .await
+            .unwrap_or_else(|error| panic!("member {member} does not start: {error}"));
+    }
+
+    /// Like [`restart`](Self::restart).
+    ///
+    /// # Errors
+    /// When the member does not start.
+    pub async fn try_restart(&mut self, member: usize) -> Result<(), StartFailure> {
+        self.stop(member).await;
+        let (store, cut_off) = (self.directory(member).join("store"), Arc::clone(&self.cut_off[member]));
+        std::fs::create_dir_all(&store).expect("a directory for the store");
+        let settings = Settings::new(self.directory(member).join("log"), &member.to_string(), &self.members);
+        let settings = settings.expect("a member of the set").config(|config| {
+            config
+                .heartbeat_interval(2 * INTERVAL)
+                .initialize_retry_interval(INTERVAL)
+                .checkpoint_query_interval(INTERVAL)
+        });
+        let settings = (self.adjust)(settings)
+            .then_setup(move |setup| Setup { cut_off: Some(Arc::clone(&cut_off)), ..setup });
+        self.running[member] = Some((self.start)(settings, &store).await?);
+        Ok(())
+    }
+
+    /// Restarts a member without any of its files. It votes again when all others have answered it and it has caught up.
+    ///
+    /// # Panics
+    /// When the files cannot be removed.
+    pub async fn wipe(&mut self, member: usize) {
+        self.stop(member).await;
+        std::fs::remove_dir_all(self.directory(member)).expect("the files of a member can be removed");
+        self.restart(member).await;
+    }
+
+    /// Separates these members from all others, in place of an earlier partition.
+    pub fn partition(&self, side: &[usize]) {
+        for (member, cut_off) in self.cut_off.iter().enumerate() {
+            let others =
+                (0..self.members.len()).filter(|other| side.contains(other) != side.contains(&member));
+            *cut_off.write() = others.map(|other| self.addresses[other]).collect();
+        }
+    }
+
+    /// Ends the partition.
+    pub fn heal(&self) {
+        self.partition(&[]);
+    }
+
+    /// Waits until the members are up to date that run and are not cut off, and returns what `view` shows of their states.
+    ///
+    /// # Panics
+    /// When it differs between them.
+    pub async fn same_state<V: PartialEq + Debug>(&self, view: impl Fn(&A) -> V) -> V {
+        self.compare(&view).await.unwrap_or_else(|views| panic!("the states differ: {views}"))
+    }
+
+    async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
+        let mut before = Vec::new();
+        loop {
+            let (mut decrees, mut views) = (Vec::new(), Vec::new());
+            for member in self.connected() {
+                let read = self.member(member).read_with_decree(view).await;
+                let (decree, seen) =
+                    read.unwrap_or_else(|error| panic!("member {member} cannot read: {error}"));
+                decrees.push(decree);
+                views.push((member, seen));
+            }
+            if views.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+                return Ok(views.pop().expect("a member runs").1);
+            }
+            // An alarm or another writer may have come between two reads.
+            if std::mem::replace(&mut before, decrees) == before {
+                let shown: Vec<_> =
+                    views.iter().map(|(member, seen)| format!("member {member} has {seen:?}")).collect();
+                return Err(shown.join("; "));
+            }
+        }
+    }
+}
+
+async fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < end, "waited in vain for {what}");
+        tokio::time::sleep(LOOK).await;
+    }
+}
