@@ -916,6 +916,11 @@ public:
 
     unsigned long long Size() { return m_rslReader_ == NULL ? 0 : rsl_reader_size(m_rslReader_); }
 
+#ifndef RSL_NO_EXTENSIONS
+    // The last decree in the state. Inside LoadState, GetCurrentSequenceNumber differs from it when a state on disk is copied.
+    unsigned long long GetCheckpointSequenceNumber() { return m_rslReader_ == NULL ? 0 : rsl_reader_sequence(m_rslReader_); }
+#endif
+
     // Opens a checkpoint file. One that is open already is closed if that succeeds.
     unsigned int Init(const char* fileName) {
         const RslDetail_::Text path(fileName);
@@ -1046,6 +1051,16 @@ struct Options {
           m_sharedCallbacks(false) {}
 };
 
+// A state that the service keeps on its own disk; see SetRSLStateOnDisk.
+class StateOnDisk {
+public:
+    virtual ~StateOnDisk() {}
+
+    // Makes everything durable that was executed, and returns the sequence number that is stored with it; 0 for an empty state. If
+    // it cannot, it calls FailRSLReplica. Called before each LoadState, after that of a copied state, and when a checkpoint is due.
+    virtual unsigned long long MakeDurable() = 0;
+};
+
 // A log file that is served.
 struct LogFile {
     unsigned long long m_first, m_last, m_length;
@@ -1073,12 +1088,15 @@ namespace RSLib {
 #ifndef RSL_NO_EXTENSIONS
 // Too many bytes of requests or reads wait already (see Options); try again later.
 const RSLResponseCode RSLQueueFull = static_cast<RSLResponseCode>(RSL_QUEUE_FULL);
+// A request of ForwardRSLRequest has reached no primary, and is never executed.
+const RSLResponseCode RSLNotForwarded = static_cast<RSLResponseCode>(RSL_NOT_FORWARDED);
 
 namespace Extensions {
 using RslDetail_::GetMetrics;
 using RslDetail_::LogFile;
 using RslDetail_::Options;
 using RslDetail_::ServeMetrics;
+using RslDetail_::StateOnDisk;
 }
 #endif
 
@@ -1303,6 +1321,29 @@ public:
     // Sets any setting of docs/SETTINGS.md for this object's later calls of Initialize, such as "election_delay" to "3 s". After
     // false, rsl_last_error says why.
     bool SetRSLSetting(const char* name, const char* value) { return rsl_machine_set(m_rsl_.Handle(this), name, value) == RSL_OK; }
+
+    // Takes the defaults for new services of docs/SETTINGS.md in this object's later calls of Initialize. Values of RSLConfigParam and
+    // Options that differ from their defaults win, and so does SetRSLSetting. Only for sets without legacy members.
+    void UseRSLNewServiceDefaults() { rsl_machine_use_new_service_defaults(m_rsl_.Handle(this)); }
+
+    // As ReplicateRequest, on any replica: the request goes to the primary, and waits through elections for up to the timeout in
+    // milliseconds. It is executed once at most. After RSLSuccess the cookie comes back on this replica. Aborted with RSLNotForwarded or
+    // RSLQueueFull it is never executed; otherwise its outcome is unknown.
+    RSLResponseCode ForwardRSLRequest(const void* request, size_t len, void* cookie, unsigned int timeout) {
+        return m_rsl_.Code(rsl_machine_forward(m_rsl_.Handle(this), request, len, cookie, timeout), RSLShuttingDown);
+    }
+
+    // For this object's later calls of Initialize; false while it runs. The service commits the requests of a decree together with
+    // GetCurrentSequenceNumber in AfterExecuteReplicatedRequests. LoadState(NULL) then means "continue with what is committed". The
+    // comment of rsl_machine_set_state_on_disk has the rest.
+    bool SetRSLStateOnDisk(Extensions::StateOnDisk* state) {
+        return rsl_machine_set_state_on_disk(m_rsl_.Handle(this), state == NULL ? NULL : &RslPrivate_::OnMakeDurable, state) == RSL_OK;
+    }
+
+    // Ends this machine alone, because the service cannot continue: it logs the reason, aborts, and calls ShutDown. The process
+    // continues. Call it inside the callback that fails, and return as usual. The rest of the decree is not executed, and
+    // AfterExecuteReplicatedRequests is not called; a restart executes the decree again.
+    void FailRSLReplica(const char* reason) { rsl_machine_fail(m_rsl_.Handle(this), RslDetail_::Text(reason).Get()); }
 
     // A read that needs everything that was answered before this call, on any replica and without a log record. After
     // RSLSuccess the cookie comes back in ExecuteFastReadRequest or, after the timeout in milliseconds, in AbortRequest.
@@ -1615,6 +1656,11 @@ private:
                 done = Self(ctx)->TrySaveState(&stream);
             });
             return done;
+        }
+        static uint64_t RSL_CALL OnMakeDurable(void* state) {
+            uint64_t seq = 0;
+            Guarded("MakeDurable", [&] { seq = static_cast<RslDetail_::StateOnDisk*>(state)->MakeDurable(); });
+            return seq;
         }
         static void RSL_CALL OnSaved(void* ctx, uint64_t seq, const char* file) {
             Guarded("StateSaved", [&] { Self(ctx)->StateSaved(seq, RslDetail_::FromUtf8(file).c_str()); });

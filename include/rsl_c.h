@@ -96,7 +96,7 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 9
+#define RSL_ABI_MINOR 10
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1
@@ -375,6 +375,11 @@ typedef struct rsl_spawn {
   int32_t (RSL_CALL *spawn)(void *ctx, rsl_thread_main start, int32_t priority, void *arg);
 } rsl_spawn;
 
+// Makes everything durable that was executed, and returns the sequence number that is stored with it; 0 for an empty state. If it
+// cannot, it calls rsl_machine_fail. Called before each load_state, after that of a copied state, and in place of try_save_state
+// when a checkpoint is due. Nothing is executed meanwhile.
+typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
+
 // What a primary knows of one member.
 typedef struct rsl_health {
   // sizeof(rsl_health).
@@ -518,6 +523,9 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 
 // Too many bytes of requests wait already; try again later.
 #define RSL_QUEUE_FULL 100
+
+// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
+#define RSL_NOT_FORWARDED 101
 
 // NULL, out of range or malformed.
 #define RSL_E_ARGUMENT (-1)
@@ -771,6 +779,26 @@ rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
                                     const char *name,
                                     const char *value);
 
+// Takes the defaults for new services of docs/SETTINGS.md in every later rsl_machine_initialize of this machine. Values of rsl_config
+// that differ from their legacy defaults win, and so do rsl_machine_set and the environment. Only for sets without legacy members.
+// Since ABI 1.10.
+rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *machine);
+
+// Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL takes that back. All
+// members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
+// transaction, which after_execute ends. Then:
+//
+// - load_state without a reader means "continue with what is committed", and only later decrees are executed. A start fails
+//   when the state is ahead of the log.
+// - try_save_state is called only for a member that needs the whole state, and for a backup.
+// - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
+//   rsl_reader_sequence last, and 0 first unless all is one transaction.
+//
+// RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
+rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
+                                                  rsl_make_durable_fn make_durable,
+                                                  void *ctx);
+
 // Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
 // end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
 // the process ends with code 0 unless the exit policy says otherwise. Waits for all that, except inside a callback of this
@@ -782,6 +810,16 @@ rsl_status RSL_CALL rsl_machine_unload(struct rsl_machine *machine);
 // Unloads every machine of the process as rsl_machine_unload does; the process ends after the last of them. After
 // rsl_cancel_call the remaining ones keep running.
 void RSL_CALL rsl_unload_all(void);
+
+// Ends this machine alone, because the application cannot continue: it logs the reason, aborts, and calls shut_down. The process
+// continues, and the machine may be initialised again. During a start, that fails instead. Never waits.
+//
+// Call it inside the callback that fails, and return from that as usual. The decree gets no further execute_replicated and no
+// after_execute; its other cookies, unless NULL, come back in abort_request. A restart executes it again.
+//
+// RSL_E_STATE. Since ABI 1.10.
+rsl_status RSL_CALL rsl_machine_fail(struct rsl_machine *machine,
+                                     const char *reason_or_null);
 
 // Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of
 // this machine it is rsl_machine_abandon. NULL is allowed.
@@ -824,6 +862,19 @@ rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
                                           size_t len,
                                           void *cookie,
                                           uint32_t flags);
+
+// Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
+// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back
+// on this machine, in exactly one execute_replicated or abort_request. Aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL the request is
+// never executed; with RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN it may be, without its cookie.
+//
+// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied, RSL_SHUTTING_DOWN,
+// RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+rsl_status RSL_CALL rsl_machine_forward(struct rsl_machine *machine,
+                                        const void *request,
+                                        size_t len,
+                                        void *cookie,
+                                        uint32_t timeout_ms);
 
 // Submits a fast read that needs the state of decree max_seen or later; without a timeout it is refused rather than made
 // to wait. Never calls back. The bytes are copied. After RSL_OK the cookie comes back in exactly one execute_fast_read or
@@ -992,6 +1043,10 @@ uint64_t RSL_CALL rsl_reader_tell(const struct rsl_reader *reader);
 
 // Bytes of state.
 uint64_t RSL_CALL rsl_reader_size(const struct rsl_reader *reader);
+
+// The last decree in the state. Inside load_state, rsl_machine_current_sequence differs from it when a state on disk is copied. Since
+// ABI 1.10.
+uint64_t RSL_CALL rsl_reader_sequence(const struct rsl_reader *reader);
 
 // The path of the file, as long as the reader lives.
 const char *RSL_CALL rsl_reader_path(const struct rsl_reader *reader);

@@ -26,18 +26,24 @@
 #undef Extensions
 #pragma push_macro("F")
 #undef F
+#pragma push_macro("FailRSLReplica")
+#undef FailRSLReplica
 #pragma push_macro("Field")
 #undef Field
 #pragma push_macro("FillStats")
 #undef FillStats
 #pragma push_macro("ForwardEntry")
 #undef ForwardEntry
+#pragma push_macro("ForwardRSLRequest")
+#undef ForwardRSLRequest
 #pragma push_macro("FromC")
 #undef FromC
 #pragma push_macro("FromUtf8")
 #undef FromUtf8
 #pragma push_macro("Get")
 #undef Get
+#pragma push_macro("GetCheckpointSequenceNumber")
+#undef GetCheckpointSequenceNumber
 #pragma push_macro("GetEngineStatus")
 #undef GetEngineStatus
 #pragma push_macro("GetMetrics")
@@ -56,6 +62,8 @@
 #undef LogFile
 #pragma push_macro("Long")
 #undef Long
+#pragma push_macro("MakeDurable")
+#undef MakeDurable
 #pragma push_macro("MakeTable")
 #undef MakeTable
 #pragma push_macro("Node")
@@ -84,6 +92,8 @@
 #undef OnLoadState
 #pragma push_macro("OnLog")
 #undef OnLog
+#pragma push_macro("OnMakeDurable")
+#undef OnMakeDurable
 #pragma push_macro("OnNotify")
 #undef OnNotify
 #pragma push_macro("OnRecovered")
@@ -104,6 +114,8 @@
 #undef Peer
 #pragma push_macro("ProcessCallbacks")
 #undef ProcessCallbacks
+#pragma push_macro("RSLNotForwarded")
+#undef RSLNotForwarded
 #pragma push_macro("RSLQueueFull")
 #undef RSLQueueFull
 #pragma push_macro("Recode")
@@ -144,10 +156,14 @@
 #undef SetOptions
 #pragma push_macro("SetRSLSetting")
 #undef SetRSLSetting
+#pragma push_macro("SetRSLStateOnDisk")
+#undef SetRSLStateOnDisk
 #pragma push_macro("Spawn")
 #undef Spawn
 #pragma push_macro("Start")
 #undef Start
+#pragma push_macro("StateOnDisk")
+#undef StateOnDisk
 #pragma push_macro("T")
 #undef T
 #pragma push_macro("Table")
@@ -168,6 +184,8 @@
 #undef ToSystemTime
 #pragma push_macro("ToUtf8")
 #undef ToUtf8
+#pragma push_macro("UseRSLNewServiceDefaults")
+#undef UseRSLNewServiceDefaults
 #pragma push_macro("a")
 #undef a
 #pragma push_macro("a_or_null")
@@ -578,6 +596,8 @@
 #undef machine
 #pragma push_macro("majority_timeout_sec")
 #undef majority_timeout_sec
+#pragma push_macro("make_durable")
+#undef make_durable
 #pragma push_macro("maxSeenSeqNo")
 #undef maxSeenSeqNo
 #pragma push_macro("maxSeqNo")
@@ -738,6 +758,8 @@
 #undef reader_or_null
 #pragma push_macro("reason")
 #undef reason
+#pragma push_macro("reason_or_null")
+#undef reason_or_null
 #pragma push_macro("receive_timeout_sec")
 #undef receive_timeout_sec
 #pragma push_macro("record")
@@ -850,8 +872,12 @@
 #undef rsl_machine_destroy
 #pragma push_macro("rsl_machine_engine_status")
 #undef rsl_machine_engine_status
+#pragma push_macro("rsl_machine_fail")
+#undef rsl_machine_fail
 #pragma push_macro("rsl_machine_fast_read")
 #undef rsl_machine_fast_read
+#pragma push_macro("rsl_machine_forward")
+#undef rsl_machine_forward
 #pragma push_macro("rsl_machine_get_configuration")
 #undef rsl_machine_get_configuration
 #pragma push_macro("rsl_machine_has_pending_execution")
@@ -888,12 +914,18 @@
 #undef rsl_machine_set_accept_messages
 #pragma push_macro("rsl_machine_set_exit_policy")
 #undef rsl_machine_set_exit_policy
+#pragma push_macro("rsl_machine_set_state_on_disk")
+#undef rsl_machine_set_state_on_disk
 #pragma push_macro("rsl_machine_set_vote_payload")
 #undef rsl_machine_set_vote_payload
 #pragma push_macro("rsl_machine_stats")
 #undef rsl_machine_stats
 #pragma push_macro("rsl_machine_unload")
 #undef rsl_machine_unload
+#pragma push_macro("rsl_machine_use_new_service_defaults")
+#undef rsl_machine_use_new_service_defaults
+#pragma push_macro("rsl_make_durable_fn")
+#undef rsl_make_durable_fn
 #pragma push_macro("rsl_member_set")
 #undef rsl_member_set
 #pragma push_macro("rsl_member_set_cookie")
@@ -930,6 +962,8 @@
 #undef rsl_reader_read
 #pragma push_macro("rsl_reader_seek")
 #undef rsl_reader_seek
+#pragma push_macro("rsl_reader_sequence")
+#undef rsl_reader_sequence
 #pragma push_macro("rsl_reader_size")
 #undef rsl_reader_size
 #pragma push_macro("rsl_reader_skip")
@@ -1215,7 +1249,7 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 9
+#define RSL_ABI_MINOR 10
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1
@@ -1246,6 +1280,9 @@
 #pragma push_macro("RSL_QUEUE_FULL")
 #undef RSL_QUEUE_FULL
 #define RSL_QUEUE_FULL 100
+#pragma push_macro("RSL_NOT_FORWARDED")
+#undef RSL_NOT_FORWARDED
+#define RSL_NOT_FORWARDED 101
 #pragma push_macro("RSL_E_ARGUMENT")
 #undef RSL_E_ARGUMENT
 #define RSL_E_ARGUMENT (-1)
@@ -1341,6 +1378,7 @@
 #define rsl_log_fn Rsl_rsl_log_fn_
 #define rsl_log_record Rsl_rsl_log_record_
 #define rsl_machine Rsl_rsl_machine_
+#define rsl_make_durable_fn Rsl_rsl_make_durable_fn_
 #define rsl_member_set Rsl_rsl_member_set_
 #define rsl_member_view Rsl_rsl_member_view_
 #define rsl_node Rsl_rsl_node_
@@ -1370,12 +1408,15 @@
 #pragma pop_macro("Escaped")
 #pragma pop_macro("Extensions")
 #pragma pop_macro("F")
+#pragma pop_macro("FailRSLReplica")
 #pragma pop_macro("Field")
 #pragma pop_macro("FillStats")
 #pragma pop_macro("ForwardEntry")
+#pragma pop_macro("ForwardRSLRequest")
 #pragma pop_macro("FromC")
 #pragma pop_macro("FromUtf8")
 #pragma pop_macro("Get")
+#pragma pop_macro("GetCheckpointSequenceNumber")
 #pragma pop_macro("GetEngineStatus")
 #pragma pop_macro("GetMetrics")
 #pragma pop_macro("Guarded")
@@ -1385,6 +1426,7 @@
 #pragma pop_macro("Keep")
 #pragma pop_macro("LogFile")
 #pragma pop_macro("Long")
+#pragma pop_macro("MakeDurable")
 #pragma pop_macro("MakeTable")
 #pragma pop_macro("Node")
 #pragma pop_macro("OnAbort")
@@ -1399,6 +1441,7 @@
 #pragma pop_macro("OnFastRead")
 #pragma pop_macro("OnLoadState")
 #pragma pop_macro("OnLog")
+#pragma pop_macro("OnMakeDurable")
 #pragma pop_macro("OnNotify")
 #pragma pop_macro("OnRecovered")
 #pragma pop_macro("OnResolve")
@@ -1409,6 +1452,7 @@
 #pragma pop_macro("Options")
 #pragma pop_macro("Peer")
 #pragma pop_macro("ProcessCallbacks")
+#pragma pop_macro("RSLNotForwarded")
 #pragma pop_macro("RSLQueueFull")
 #pragma pop_macro("Recode")
 #pragma pop_macro("Requests")
@@ -1429,8 +1473,10 @@
 #pragma pop_macro("ServeMetrics")
 #pragma pop_macro("SetOptions")
 #pragma pop_macro("SetRSLSetting")
+#pragma pop_macro("SetRSLStateOnDisk")
 #pragma pop_macro("Spawn")
 #pragma pop_macro("Start")
+#pragma pop_macro("StateOnDisk")
 #pragma pop_macro("T")
 #pragma pop_macro("Table")
 #pragma pop_macro("Text")
@@ -1441,6 +1487,7 @@
 #pragma pop_macro("ToHealth")
 #pragma pop_macro("ToSystemTime")
 #pragma pop_macro("ToUtf8")
+#pragma pop_macro("UseRSLNewServiceDefaults")
 #pragma pop_macro("a")
 #pragma pop_macro("a_or_null")
 #pragma pop_macro("abort_change_configuration")
@@ -1646,6 +1693,7 @@
 #pragma pop_macro("m_zeroedLog")
 #pragma pop_macro("machine")
 #pragma pop_macro("majority_timeout_sec")
+#pragma pop_macro("make_durable")
 #pragma pop_macro("maxSeenSeqNo")
 #pragma pop_macro("maxSeqNo")
 #pragma pop_macro("max_cache_length_mb")
@@ -1726,6 +1774,7 @@
 #pragma pop_macro("reader")
 #pragma pop_macro("reader_or_null")
 #pragma pop_macro("reason")
+#pragma pop_macro("reason_or_null")
 #pragma pop_macro("receive_timeout_sec")
 #pragma pop_macro("record")
 #pragma pop_macro("replaced")
@@ -1782,7 +1831,9 @@
 #pragma pop_macro("rsl_machine_current_sequence")
 #pragma pop_macro("rsl_machine_destroy")
 #pragma pop_macro("rsl_machine_engine_status")
+#pragma pop_macro("rsl_machine_fail")
 #pragma pop_macro("rsl_machine_fast_read")
+#pragma pop_macro("rsl_machine_forward")
 #pragma pop_macro("rsl_machine_get_configuration")
 #pragma pop_macro("rsl_machine_has_pending_execution")
 #pragma pop_macro("rsl_machine_highest_passed_sequence")
@@ -1801,9 +1852,12 @@
 #pragma pop_macro("rsl_machine_set")
 #pragma pop_macro("rsl_machine_set_accept_messages")
 #pragma pop_macro("rsl_machine_set_exit_policy")
+#pragma pop_macro("rsl_machine_set_state_on_disk")
 #pragma pop_macro("rsl_machine_set_vote_payload")
 #pragma pop_macro("rsl_machine_stats")
 #pragma pop_macro("rsl_machine_unload")
+#pragma pop_macro("rsl_machine_use_new_service_defaults")
+#pragma pop_macro("rsl_make_durable_fn")
 #pragma pop_macro("rsl_member_set")
 #pragma pop_macro("rsl_member_set_cookie")
 #pragma pop_macro("rsl_member_set_count")
@@ -1822,6 +1876,7 @@
 #pragma pop_macro("rsl_reader_path")
 #pragma pop_macro("rsl_reader_read")
 #pragma pop_macro("rsl_reader_seek")
+#pragma pop_macro("rsl_reader_sequence")
 #pragma pop_macro("rsl_reader_size")
 #pragma pop_macro("rsl_reader_skip")
 #pragma pop_macro("rsl_reader_tell")
@@ -1966,6 +2021,7 @@
 #pragma pop_macro("RSL_BOOTSTRAP_FAILED")
 #pragma pop_macro("RSL_INVALID_PARAMETER")
 #pragma pop_macro("RSL_QUEUE_FULL")
+#pragma pop_macro("RSL_NOT_FORWARDED")
 #pragma pop_macro("RSL_E_ARGUMENT")
 #pragma pop_macro("RSL_E_STATE")
 #pragma pop_macro("RSL_E_REENTRANT")

@@ -109,6 +109,7 @@ fn programs_compile(build: &Build) {
         "cookies.cc",
         "replay.cc",
         "answers.cc",
+        "new_service.cc",
     ];
     let build = Build { language: Language::Cpp(20), ..build.clone() };
     programs.iter().for_each(|name| run(build.command().arg("-fsyntax-only").arg(source(name))).unwrap());
@@ -259,6 +260,15 @@ fn ten_rings_in_one_process() {
     let mut words = vec![dir.path().to_str().unwrap()];
     words.extend(ports.iter().map(String::as_str));
     succeeds(&program("rings", &["rings.cc"]), &words);
+}
+
+/// [CABI-47] [CABI-48] [CABI-49] [CABI-50] A new service in a set of three, with its state on disk: writes at a secondary, a
+/// fail-over, a restart, a wiped store, and a disk that fails.
+#[test]
+fn a_new_service_writes_anywhere_and_keeps_its_state_on_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = [dir.path().to_str().unwrap(), &free_port(), &free_port(), &free_port()];
+    succeeds(&program("new_service", &["new_service.cc"]), &words);
 }
 
 /// Runs `contract.cc` for one rule; gives the exit code and its standard output.

@@ -19,7 +19,9 @@ namespace ManagedRSLib
         /// <summary>An argument that cannot be used.</summary>
         RSLInvalidParameter = 6,
         /// <summary>Too many bytes of requests wait already; try again later. Not a legacy code.</summary>
-        RSLQueueFull = 100
+        RSLQueueFull = 100,
+        /// <summary>A forwarded request has reached no primary, and is never executed. Not a legacy code.</summary>
+        RSLNotForwarded = 101
     }
 
     /// <summary>The protocol versions that a replica can start with.</summary>

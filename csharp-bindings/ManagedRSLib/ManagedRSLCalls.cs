@@ -64,7 +64,8 @@ namespace ManagedRSLib
 
         void IAwaitedCall.Aborted(RSLResponse why)
         {
-            ThreadPool.QueueUserWorkItem(state => source.TrySetException(new ManagedRSLCallException(why, true)));
+            var mayBeExecuted = why != RSLResponse.RSLNotForwarded && why != RSLResponse.RSLQueueFull;
+            ThreadPool.QueueUserWorkItem(state => source.TrySetException(new ManagedRSLCallException(why, mayBeExecuted)));
         }
     }
 
@@ -116,6 +117,18 @@ namespace ManagedRSLib
             var reply = new ManagedRSLReply<T>();
             var response = machine.ReplicateRequest(request, reply);
             return Awaited(reply.Source, response, cancellation);
+        }
+
+        /// <summary>As <see cref="ReplicateAsync{T}"/>, on any member: see <see cref="ManagedRSLNewService.ForwardRSLRequest"/>.</summary>
+        /// <exception cref="ArgumentNullException">The request is null.</exception>
+        public static Task<T> ForwardAsync<T>(this ManagedRSLStateMachine machine, byte[] request, int timeoutMilliseconds = 30000, CancellationToken cancellation = default(CancellationToken))
+        {
+            if (timeoutMilliseconds < 0)
+            {
+                throw new ArgumentOutOfRangeException("timeoutMilliseconds");
+            }
+            var reply = new ManagedRSLReply<T>();
+            return Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, (uint)timeoutMilliseconds), cancellation);
         }
 
         /// <summary>

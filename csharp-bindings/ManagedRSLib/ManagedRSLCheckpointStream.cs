@@ -331,6 +331,12 @@ namespace ManagedRSLib
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
+        internal ulong Sequence()
+        {
+            NeedReader();
+            return NativeMethods.rsl_reader_sequence(reader);
+        }
+
         private static long SizeOf(ReaderHandle reader)
         {
             return (long)NativeMethods.rsl_reader_size(reader);

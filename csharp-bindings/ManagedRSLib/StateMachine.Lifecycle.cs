@@ -19,6 +19,7 @@ namespace ManagedRSLib
 
         // Names and values for the next Initialize, oldest first.
         private readonly List<KeyValuePair<string, string>> namedSettings = new List<KeyValuePair<string, string>>();
+        private volatile bool isNewService;
 
         /// <summary>A machine that does nothing yet.</summary>
         public ManagedRSLStateMachine()
@@ -157,8 +158,31 @@ namespace ManagedRSLib
             }
         }
 
+        internal void KeepNewServiceDefaults()
+        {
+            isNewService = true;
+        }
+
+        internal void FailLife(string reason)
+        {
+            var current = life;
+            if (current == null)
+            {
+                throw new ApplicationException(NotInitialized);
+            }
+            current.Fail(reason);
+        }
+
         private void ApplySettings(MachineHandle machine)
         {
+            if (isNewService)
+            {
+                Status.Check(NativeMethods.rsl_machine_use_new_service_defaults(machine));
+            }
+            if (this is IManagedRSLStateOnDisk)
+            {
+                Status.Check(NativeMethods.rsl_machine_set_state_on_disk(machine, Thunks.MakeDurablePointer, machine.Context));
+            }
             lock (namedSettings)
             {
                 foreach (var setting in namedSettings)

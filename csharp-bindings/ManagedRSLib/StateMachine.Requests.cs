@@ -204,7 +204,8 @@ namespace ManagedRSLib
             Tell(NativeMethods.rsl_machine_resume(Native()));
         }
 
-        internal RSLResponse Replicate(byte[] request, int offset, int count, object cookie, uint flags)
+        /// <summary>With a timeout, the request is forwarded to the primary.</summary>
+        internal RSLResponse Replicate(byte[] request, int offset, int count, object cookie, uint flags, uint? timeout = null)
         {
             CheckRange(request, offset, count);
             var machine = Native();
@@ -218,14 +219,16 @@ namespace ManagedRSLib
             {
                 fixed (byte* bytes = request)
                 {
-                    status = NativeMethods.rsl_machine_replicate(machine, bytes + offset, (UIntPtr)(uint)count, given, flags);
+                    status = timeout.HasValue
+                        ? NativeMethods.rsl_machine_forward(machine, bytes + offset, (UIntPtr)(uint)count, given, timeout.Value)
+                        : NativeMethods.rsl_machine_replicate(machine, bytes + offset, (UIntPtr)(uint)count, given, flags);
                 }
             }
             finally
             {
                 DropUnlessAccepted(status, given);
             }
-            return ProposalResponse(status);
+            return timeout.HasValue ? Response(status) : ProposalResponse(status);
         }
 
         private static void DropUnlessAccepted(int status, IntPtr cookie)

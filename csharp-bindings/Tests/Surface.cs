@@ -14,8 +14,8 @@ namespace ManagedRSLib.Tests
         // Additions to legacy types (DEC-16, NET-8); other additions are types of their own.
         private static readonly string[] Added =
         {
-            "RSLResponse.RSLQueueFull = 100", "MaxCheckpointSizeGB", "MinCheckpointSpaceFileCount", "MaxMessageAlertSizeMB",
-            "AddMemberIdToWorkingDir", "CancelDiskIo",
+            "RSLResponse.RSLQueueFull = 100", "RSLResponse.RSLNotForwarded = 101", "MaxCheckpointSizeGB", "MinCheckpointSpaceFileCount",
+            "MaxMessageAlertSizeMB", "AddMemberIdToWorkingDir", "CancelDiskIo",
             // An override that Close needs.
             "protected virtual ManagedRSLCheckpointStream.Dispose(bool disposing)"
         };

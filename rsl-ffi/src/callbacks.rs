@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rsl_core::replica::{
-    Cookie, CookieSink, Execution, Priority, Refused, Replica, StateMachine, StateReader, ThreadSpawner,
-    default_resolve,
+    Cookie, CookieSink, Execution, Priority, Refused, Replica, StateMachine, StateReader, StoredPosition,
+    ThreadSpawner, default_resolve,
 };
 use rsl_core::types::{Decree, Node};
 
@@ -152,6 +152,10 @@ macro_rules! call {
 }
 
 impl Machine {
+    fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::SeqCst)
+    }
+
     fn listens(&self) -> bool {
         !self.is_muted() && !is_cancelled()
     }
@@ -186,6 +190,12 @@ impl StateMachine for Machine {
     }
 
     fn execute(&self, request: &[u8], execution: &mut Execution) {
+        if self.has_failed() {
+            if execution.cookie() != Cookie::NONE {
+                self.abort_request(Refused::ShuttingDown, execution.cookie());
+            }
+            return;
+        }
         let mut save = 0_i32;
         let cookie = cookie_out(execution.cookie());
         call!(self, execute_replicated(request.as_ptr().cast(), request.len(), cookie, &raw mut save), else ());
@@ -195,8 +205,24 @@ impl StateMachine for Machine {
     }
 
     fn after_execute(&self) {
-        call!(self, after_execute(), else ());
+        // A state on disk would commit a part of the decree, and a restart would skip the rest.
+        if !self.has_failed() {
+            call!(self, after_execute(), else ());
+        }
         self.leave_cancelled_restore();
+    }
+
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
+        let (Some(callback), ctx) = *self.make_durable.lock() else { return Ok(None) };
+        let answers = || self.listens() && !self.has_failed();
+        // SAFETY: as the application promised with `rsl_machine_set_state_on_disk`.
+        let sequence = answers().then(|| unsafe { callback(ctx.0) });
+        self.leave_cancelled_restore();
+        // Without an answer there is no position: the log before one may be deleted.
+        match sequence.filter(|_| answers()) {
+            Some(sequence) => Ok(Some(StoredPosition { set: None, decree: Decree(sequence) })),
+            None => Err(io::Error::other("the application has failed or is gone")),
+        }
     }
 
     fn execute_fast_read(&self, request: &[u8], cookie: Cookie) {
@@ -215,7 +241,7 @@ impl StateMachine for Machine {
         dead(handle);
         self.leave_cancelled_restore();
         // The state may have been destroyed meanwhile.
-        saved && self.listens()
+        saved && self.listens() && !self.has_failed()
     }
 
     fn state_saved(&self, decree: Decree, file: &Path) {

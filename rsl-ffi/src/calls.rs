@@ -3,7 +3,7 @@
 use std::ffi::c_void;
 use std::time::Duration;
 
-use rsl_core::replica::{Grouping, Replica};
+use rsl_core::replica::{Grouping, Refused, Replica};
 use rsl_core::types::Decree;
 
 use crate::callbacks::cookie_in;
@@ -56,6 +56,33 @@ pub unsafe extern "C" fn rsl_machine_replicate(
         let (grouping, request) = (grouping(flags)?, below_4_gib(request)?);
         let cookie = cookie_in(cookie);
         machine.machine.require(|replica| replica.replicate_copy(request, cookie, grouping))?.map_err(Fail::from)
+    })
+}
+
+/// Submits a request on any machine of the set. It goes to the primary, which needs ABI 1.10 too, and waits through elections for up to
+/// timeout_ms. It is executed once at most. Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back
+/// on this machine, in exactly one execute_replicated or abort_request. Aborted with RSL_NOT_FORWARDED or RSL_QUEUE_FULL the request is
+/// never executed; with RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN it may be, without its cookie.
+///
+/// RSL_INVALID_PARAMETER when it is empty or too large, RSL_NOT_FORWARDED while a state on disk is being copied, RSL_SHUTTING_DOWN,
+/// RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+///
+/// # Safety
+/// `machine` is a handle; `request` is valid for `len` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_forward(
+    machine: *mut rsl_machine,
+    request: *const c_void,
+    len: usize,
+    cookie: *mut c_void,
+    timeout_ms: u32,
+) -> rsl_status {
+    guard!(status, [machine = handle(machine), request = bytes(request, len)] {
+        let mut copy = Vec::new();
+        copy.try_reserve_exact(below_4_gib(request)?.len()).map_err(|_| Refused::QueueFull)?;
+        copy.extend_from_slice(request);
+        let timeout = Duration::from_millis(u64::from(timeout_ms));
+        machine.machine.require(|replica| replica.forward(copy, cookie_in(cookie), timeout))?.map_err(Fail::from)
     })
 }
 

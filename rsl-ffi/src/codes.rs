@@ -22,6 +22,8 @@ pub const RSL_BOOTSTRAP_FAILED: rsl_status = 5;
 pub const RSL_INVALID_PARAMETER: rsl_status = 6;
 /// Too many bytes of requests wait already; try again later.
 pub const RSL_QUEUE_FULL: rsl_status = 100;
+/// A request of rsl_machine_forward has reached no primary, and is never executed. Since ABI 1.10.
+pub const RSL_NOT_FORWARDED: rsl_status = 101;
 /// NULL, out of range or malformed.
 pub const RSL_E_ARGUMENT: rsl_status = -1;
 /// The machine is not initialised, was unloaded, or is running already.

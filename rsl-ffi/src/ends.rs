@@ -1,5 +1,6 @@
 //! The ends of a machine: it is unloaded, ends by itself, or is released.
 
+use std::ffi::{CStr, c_char};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,10 +57,11 @@ fn attend(machine: &Machine, reason: StopReason) {
                 exit_now();
             }
         }
-        StopReason::LogFailed(why)
-        | StopReason::NetworkFailed(why)
-        | StopReason::Panicked(why)
-        | StopReason::ApplicationFailed(why) => fatal(&why),
+        // The library is sound, and so are the other machines. The replica has logged an alert.
+        StopReason::ApplicationFailed(_) => {}
+        StopReason::LogFailed(why) | StopReason::NetworkFailed(why) | StopReason::Panicked(why) => {
+            fatal(&why)
+        }
         other => fatal(&format!("the replica ended: {other:?}")),
     }
     machine.replica.store(None);
@@ -124,6 +126,36 @@ pub extern "C" fn rsl_unload_all() {
         }
         Ok(())
     });
+}
+
+/// Ends this machine alone, because the application cannot continue: it logs the reason, aborts, and calls shut_down. The process
+/// continues, and the machine may be initialised again. During a start, that fails instead. Never waits.
+///
+/// Call it inside the callback that fails, and return from that as usual. The decree gets no further execute_replicated and no
+/// after_execute; its other cookies, unless NULL, come back in abort_request. A restart executes it again.
+///
+/// RSL_E_STATE. Since ABI 1.10.
+///
+/// # Safety
+/// `machine` is a handle; `reason_or_null` is a string or NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_fail(
+    machine: *mut rsl_machine,
+    reason_or_null: *const c_char,
+) -> rsl_status {
+    guard!(status, [machine = handle(machine)] {
+        // A message of the system may have any encoding. That must not keep the machine running.
+        let reason = if reason_or_null.is_null() {
+            "no reason given".into()
+        } else {
+            // SAFETY: the caller passes a string.
+            unsafe { CStr::from_ptr(reason_or_null) }.to_string_lossy()
+        };
+        machine.machine.require(|replica| {
+            replica.fail(reason);
+            machine.machine.failed.store(true, Ordering::SeqCst);
+        })
+    })
 }
 
 /// Releases a machine. One that runs is ended first, with all its callbacks, without ending the process. Inside a callback of

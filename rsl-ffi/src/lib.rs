@@ -14,7 +14,7 @@
 //! | `waiting.rs` | keeps two machines from waiting for each other's end |
 //! | `cancel.rs` | how a callback gives up the call that it runs in |
 //! | `system.rs` | stack size, uptime and exit, as legacy has them from the system |
-//! | `settings.rs` | settings by name and from the environment |
+//! | `settings.rs` | settings by name and from the environment; a state on disk |
 //! | `calls.rs`, `queries.rs` | requests and what a running machine is told; what it is asked |
 //! | `members.rs` | member sets handed out |
 //! | `streams.rs` | checkpoint streams |

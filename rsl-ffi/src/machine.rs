@@ -12,6 +12,7 @@ use rsl_core::replica::Replica;
 use crate::callbacks::rsl_callbacks;
 use crate::codes::RSL_E_STATE;
 use crate::guard::{Fail, inside_process_callback};
+use crate::settings::rsl_make_durable_fn;
 
 /// One replica of one replicated state machine.
 pub struct rsl_machine {
@@ -33,6 +34,10 @@ pub(crate) struct Machine {
     pub(crate) ctx: Context,
     /// The names and values of `rsl_machine_set`, oldest first.
     pub(crate) settings: Mutex<Vec<(String, String)>>,
+    /// Its settings begin with the defaults of new services.
+    pub(crate) is_new_service: AtomicBool,
+    /// The function of a state on disk, with its context.
+    pub(crate) make_durable: Mutex<(rsl_make_durable_fn, Context)>,
     /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
@@ -43,6 +48,8 @@ pub(crate) struct Machine {
     pub(crate) muted: AtomicBool,
     /// The last callback of this run has begun.
     pub(crate) shuts_down: AtomicBool,
+    /// The application has given up this run.
+    pub(crate) failed: AtomicBool,
 }
 
 /// Where a machine is in its life. It may go round more than once.
@@ -71,12 +78,15 @@ impl Machine {
             table,
             ctx: Context(ctx),
             settings: Mutex::default(),
+            is_new_service: AtomicBool::new(false),
+            make_durable: Mutex::new((None, Context(std::ptr::null_mut()))),
             replica: ArcSwapOption::empty(),
             life: Mutex::new(Life::Idle),
             changed: Condvar::new(),
             handle: AtomicUsize::new(0),
             muted: AtomicBool::new(false),
             shuts_down: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
         });
         let mut all = ALL.lock();
         all.retain(|machine| machine.strong_count() > 0);

@@ -335,6 +335,21 @@ pub unsafe extern "C" fn rsl_reader_size(reader: *const rsl_reader) -> u64 {
     guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] { Ok(reader.size) })
 }
 
+/// The last decree in the state. Inside load_state, rsl_machine_current_sequence differs from it when a state on disk is copied. Since
+/// ABI 1.10.
+///
+/// # Safety
+/// `reader` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_reader_sequence(reader: *const rsl_reader) -> u64 {
+    guard!(0, [reader = handle(reader.cast::<Reader<'_>>())] {
+        Ok(match &reader.source {
+            Source::State(state) => state.decree().0,
+            Source::File(file, _) => file.header().executed.0,
+        })
+    })
+}
+
 /// The path of the file, as long as the reader lives.
 ///
 /// # Safety

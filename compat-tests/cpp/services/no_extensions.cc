@@ -7,13 +7,14 @@
 namespace Extensions {
 int Count() { return 1; }
 }
-enum Codes { RSLQueueFull };
+enum Codes { RSLQueueFull, RSLNotForwarded };
 
 using namespace RSLib;
 
 struct Configurable {
     void SetOptions(int) {}
     void SetRSLSetting() {}
+    void ForwardRSLRequest(int) {}
     int GetEngineStatus() { return RSLQueueFull; }
 };
 class Service : public RSLStateMachine, public Configurable {
@@ -22,6 +23,7 @@ public:
     int Go() {
         SetOptions(Extensions::Count());
         SetRSLSetting();
+        ForwardRSLRequest(RSLNotForwarded);
         return GetEngineStatus();
     }
 };

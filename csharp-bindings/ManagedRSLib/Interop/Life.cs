@@ -30,7 +30,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         // Held while it starts and while it ends.
         private readonly object gate;
         private volatile Call call;
-        private volatile bool hasStarted, mustEnd, hasEnded, isMuted;
+        private volatile bool hasStarted, mustEnd, hasEnded, isMuted, hasFailed;
         private int unloaders;
 
         [MethodImpl(MethodImplOptions.NoInlining)]
@@ -40,7 +40,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             this.gate = gate;
             // Weak: the list of running lives is what keeps one alive.
             var context = GCHandle.Alloc(this, GCHandleType.WeakTrackResurrection);
-            var callbacks = Thunks.Table();
+            var callbacks = Thunks.Table(machine is IManagedRSLStateOnDisk);
             var status = NativeMethods.rsl_machine_create(&callbacks, GCHandle.ToIntPtr(context), out Handle);
             Handle.Own(context);
             Status.Check(status);
@@ -81,6 +81,22 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal bool IsMuted
         {
             get { return isMuted; }
+        }
+
+        /// <summary>The application has given it up.</summary>
+        internal bool HasFailed
+        {
+            get { return hasFailed; }
+        }
+
+        /// <summary>Gives it up; without effect when it has ended.</summary>
+        internal void Fail(string reason)
+        {
+            hasFailed = true;
+            fixed (byte* text = Utf8.Bytes(reason == null ? null : reason.Replace('\0', ' ')))
+            {
+                NativeMethods.rsl_machine_fail(Handle, text);
+            }
         }
 
         /// <summary>A copy of <see cref="Rooted"/>.</summary>

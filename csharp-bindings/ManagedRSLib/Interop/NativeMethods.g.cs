@@ -26,7 +26,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 9;
+        internal const int RSL_ABI_MINOR = 10;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
         internal const int RSL_OK = 0;
@@ -37,6 +37,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_BOOTSTRAP_FAILED = 5;
         internal const int RSL_INVALID_PARAMETER = 6;
         internal const int RSL_QUEUE_FULL = 100;
+        internal const int RSL_NOT_FORWARDED = 101;
         internal const int RSL_E_ARGUMENT = -1;
         internal const int RSL_E_STATE = -2;
         internal const int RSL_E_REENTRANT = -3;
@@ -75,6 +76,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
     [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
     internal unsafe delegate uint rsl_thread_main(IntPtr arg);
+
+    [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
+    internal unsafe delegate ulong rsl_make_durable_fn(IntPtr ctx);
 
     [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
     internal unsafe delegate void rsl_save_fn(IntPtr ctx, IntPtr writer);
@@ -431,10 +435,19 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_machine_set(MachineHandle machine, byte* name, byte* value);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_use_new_service_defaults(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_set_state_on_disk(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_unload(MachineHandle machine);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_unload_all();
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_fail(MachineHandle machine, byte* reason_or_null);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_machine_destroy(IntPtr machine);
@@ -459,6 +472,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_replicate(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint flags);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_forward(MachineHandle machine, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_fast_read(MachineHandle machine, ulong max_seen, void* request, UIntPtr len, IntPtr cookie, uint timeout_ms);
@@ -564,6 +580,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern ulong rsl_reader_size(ReaderHandle reader);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern ulong rsl_reader_sequence(ReaderHandle reader);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern byte* rsl_reader_path(ReaderHandle reader);

@@ -10,6 +10,8 @@ namespace ManagedRSLib.ManagedRSLInterop
         // The delegates behind the pointers that native code holds.
         private static readonly rsl_callbacks_load_state LoadStateThunk = LoadState;
         private static readonly rsl_callbacks_execute_replicated ExecuteThunk = Execute;
+        private static readonly rsl_callbacks_after_execute CommitThunk = Commit;
+        private static readonly rsl_make_durable_fn MakeDurableThunk = MakeDurable;
         private static readonly rsl_callbacks_execute_fast_read ReadThunk = Read;
         private static readonly rsl_callbacks_abort_request AbortThunk = Abort;
         private static readonly rsl_callbacks_try_save_state SaveThunk = Save;
@@ -35,7 +37,12 @@ namespace ManagedRSLib.ManagedRSLInterop
             get { return Pointer(NotifyThunk); }
         }
 
-        internal static rsl_callbacks Table()
+        internal static IntPtr MakeDurablePointer
+        {
+            get { return Pointer(MakeDurableThunk); }
+        }
+
+        internal static rsl_callbacks Table(bool isOnDisk)
         {
             return new rsl_callbacks
             {
@@ -43,6 +50,7 @@ namespace ManagedRSLib.ManagedRSLInterop
                 flags = Abi.RSL_CB_DEFAULT_RESOLVE,
                 load_state = Pointer(LoadStateThunk),
                 execute_replicated = Pointer(ExecuteThunk),
+                after_execute = isOnDisk ? Pointer(CommitThunk) : IntPtr.Zero,
                 execute_fast_read = Pointer(ReadThunk),
                 abort_request = Pointer(AbortThunk),
                 try_save_state = Pointer(SaveThunk),
@@ -213,7 +221,12 @@ namespace ManagedRSLib.ManagedRSLInterop
                     if (!life.IsMuted)
                     {
                         life.Machine.ExecuteReplicatedRequest(Copy(request, (ulong)length), given.Value, ref save);
-                        if (call != null)
+                        if (call != null && life.HasFailed)
+                        {
+                            // Its result may be missing.
+                            call.Aborted(RSLResponse.RSLShuttingDown);
+                        }
+                        else if (call != null)
                         {
                             call.Executed();
                         }
@@ -233,6 +246,32 @@ namespace ManagedRSLib.ManagedRSLInterop
                 Life.Leave();
             }
             *saveState = save ? 1 : 0;
+        }
+
+        private static void Commit(IntPtr context)
+        {
+            // The lambda captures nothing, so it is allocated once.
+            Run(context, "CommitDecree", machine =>
+            {
+                ((IManagedRSLStateOnDisk)machine).CommitDecree(machine.GetCurrentSequenceNumber());
+                return 0;
+            });
+        }
+
+        private static ulong MakeDurable(IntPtr context)
+        {
+            ulong seqNo = 0;
+            var hasAnswered = Run(context, "MakeDurable", machine =>
+            {
+                seqNo = ((IManagedRSLStateOnDisk)machine).MakeDurable();
+                return 1;
+            });
+            if (hasAnswered == 0)
+            {
+                // 0 would pass for an empty state.
+                Life.Of(context).Fail("MakeDurable has not answered");
+            }
+            return seqNo;
         }
 
         private static void Read(IntPtr context, void* request, UIntPtr length, IntPtr cookie)

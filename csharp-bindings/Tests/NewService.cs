@@ -1,0 +1,158 @@
+// A new service in a set of three: its defaults, writes at any member, and a state on disk.
+using System;
+using System.Diagnostics;
+using System.IO;
+using System.Linq;
+using System.Text;
+using System.Threading.Tasks;
+
+namespace ManagedRSLib.Tests
+{
+    internal static class NewService
+    {
+        /// <summary>Counts requests in a file. "save" asks for a checkpoint.</summary>
+        private sealed class Counter : Ring, IManagedRSLStateOnDisk
+        {
+            public volatile int Committed, Executed, Copies;
+            public volatile bool DiskIsFull;
+            private int uncommitted;
+
+            public string Store
+            {
+                get { return Path.Combine(Dir, "store"); }
+            }
+
+            public void CommitDecree(ulong seqNo)
+            {
+                File.WriteAllText(Store, seqNo + " " + uncommitted);
+                Committed = uncommitted;
+            }
+
+            public ulong MakeDurable()
+            {
+                return Stored(0);
+            }
+
+            public override bool LoadState(ManagedRSLCheckpointStream reader)
+            {
+                if (reader == null)
+                {
+                    Committed = uncommitted = (int)Stored(1);
+                    return true;
+                }
+                Copies++;
+                uncommitted = reader.ReadByte();
+                CommitDecree(reader.GetCheckpointSequenceNumber());
+                return true;
+            }
+
+            public override bool TrySaveState(ManagedRSLCheckpointStream writer)
+            {
+                writer.WriteByte((byte)Committed);
+                return true;
+            }
+
+            public override void ExecuteReplicatedRequest(byte[] request, object cookie, ref bool saveState)
+            {
+                if (DiskIsFull)
+                {
+                    this.FailRSLReplica("the disk is full");
+                    return;
+                }
+                saveState = Encoding.ASCII.GetString(request) == "save";
+                uncommitted++;
+                Executed++;
+                (cookie as ManagedRSLReply<int>)?.SetResult(uncommitted);
+            }
+
+            public Task<int> Write(string request, int timeout = 30000)
+            {
+                return this.ForwardAsync<int>(Encoding.ASCII.GetBytes(request), timeout);
+            }
+
+            public void Restart()
+            {
+                Executed = 0;
+                using (var config = new ManagedRSLConfigParam { WorkingDir = Dir })
+                {
+                    Expect.Soon(() => Initialize(config, Members, Node, Version, false), "a start");
+                }
+            }
+
+            private ulong Stored(int field)
+            {
+                return File.Exists(Store) ? ulong.Parse(File.ReadAllText(Store).Split(' ')[field]) : 0;
+            }
+        }
+
+        // [NET-46] [NET-47] Writes at a secondary, a fail-over, a restart, a wiped store, and a disk that fails.
+        [Test]
+        public static void WritesAnywhereAndKeepsItsStateOnDisk()
+        {
+            var members = new[] { new Counter(), new Counter(), new Counter() };
+            for (var i = 0; i < members.Length; i++)
+            {
+                members[i].Node.MemberId = "m" + i;
+                members[i].Members = Array.ConvertAll(members, member => member.Node);
+                members[i].UseRSLNewServiceDefaults();
+            }
+            try
+            {
+                Run(members);
+            }
+            finally
+            {
+                Array.ForEach(members, member => member.Dispose());
+            }
+        }
+
+        private static void Run(Counter[] members)
+        {
+            Action<int> agree = count => Expect.Soon(() => members.All(member => member.Committed == count), "all at " + count);
+            members[0].Restart();
+            var refusal = Refusal(members[0].Write("write", 50));
+            Expect.True(refusal.Response == RSLResponse.RSLNotForwarded && !refusal.MayBeExecuted, "without a majority: " + refusal.Message);
+            members[1].Restart();
+            members[2].Restart();
+
+            Expect.Soon(() => members.Any(member => member.Leads), "a primary");
+            var first = members.First(member => member.Leads);
+            var others = members.Where(member => member != first).ToArray();
+            Expect.Same(1, others[0].Write("save").Result, "the answer at a secondary");
+            Array.ForEach(members, member => member.Await("Saved", 1));
+            Expect.Same(2, others[1].Write("write").Result, "the answer at the other one");
+            agree(2);
+
+            first.UnloadThisOne();
+            var lost = Stopwatch.StartNew();
+            Expect.Soon(() => others.Any(member => member.Leads), "a new primary");
+            Expect.True(lost.Elapsed.TotalSeconds < 7, "the fail-over is as slow as with the legacy defaults");
+            Expect.Same(3, others[0].Write("write").Result, "the answer after the fail-over");
+
+            first.Restart();
+            agree(3);
+            Expect.Same("1, 0", first.Executed + ", " + first.Copies, "requests and copies after a restart");
+
+            first.UnloadThisOne();
+            File.Delete(first.Store);
+            first.Restart();
+            agree(3);
+            Expect.Same("0, 1", first.Executed + ", " + first.Copies, "requests and copies after a wipe");
+
+            // The member refuses writes until the copy has ended, and a read waits for that.
+            Expect.Same(3, first.ReadAsync(() => first.Committed).Result, "a read after the copy");
+            first.DiskIsFull = true;
+            Expect.True(Refusal(first.Write("write")).MayBeExecuted, "the others execute what fails here");
+            first.Await("ShutDown", 3);
+            first.DiskIsFull = false;
+            first.Restart();
+            agree(4);
+            Expect.Same("1, 1", first.Executed + ", " + first.Copies, "requests and copies after a failure");
+        }
+
+        private static ManagedRSLCallException Refusal(Task call)
+        {
+            return (ManagedRSLCallException)Expect.Throws<AggregateException>(call.Wait, "the call").InnerException;
+        }
+    }
+}
