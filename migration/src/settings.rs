@@ -22,8 +22,8 @@ Letter case, `-` and `_` in a name do not count. Times need a unit (`500 ms`, `3
 (`100 MiB`; `MB` means the same). Switches are `on` or `off`. An other name that ends in `Sec`, `MB` or `GB` takes a number of
 that unit. An environment variable that makes no sense is logged and ignored.
 
-New services get their defaults from `Replicated`, `Setup::for_new_service` with `ConfigBuilder::for_new_service`, or
-`rsl replica --new-service`. In Rust, `rdma` needs a call of `rsl_rdma::apply`, and `memory_journal` one of
+New services get their defaults from `Replicated`, `Setup::for_new_service` with `ConfigBuilder::for_new_service`,
+`UseRSLNewServiceDefaults`, or `rsl replica --new-service`. They are for sets without legacy members. In Rust, `rdma` needs a call of `rsl_rdma::apply`, and `memory_journal` one of
 `rsl_persistent_memory::apply`.
 
 | name | default | for new services | limits | other name | meaning |

@@ -65,9 +65,9 @@ pub fn ask_member(
     (send, receive): (Duration, Duration),
     canceller: &LearnCanceller,
 ) -> io::Result<(Answer, Box<dyn Read>)> {
-    let (request, timeouts) =
+    let (bytes, timeouts) =
         (request.encode().map_err(io::Error::other)?, LearnTimeouts { connect: send, send, receive });
-    answer_of(open_stream(server, request, timeouts, canceller, tls, None)?)
+    answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?.answering(request))
 }
 
 fn answer_of(mut stream: impl Read + 'static) -> io::Result<(Answer, Box<dyn Read>)> {

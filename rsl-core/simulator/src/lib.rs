@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
-//! | `perform.rs`, `apply.rs` | a replica's turn and its effects; its application's side |
+//! | `perform.rs`, `apply.rs`, `endings.rs` | a replica's turn and its effects; its application's side; its stops and crashes |
 //! | `faults.rs`, `loss.rs` | faults and clients; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `operator.rs`, `marks.rs` | changes of members and `rsl vouch`; what a directory notes about its right to vote |
@@ -62,6 +62,7 @@ mod busy;
 mod checker;
 mod counts;
 mod disk;
+mod endings;
 mod execution;
 mod faults;
 mod history;

@@ -101,11 +101,10 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
     /// The answer to a request that must not be applied.
     fn repeat(&mut self, id: RequestId, kind: Kind) -> Option<Result<Answer, WriteError>> {
         let mut clients = self.clients.write();
-        let is_checked = matches!(kind, Kind::Checked(_));
-        if is_checked && clients.begin_checking() {
+        if matches!(kind, Kind::Checked(_)) && clients.begin_checking() {
             self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
         }
-        let forgotten = clients.agreed_forgotten(id.client).filter(|up_to| is_checked && id.number <= *up_to);
+        let forgotten = clients.agreed_forgotten(id.client).filter(|up_to| id.number <= *up_to);
         repeated(clients.find(id.client, id.number))
             .or(forgotten.map(|up_to| Err(WriteError::Forgotten { up_to })))
     }

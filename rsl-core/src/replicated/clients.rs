@@ -150,9 +150,10 @@ impl Clients {
         is_first
     }
 
-    /// Like [`forgotten_up_to`](Self::forgotten_up_to), since then. It decides whether a checked request is executed.
+    /// Like [`forgotten_up_to`](Self::forgotten_up_to), since then. It decides whether a request is executed, a leader's too:
+    /// other members can make a client forgotten after the leader has looked.
     pub(super) fn agreed_forgotten(&self, client: u64) -> Option<u64> {
-        self.forgotten.up_to(client).filter(|_| !self.clients.contains_key(&client))
+        self.forgotten.up_to(client).filter(|_| self.earlier.is_some() && !self.clients.contains_key(&client))
     }
 
     pub(super) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {

@@ -315,7 +315,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
         unreachable!("requests come as a decree");
     }
 
-    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
+    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie, _: &dyn Fn() -> bool) -> bool {
         self.apply(vote, cookies).unwrap_or_else(|error| self.fail(&error));
         false
     }
@@ -338,6 +338,11 @@ impl<A: Replicable> StateMachine for Machine<A> {
             _ => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
         self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
+    }
+
+    fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
+        self.abort_request(why, cookie);
+        true
     }
 
     fn try_save_state(&self, writer: &mut dyn Write) -> bool {

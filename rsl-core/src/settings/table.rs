@@ -103,7 +103,7 @@ settings! {
         preferred_primary: Option<MemberId> = "", by MemberId;
         /// Elections take milliseconds: a closed connection to the primary begins one, the primary gives signs of life that need no
         /// disk, and a member stands only if a majority has lost the primary too. Secondaries execute a request as soon as it is
-        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay.**
+        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay**.
         fast_failover: bool = "off", new "on", by bool;
         /// The primary answers consistent reads by itself while a majority has promised to elect nobody else for this time, which
         /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual

@@ -61,7 +61,7 @@ fn names_and_values_may_be_spelled_in_any_usual_way() {
 fn errors_name_a_setting_as_the_caller_spelled_it() {
     let error = |name, value| check(name, value).unwrap_err().to_string();
     assert_eq!(error("--maxLogs", "0"), "--maxLogs is 0, allowed is 1 to 2147483647");
-    assert_eq!(error("ElectionDelaySec", "-1"), "ElectionDelaySec is -1 s, allowed is 1 s to 3600 s");
+    assert_eq!(error("ElectionDelaySec", "-1"), "ElectionDelaySec is -1 s, allowed is 0.01 s to 3600 s");
     assert_eq!(error("max_logs", "4294967296"), "max_logs is 4294967296, allowed is 1 to 2147483647");
     assert_eq!(
         error("election-delay", "3"),

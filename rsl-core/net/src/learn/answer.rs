@@ -89,7 +89,12 @@ pub(super) fn answer(
     let message = match request {
         Request::Member(message) => message,
         Request::Tool(request) => {
-            return answer_tool(Way { stream, tls, lane: None }, request, time_limit, source);
+            return answer_tool(
+                Way { stream, tls, lane: None },
+                request,
+                time_limit.of_answer_to(request),
+                source,
+            );
         }
     };
     let segments: Box<dyn Iterator<Item = Segment>> = match message {

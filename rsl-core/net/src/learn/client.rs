@@ -144,6 +144,12 @@ enum Offer {
 }
 
 impl LearnStream {
+    /// The same stream, with the time that the answer to `request` may take.
+    pub(crate) fn answering(mut self, request: &crate::wire::admin::Request) -> LearnStream {
+        self.time_limit = self.time_limit.of_answer_to(request);
+        self
+    }
+
     /// Returns an error if there is TLS and the certificate of the server does not name this member.
     pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
         if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {

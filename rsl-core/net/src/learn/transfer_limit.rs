@@ -3,6 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use crate::wire::admin::Request;
+
+/// The time that an application has before the first bytes of its state.
+const PREPARING: Duration = Duration::from_secs(300);
+
 /// The time limit of a transfer [HARD-18].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TransferLimit {
@@ -15,6 +20,12 @@ impl TransferLimit {
     /// Starts the time limit: `grace`, plus one second for every `rate` bytes.
     pub(super) fn new(grace: Duration, rate: u64) -> TransferLimit {
         TransferLimit { started: Instant::now(), grace, rate: rate.max(1) }
+    }
+
+    /// The same limit for the answer to `request`. An application may prepare the copy of its state for a while.
+    pub(super) fn of_answer_to(self, request: &Request) -> TransferLimit {
+        let extra = if matches!(request, Request::State(_)) { PREPARING } else { Duration::ZERO };
+        TransferLimit { grace: self.grace.saturating_add(extra), ..self }
     }
 
     /// Whether time is left after `bytes` bytes were transferred.

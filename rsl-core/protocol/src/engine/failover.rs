@@ -48,6 +48,9 @@ impl Engine {
 
     /// How long ago this replica had a sign of a primary that may still live.
     pub(super) fn primary_heard_ago(&self) -> Duration {
+        if self.election.is_fast && self.role == Role::Primary && !self.proposer.draining {
+            return Duration::ZERO;
+        }
         let pulse = self.last_pulse().map(|(_, at)| at.max(self.traffic.heard_at));
         let heard =
             pulse.max(self.acceptor.received_at).filter(|_| pulse.is_none() || !self.subscription.is_closed);

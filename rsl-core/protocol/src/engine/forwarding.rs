@@ -130,6 +130,16 @@ impl Forwarder {
         over.into_iter().for_each(|number| drop(self.remove(number)));
     }
 
+    /// Ends the batches whose place was lost on its way here, once the bytes of one of their requests have passed.
+    fn give_up_unplaced(&mut self) {
+        let has_passed =
+            |batch: &Batch| batch.payloads.iter().any(|payload| self.sightings[payload].1 > batch.after);
+        let is_lost = |batch: &Batch| batch.has_arrived && batch.place.is_none() && has_passed(batch);
+        let lost: Vec<u64> =
+            self.sent.iter().filter(|(_, batch)| is_lost(batch)).map(|(number, _)| *number).collect();
+        lost.into_iter().for_each(|number| self.give_back(number, Fate::Unknown));
+    }
+
     /// The batches that the primary may lack.
     fn open(&self) -> impl Iterator<Item = u64> + '_ {
         self.sent.iter().rev().take_while(|(_, batch)| !batch.has_arrived).map(|(number, _)| *number)
@@ -279,6 +289,7 @@ impl Engine {
             Parcel::Repeated(id) if id.run == run => {
                 forwarder.arrived(id.number);
                 forwarder.forget_abandoned();
+                forwarder.give_up_unplaced();
             }
             Parcel::Refused(id) if id.run == run => {
                 forwarder.arrived(id.number);
@@ -316,6 +327,9 @@ impl Engine {
         for (request, _) in requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER)
         {
             forwarder.sightings.get_mut(request).into_iter().for_each(|(_, seen)| *seen = decree);
+        }
+        if self.role != Role::Primary && is_proposal {
+            forwarder.give_up_unplaced();
         }
         if tokens.iter().all(|token| *token == RequestToken::OTHER) {
             tokens.clear();

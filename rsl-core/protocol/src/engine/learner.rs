@@ -30,7 +30,6 @@ struct Answer {
     newest: Newest,
     /// How long ago it received that vote, in milliseconds.
     received_ago: i64,
-    is_primary: bool,
     /// The log and the checkpoint that it can serve.
     log: LogRange,
 }
@@ -104,12 +103,10 @@ impl Learner {
         self.learning.is_some() || self.copying.is_some()
     }
 
-    /// The members that have heard no primary for this long. None if a primary has answered.
+    /// The members that have heard no primary for this long.
     pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
-        let is_led = self.answers.values().any(|answer| answer.is_primary);
-        let has_lost = move |answer: &&Answer| {
-            !is_led && i128::from(answer.received_ago) >= time.as_millis().cast_signed()
-        };
+        let has_lost =
+            move |answer: &&Answer| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
@@ -135,7 +132,6 @@ impl Engine {
             learn,
             newest: self.newest_in(&header),
             received_ago: response.last_received_ago,
-            is_primary: response.state == Role::Primary as u32,
             log: response.log,
         };
         let current = self.accepted.position();

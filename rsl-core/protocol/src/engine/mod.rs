@@ -18,8 +18,8 @@
 //! | checkpoint | snapshot |
 //! | learning | catching up from another replica's log |
 //!
-//! Three things differ from textbook multi-Paxos. A primary proposes one decree at a time. There is no commit message:
-//! the vote for decree d+1 tells the secondaries that decree d has passed. A Prepare names one decree, so that only a
+//! Three things differ from textbook multi-Paxos. A primary proposes one decree at a time. There is no commit message,
+//! except to subscribers: the vote for decree d+1 tells the secondaries that decree d has passed. A Prepare names one decree, so that only a
 //! replica which is not behind a majority can win an election. Version 7 lifts the first rule; `window.rs` says how.
 //!
 //! # Roles
@@ -54,6 +54,10 @@
 //! | `election.rs` | status round, candidacy, change of role |
 //! | `proposer.rs` | the primary: queue, outstanding vote, majority, resending, heartbeat |
 //! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
+//! | `subscription.rs`, `pulses.rs` | what a secondary and its primary tell each other beside the votes |
+//! | `failover.rs` | the timing of elections with fast fail-over |
+//! | `lease.rs` | reads of a primary without a question |
+//! | `forwarding.rs`, `forwarded.rs` | requests at any member: the sender, and the primary |
 //! | `handover.rs` | leadership goes to a named or a preferred member |
 //! | `traffic.rs` | timers wait while a long message moves |
 //! | `participation.rs` | whether this replica takes part, and whether proposed members would |
@@ -87,7 +91,7 @@
 //! |---|---|---|
 //! | Vote | `cache_vote`, then `on_cached_votes` | receive, acceptor |
 //! | VoteAccepted | `on_vote_accepted` | proposer |
-//! | Prepare | `on_prepare` | acceptor |
+//! | Prepare | `on_prepare`; `on_parcel` if it carries a parcel | acceptor; subscription |
 //! | PrepareAccepted | `on_prepare_accepted` | election |
 //! | NotAccepted | `on_not_accepted` | acceptor |
 //! | StatusQuery | `on_status_query` | status_answer |
@@ -102,18 +106,19 @@
 //!
 //! [`Engine::turn`] runs these steps in this order [PROTO-53]:
 //!
-//! 1. `sort_input`: status queries and completions take effect, votes enter the vote cache, the rest is sorted.
+//! 1. `sort_input`: status queries, parcels and completions take effect, votes enter the vote cache, the rest is sorted.
 //! 2. `on_traffic`: long messages that move postpone the timers.
 //! 3. `enter_configuration`: an inactive replica that is a member starts.
 //! 4. `on_command`: commands of the application.
 //! 5. `on_cached_votes`: the acceptor handles the votes.
-//! 6. `on_messages`: the other messages, in the order of arrival.
+//! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
 //! 7. `review_loss`: a directory that may have lost something finds out whether it may vote.
-//! 8. `run_handover`, `propose_or_demote`: a primary proposes its next vote; a former primary tells the application.
+//! 8. `run_forwarding`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next vote; a former
+//!    primary tells the application.
 //! 9. `run_timers`: the timers of the role.
 //! 10. `invite_members`, `watch_laggards`: Joins to the members of a new configuration, questions to those that catch up.
 //! 11. `request_save`: a checkpoint that is due.
-//! 12. `run_reads`: questions to the members for reads without log records.
+//! 12. `run_reads`, `run_subscription`, `run_pulses`: questions for reads without log records, and signs of life.
 //! 13. `Snapshot::check`: the invariants.
 //!
 //! # What waits for the log

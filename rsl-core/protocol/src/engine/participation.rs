@@ -164,7 +164,9 @@ impl Engine {
         let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
         if known.is_some() {
             // Its acknowledgement of the first vote of this primary may be on its way.
-            let has_vote = works && self.newest_in(&answer.header).position == self.accepted.position();
+            // But a member has the votes before it has a state on disk.
+            let is_level = self.newest_in(&answer.header).position == self.accepted.position();
+            let has_vote = works && is_level && !self.checkpoints.are_local;
             return (!follows && !has_vote).then_some(Absence::NotFollowing);
         }
         if works && answer.header.configuration >= self.configuration.number {

@@ -45,8 +45,9 @@ impl Replica {
     #[must_use]
     pub fn is_current(&self) -> bool {
         let shared = self.shared();
-        let (passed, until) = (shared.progress.passed(), shared.progress.lease());
-        until.is_some_and(|until| shared.clock.now() < until) && shared.reads.finished() >= passed
+        // The lease comes first, because what had passed before it began says nothing.
+        shared.progress.lease().is_some_and(|until| shared.clock.now() < until)
+            && shared.reads.finished() >= shared.progress.passed()
     }
 
     /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the

@@ -158,7 +158,14 @@ impl Replica {
                 // The caller has made its list from members that another change has replaced meanwhile.
                 return Err(Refused::NotPrimary.into());
             }
+            let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
+            let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
             judge(&present, &members, absent, check)?;
+            if shared.stored.is_on() && !is_kept {
+                // Members that leave serve no copy, and a checkpoint has none of the state.
+                let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
+                return Err(ChangeRefused::Edit(why.to_owned()));
+            }
             if let Some(member) = unknown {
                 return Err(ChangeRefused::UnknownRelease(member));
             }

@@ -45,7 +45,7 @@ impl<'a> WholeState<'a> {
         let (decree, configuration) = (shared.progress.executed(), shared.configuration.lock().clone());
         if !shared.stored.is_on() {
             return Err(refused("its state is not on disk"));
-        } else if !shared.is_running() || shared.failure().is_some() {
+        } else if !shared.is_running() || shared.failure().is_some() || shared.stored.is_torn() {
             return Err(refused("it does not run"));
         } else if decree < at_least.max(shared.stored.skips_through()).max(Decree(1)) {
             return Err(refused("it has not come so far"));

@@ -138,17 +138,36 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that all requests of the decree are executed.
     fn after_execute(&self) {}
 
+    /// Ends a forwarded request on the thread of the loop, so that its time limit holds while a checkpoint is saved or loaded. It must
+    /// not wait. With `false`, [`abort_request`](Self::abort_request) follows in its turn.
+    #[doc(hidden)]
+    fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
+        false
+    }
+
     /// Executes the requests of a decree, each with its cookie. Returns whether one of them has asked for a checkpoint.
     #[doc(hidden)]
-    fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
+    fn execute_decree(
+        &self,
+        vote: &Vote,
+        cookies: &mut dyn FnMut() -> Cookie,
+        has_failed: &dyn Fn() -> bool,
+    ) -> bool {
         let mut save_state = false;
         self.before_execute();
         for request in vote.request_slices() {
             let mut execution = Execution::new(vote.decree(), cookies());
-            self.execute(request, &mut execution);
+            if !has_failed() {
+                self.execute(request, &mut execution);
+            } else if execution.cookie() != Cookie::NONE {
+                self.abort_request(Refused::ShuttingDown, execution.cookie());
+            }
             save_state |= execution.wants_save();
         }
-        self.after_execute();
+        // A state on disk would commit a part of the decree, and a restart would skip the rest.
+        if !has_failed() {
+            self.after_execute();
+        }
         save_state
     }
 

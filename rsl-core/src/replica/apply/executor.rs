@@ -246,7 +246,6 @@ pub(crate) fn execute_requests(
         assert!(tokens.is_empty(), "a request of this run is chosen after the state that the run began with");
         return false;
     }
-    shared.stored.give(decree);
     let own = tokens.iter().zip(vote.request_slices()).filter(|(token, _)| **token != RequestToken::OTHER);
     let (count, len) = own.fold((0, 0), |(count, sum), (_, request)| (count + 1, sum + request.len() as u64));
     shared.admission.release(count, len);
@@ -257,7 +256,9 @@ pub(crate) fn execute_requests(
             .filter(|token| *token != RequestToken::OTHER)
             .map_or(Cookie::NONE, |token| Cookie(token.0))
     };
-    machine.execute_decree(vote, &mut cookie)
+    shared
+        .stored
+        .execute(decree, || machine.execute_decree(vote, &mut cookie, &|| shared.failure().is_some()))
 }
 
 fn is_of_application(token: &ChangeToken) -> bool {

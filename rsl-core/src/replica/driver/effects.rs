@@ -2,11 +2,13 @@
 
 use super::identity::IdentityState;
 use super::{Driver, Turned};
-use crate::engine::{Apply, Consensus, Destination, Effect, Input, Output, Question, Role, StopReason};
+use crate::engine::{
+    Apply, Consensus, Destination, Effect, Fate, Input, Output, Question, Role, StopReason, Write,
+};
 use crate::format::Record;
 use crate::replica::apply::CallbackTask;
 use crate::replica::commit::Batch;
-use crate::replica::shared::Written;
+use crate::replica::shared::{Cookie, Written};
 use crate::storage::LogWriteError;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::Message;
@@ -25,6 +27,15 @@ struct Rest {
 }
 
 impl<C: Consensus> Driver<C> {
+    /// Ends forwarded requests that have no answer. Returns the number of the last announcement, if any is needed.
+    pub(super) fn give_back(&self, mut writes: Vec<(Write, Fate)>) -> Option<u64> {
+        writes.retain(|(write, fate)| {
+            self.shared.admission.release(1, write.payload.len() as u64);
+            !self.machine.abort_at_once((*fate).into(), Cookie(write.token.0))
+        });
+        self.shared.execution.give_back(writes)
+    }
+
     /// Performs the effects of one turn.
     pub(super) fn perform(&mut self, now: Instant, output: Output) -> Turned {
         let mut rest = Rest::default();
@@ -41,7 +52,7 @@ impl<C: Consensus> Driver<C> {
         {
             self.callback_task(CallbackTask::Announce(last));
         }
-        if let Some(last) = self.shared.execution.give_back(&self.shared, output.returned) {
+        if let Some(last) = self.give_back(output.returned) {
             self.callback_task(CallbackTask::Announce(last));
         }
         rest.later.into_iter().for_each(|task| self.callback_task(task));

@@ -1,7 +1,7 @@
 //! The identity file, and the state machine that recognizes non-members, as the driver uses them [V7-25].
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::Driver;
 use crate::engine::{Consensus, Destination, Notice, Origin, Role, SetIdentity, Step, View};
@@ -11,6 +11,9 @@ use crate::replica::shared::LoopMessage;
 use crate::runtime::random;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, SetClaim, SetId};
 use crate::wire::{Announcement, Header, Message};
+
+/// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
+const FOUNDING: Duration = Duration::from_secs(10);
 
 /// The identity of a running replica.
 #[derive(Debug)]
@@ -96,17 +99,21 @@ impl<C: Consensus> Driver<C> {
 
     /// Lets a primary begin to have several votes in flight if the operator wants that, and all other members are connected
     /// and know version 7. A new set does not wait for its last founder.
-    pub(super) fn allow_pipelining(&mut self) {
+    pub(super) fn allow_pipelining(&mut self, now: Instant) {
         let (config, is_pipelining) = (&self.shared.config, self.engine.is_pipelining());
         let is_new = config.found_with_pipelining && self.engine.passed() == Decree::ZERO;
         // Each configuration begins anew.
         self.wants_pipelining |= config.found_with_pipelining && is_pipelining;
         // In every role, because a replica proposes its first vote in the turn in which it becomes primary.
         if !is_pipelining && (self.wants_pipelining || config.found_with_pipelining) {
-            self.wants_pipelining |= is_new && self.engine.role() == Role::Primary;
+            if is_new && self.engine.role() == Role::Primary {
+                self.founds_until = now + FOUNDING;
+            }
+            // Later a legacy founder has been replaced, and its operator may want to go back.
+            let is_wanted = self.wants_pipelining || now < self.founds_until;
             let is_ready = |identity: &IdentityState| {
                 (is_new && !self.net.has_legacy_peers())
-                    || (self.wants_pipelining && identity.machine.may_pipeline(&self.net.links()))
+                    || (is_wanted && identity.machine.may_pipeline(&self.net.links()))
             };
             self.engine.notice(Notice::MayPipeline(self.identity.as_ref().is_some_and(is_ready)));
         }

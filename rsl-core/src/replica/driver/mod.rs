@@ -30,6 +30,7 @@ use crate::engine::{
     SaveOutcome, Status, StopReason,
 };
 use crate::net::{NetEvent, PacketService};
+use crate::replica::api::StateMachine;
 use crate::replica::apply::{CallbackTask, CallbackTasks};
 use crate::replica::catch_up::{Copier, Sources, Transfers};
 use crate::replica::commit::Batch;
@@ -57,6 +58,7 @@ const PAUSED: Duration = Duration::from_millis(10);
 pub(crate) struct Driver<C> {
     shared: Arc<Shared>,
     engine: C,
+    machine: Arc<dyn StateMachine>,
     net: PacketService,
     files: Arc<Files>,
     transfers: Transfers,
@@ -78,6 +80,8 @@ pub(crate) struct Driver<C> {
     events: Vec<NetEvent>,
     /// The setting says so, or the set was founded so.
     wants_pipelining: bool,
+    /// Until then, pipelining belongs to the founding of the set.
+    founds_until: Instant,
     paused: bool,
     /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
     /// checkpoint. So messages wait in their sockets.
@@ -114,7 +118,7 @@ impl Turned {
 
 impl<C: Consensus> Driver<C> {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        (shared, machine): (&Arc<Shared>, &Arc<dyn StateMachine>),
         parts: Parts<C>,
         files: &Arc<Files>,
         transfers: Transfers,
@@ -127,6 +131,7 @@ impl<C: Consensus> Driver<C> {
         shared.mailbox.connect(move || waker.wake());
         let mut driver = Driver {
             shared: Arc::clone(shared),
+            machine: Arc::clone(machine),
             marks: Marks::new(engine.return_mark()),
             engine,
             net,
@@ -145,6 +150,7 @@ impl<C: Consensus> Driver<C> {
             inputs,
             events: Vec::new(),
             wants_pipelining: config.pipelining,
+            founds_until: Instant::default(),
             paused: false,
             persisting: false,
             ending: None,
@@ -217,7 +223,7 @@ impl<C: Consensus> Driver<C> {
             self.transfers.scrub();
         }
         let is_primary = self.engine.role() == Role::Primary;
-        self.allow_pipelining();
+        self.allow_pipelining(now);
         let is_pipelining = self.engine.is_pipelining();
         self.batch_delay.set_pipelining(is_pipelining);
         self.reports.check_legacy_members(now, is_pipelining && self.net.has_legacy_peers());
@@ -237,6 +243,10 @@ impl<C: Consensus> Driver<C> {
         self.engine.step(now, std::mem::take(&mut self.inputs), &mut output);
         if self.shared.config.accept_all_messages {
             self.accept_messages(now, &mut output);
+        }
+        if output.lease.is_some() {
+            // A reader that sees the lease has to see all that was chosen before it.
+            self.shared.progress.set_passed(self.engine.passed());
         }
         self.shared.progress.set_lease(output.lease);
         if let Some((last, decree)) = output.reads {
@@ -460,6 +470,6 @@ impl<C: Consensus> Driver<C> {
         });
         // Whoever ends the replica makes these announcements.
         self.shared.execution.submit(&self.shared, applies);
-        self.shared.execution.give_back(&self.shared, output.returned);
+        self.give_back(output.returned);
     }
 }

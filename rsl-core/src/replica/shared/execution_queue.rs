@@ -135,10 +135,9 @@ impl ExecutionQueue {
     }
 
     /// Aborts forwarded requests. Returns the number of the last announcement, if there are any.
-    pub(crate) fn give_back(&self, shared: &Shared, writes: Vec<(Write, Fate)>) -> Option<u64> {
+    pub(crate) fn give_back(&self, writes: Vec<(Write, Fate)>) -> Option<u64> {
         let mut queue = (!writes.is_empty()).then(|| self.queue.lock())?;
         for (write, fate) in writes {
-            shared.admission.release(1, write.payload.len() as u64);
             queue.announce(Announcement::Abort { token: write.token, why: fate.into() });
         }
         self.changed.notify_one();

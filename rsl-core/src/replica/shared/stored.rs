@@ -16,6 +16,8 @@ pub(crate) struct Stored {
     skips_through: AtomicU64,
     /// The last decree that it was given.
     given: AtomicU64,
+    /// It executes that decree, or has panicked in it.
+    is_midway: AtomicBool,
     /// Ends the copy of the state from another member.
     pub(crate) canceller: LearnCanceller,
     /// Held while the state is sent to somebody.
@@ -42,6 +44,20 @@ impl Stored {
 
     pub(crate) fn give(&self, decree: Decree) {
         self.given.store(decree.0, Ordering::Relaxed);
+    }
+
+    /// Gives the application a decree, which `execute` executes.
+    pub(crate) fn execute<T>(&self, decree: Decree, execute: impl FnOnce() -> T) -> T {
+        self.give(decree);
+        self.is_midway.store(true, Ordering::Relaxed);
+        let result = execute();
+        self.is_midway.store(false, Ordering::Relaxed);
+        result
+    }
+
+    /// Whether a panic has left a decree half executed. The caller holds the lock of the callbacks.
+    pub(crate) fn is_torn(&self) -> bool {
+        self.is_midway.load(Ordering::Relaxed)
     }
 
     /// Checks what the application says to have made durable. The log before it may be deleted.

@@ -83,7 +83,8 @@ pub(crate) fn spawn<C: Consensus + 'static>(
     let signal = Arc::clone(&callback_tasks.signal);
     let copier = Copier::new(shared, machine, &files, given.unwrap_or(&native));
     let transfers = Transfers::new(shared, &files, &native, &groups.native);
-    let driver = Driver::new(shared, parts, &files, transfers, &copier, callback_tasks, &groups.resolving);
+    let driver =
+        Driver::new((shared, machine), parts, &files, transfers, &copier, callback_tasks, &groups.resolving);
     let (own, place) = match home {
         Home::Own(own) => (Some(own), None),
         Home::Shared(place) => (None, Some(place)),

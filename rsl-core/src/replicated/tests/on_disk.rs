@@ -4,7 +4,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
-use crate::replica::{ByteSize, StopReason};
+use crate::net::tls::fixture::Place;
+use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
 /// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The file `broken` makes it fail.
 struct Ledger {
@@ -164,7 +165,7 @@ async fn an_error_of_the_store_ends_its_member_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_holds_the_whole_state() {
-    let (set, place, members) = (three().await, crate::net::tls::fixture::Place::new(), members(1));
+    let (set, place, members) = (three().await, Place::new(), members(1));
     once(set.member(0)).await;
     let (backup, id) = (place.0.join("backup"), members[0].id());
     let pointer = set.member(set.leader().await).checkpoint().await.unwrap();
@@ -180,6 +181,44 @@ async fn a_backup_holds_the_whole_state() {
         assert_eq!(restored.read_local(|ledger| (ledger.kept.0.len(), ledger.loads)), (1, loads));
         restored.shutdown().await;
     }
+}
+
+/// The only member of a set, with its ledger in `place` and its log in `place/1`.
+async fn only(place: &Place, members: &[Member]) -> Replicated<OnDisk<Ledger>> {
+    let settings = Settings::new(&place.0, "1", members).unwrap();
+    let only = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
+    only.ready().await.unwrap();
+    only
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_change_removes_all_who_have_the_state() {
+    let (place, other, members) = (Place::new(), Place::new(), members(2));
+    let only = only(&place, &members[..1]).await;
+    let settings = Settings::joining(&other.0, members[1].clone());
+    let new = Replicated::start_on_disk(settings, Ledger::open(&other.0).unwrap()).await.unwrap();
+    let (replica, wanted) = (only.0.replica.clone(), settings::member_set(&members[1..]));
+    let change = move || replica.propose_members(wanted, Cookie::NONE, Check::Nothing);
+    let error = tokio::task::spawn_blocking(change).await.unwrap().unwrap_err().to_string();
+    assert!(error.contains("no new voter has the state"), "{error}");
+    tokio::join!(only.shutdown(), new.shutdown());
+}
+
+/// Every later release opens a checkpoint that points to a store, the notes in there, and requests with a time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kept_directory_opens() {
+    let (place, kept) =
+        (Place::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/on-disk"));
+    fs::create_dir(place.0.join("1")).unwrap();
+    let log = kept.join("1").read_dir().unwrap().map(|file| Path::new("1").join(file.unwrap().file_name()));
+    for file in log.chain([PathBuf::from("ledger")]) {
+        fs::write(place.0.join(&file), fs::read(kept.join(&file)).unwrap()).unwrap();
+    }
+    let only = only(&place, &members(1)).await;
+    assert_eq!(once(&only).await, 1);
+    let found = only.read(|ledger| (ledger.kept.0.join(" "), ledger.applied, ledger.loads)).await;
+    assert_eq!(found, Ok(("once a b".to_owned(), 1, 0)));
+    only.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

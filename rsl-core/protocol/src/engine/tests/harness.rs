@@ -347,7 +347,10 @@ impl TestReplica {
         let mut ended = Vec::new();
         for apply in &self.applied {
             match apply {
-                Apply::Execute { tokens, .. } => ended.extend(tokens.iter().map(|token| (token.0, None))),
+                Apply::Execute { tokens, .. } => {
+                    let own = tokens.iter().filter(|token| **token != RequestToken::OTHER);
+                    ended.extend(own.map(|token| (token.0, None)));
+                }
                 Apply::Abort { token, reason } => ended.push((token.0, Some(*reason))),
                 _ => {}
             }

@@ -14,6 +14,7 @@ mod linked_learning;
 mod logging;
 mod membership;
 mod misreports;
+mod new_service;
 mod operations;
 mod proposer;
 mod reads;

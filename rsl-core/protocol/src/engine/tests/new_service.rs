@@ -1,0 +1,135 @@
+//! Fast fail-over, idle sets, leases and forwarded requests.
+
+use std::time::Duration;
+
+use super::harness::*;
+use crate::engine::lease::Lease;
+use crate::engine::{Fate, Notice, RequestToken, Write};
+
+const SECOND: Duration = Duration::from_secs(1);
+const DELAY: Duration = Duration::from_millis(700);
+
+/// Three members with fast fail-over, and the one that leads.
+fn fast(lease: Option<Duration>) -> (Cluster, u64) {
+    let mut cluster = Cluster::new(3, |_, settings| {
+        (settings.election_delay, settings.heartbeat_interval) = (DELAY, SECOND)
+    });
+    for replica in cluster.replicas.values_mut() {
+        (replica.engine.election.is_fast, replica.engine.lease) = (true, Lease::new(lease, replica.now));
+    }
+    cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+    cluster.run(5 * SECOND);
+    let primary = cluster.primary().unwrap();
+    (cluster, primary)
+}
+
+fn others(primary: u64) -> [u64; 2] {
+    [primary % 3 + 1, (primary + 1) % 3 + 1]
+}
+
+fn notice(cluster: &mut Cluster, member: u64, notice: Notice<'_>) {
+    let replica = cluster.replicas.get_mut(&member).unwrap();
+    replica.engine.notice(notice);
+    replica.give(Vec::new());
+}
+
+fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: &'static str) {
+    let write = Write {
+        payload: payload.into(),
+        token: RequestToken(token),
+        until: cluster.replicas[&member].now + 60 * SECOND,
+    };
+    notice(cluster, member, Notice::Forward(vec![write]));
+}
+
+#[test]
+fn an_idle_set_writes_nothing_and_is_ready() {
+    let (mut cluster, primary) = fast(None);
+    cluster.replicas.get_mut(&primary).unwrap().replicate(1, "last");
+    let decree = cluster.replicas[&primary].engine.status().accepted.decree;
+    cluster.run(Duration::from_millis(50));
+    assert!(cluster.replicas.values().all(|replica| replica.engine.status().executed == decree));
+    let records =
+        |cluster: &Cluster| cluster.replicas.values().map(|replica| replica.log.len()).sum::<usize>();
+    let before = records(&cluster);
+    cluster.run(60 * SECOND);
+    assert_eq!(records(&cluster), before);
+    assert!(cluster.replicas.values().all(|replica| replica.engine.unready(replica.now).is_none()));
+}
+
+#[test]
+fn a_closed_connection_begins_an_election_and_silence_takes_the_delay() {
+    for (is_closed, least, most) in [(true, Duration::ZERO, DELAY / 7), (false, DELAY / 2, DELAY * 5 / 4)] {
+        let (mut cluster, primary) = fast(None);
+        cluster.cut = vec![primary];
+        for member in others(primary).into_iter().filter(|_| is_closed) {
+            notice(&mut cluster, member, Notice::Closed(id(primary)));
+        }
+        let begun = cluster.replicas[&primary].now;
+        cluster.run_until(most, |cluster| cluster.primary_among(&others(primary)).is_some());
+        assert!(cluster.replicas[&primary].now.since(begun) >= least);
+    }
+}
+
+#[test]
+fn one_member_alone_causes_no_election() {
+    let (mut cluster, primary) = fast(None);
+    let (ballot, member) = (cluster.replicas[&primary].engine.promised(), others(primary)[0]);
+    notice(&mut cluster, member, Notice::Closed(id(primary)));
+    cluster.run(5 * SECOND);
+    cluster.cut = vec![member];
+    cluster.run(30 * SECOND);
+    cluster.cut.clear();
+    cluster.run(30 * SECOND);
+    assert!(cluster.replicas.values().all(|replica| replica.engine.promised() == ballot));
+}
+
+#[test]
+fn nobody_else_leads_during_a_lease_unless_it_is_handed_over() {
+    let (mut cluster, first) = fast(Some(3 * SECOND));
+    let has_lease = |cluster: &Cluster, member: u64| cluster.replicas[&member].engine.lease_until().is_some();
+    let second = others(first)[0];
+    assert!(has_lease(&cluster, first));
+    notice(&mut cluster, first, Notice::HandOver(id(second)));
+    assert!(!has_lease(&cluster, first));
+    cluster.run_until(DELAY / 2, |cluster| has_lease(cluster, second));
+
+    let until = cluster.replicas[&second].engine.lease_until().unwrap();
+    cluster.cut = vec![second];
+    cluster.run_until(5 * SECOND, |cluster| cluster.primary_among(&others(second)).is_some());
+    // The clocks may differ by so much.
+    assert!(cluster.replicas[&second].now.since(until) >= 3 * SECOND / 5);
+}
+
+/// Another caller's request has the same bytes. The first primary may have proposed it for this caller, for all that is known here.
+#[test]
+fn a_forwarded_request_goes_to_the_next_primary_unless_its_bytes_have_passed() {
+    let (mut cluster, primary) = fast(None);
+    let member = others(primary)[0];
+    cluster.replicas.get_mut(&primary).unwrap().replicate(1, "same");
+    forward(&mut cluster, member, 2, "same");
+    forward(&mut cluster, member, 3, "other");
+    cluster.replicas.get_mut(&member).unwrap().sent.clear();
+    cluster.run(DELAY / 4);
+    cluster.cut = vec![primary];
+    cluster.run(5 * SECOND);
+    let replica = &cluster.replicas[&member];
+    assert!(matches!(
+        &replica.engine.forwarder.returned[..],
+        [(Write { token: RequestToken(2), .. }, Fate::Unknown)]
+    ));
+    assert_eq!(replica.ended(), [(3, None)]);
+}
+
+#[test]
+fn callers_with_the_same_bytes_get_one_execution_each() {
+    let (mut cluster, primary) = fast(None);
+    (1..=3).for_each(|member| forward(&mut cluster, member, member, "same"));
+    cluster.run(DELAY / 4);
+    let requests = cluster.replicas[&primary].log.iter().filter_map(|record| match record {
+        crate::format::Record::Vote(vote) => Some(vote.request_count()),
+        _ => None,
+    });
+    assert_eq!(requests.sum::<u32>(), 3);
+    assert!(cluster.replicas.iter().all(|(member, replica)| replica.ended() == [(*member, None)]));
+}
