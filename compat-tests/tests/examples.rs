@@ -9,15 +9,19 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Builds an example and returns its program.
-fn built(name: &str) -> PathBuf {
+/// Runs cargo on an example, and returns its program.
+fn cargo(action: &str, name: &str) -> PathBuf {
     let root = compat_tests::native::root();
     let target = compat_tests::native::target().join("examples");
     let manifest = root.join(format!("rsl-core/examples/{name}/Cargo.toml"));
-    let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--manifest-path"]).arg(manifest).arg("--target-dir").arg(&target);
-    assert!(build.status().unwrap().success(), "{name} does not compile");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(action.split(' ')).arg("--manifest-path").arg(manifest).arg("--target-dir").arg(&target);
+    assert!(cargo.status().unwrap().success(), "cargo {action} fails for {name}");
     target.join("debug").join(name)
+}
+
+fn built(name: &str) -> PathBuf {
+    cargo("build", name)
 }
 
 /// A member that is ended with the test.
@@ -66,16 +70,27 @@ fn ask(id: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
     Some((head.split(' ').nth(1)?.parse().ok()?, text.to_owned()))
 }
 
-/// Writes at the member that leads, and returns its id.
-fn put(path: &str, value: &str) -> u16 {
+/// Writes at a member, as soon as it listens.
+fn put(id: u16, path: &str, value: &str) {
     let end = Instant::now() + PATIENCE;
+    // A write that a leader had when it was killed has an unknown outcome.
+    while let None | Some((503 | 504, _)) = ask(id, "PUT", path, value) {
+        assert!(Instant::now() < end, "member {id} does not take {path}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    assert_eq!(ask(id, "GET", path, ""), Some((200, value.to_owned())), "member {id}");
+}
+
+/// Waits for a member that leads.
+fn leader() -> u16 {
+    let end = Instant::now() + PATIENCE;
+    let leads =
+        |id: &u16| ask(*id, "GET", "/status", "").is_some_and(|(_, text)| text.contains(r#""leads":true"#));
     loop {
-        for id in 1..=3 {
-            if ask(id, "PUT", path, value).is_some_and(|(status, _)| status == 200) {
-                return id;
-            }
+        if let Some(id) = (1..=3).find(leads) {
+            return id;
         }
-        assert!(Instant::now() < end, "nobody takes {path}");
+        assert!(Instant::now() < end, "nobody leads");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -85,12 +100,11 @@ fn put(path: &str, value: &str) -> u16 {
 fn the_http_store_survives_its_leader() {
     let (program, directory) = (built("http-store"), tempfile::tempdir().unwrap());
     let mut members: Vec<Member> = (1..=3).map(|id| Member::start(&program, id, directory.path())).collect();
-    let mut last = None;
     for round in 0..3 {
-        let leader = put("/keys/colour", &format!("red {round}"));
-        if let Some(last) = last.replace(leader) {
-            assert_ne!(leader, last, "it was killed and cannot lead at once");
-        }
+        (1..=3).for_each(|id| put(id, "/keys/colour", &format!("from {id}")));
+        let leader = leader();
+        let other = leader % 3 + 1;
+        put(other, "/keys/colour", &format!("red {round}"));
         for id in 1..=3 {
             let answer = ask(id, "GET", "/keys/colour", "");
             assert_eq!(answer, Some((200, format!("red {round}"))), "member {id}");
@@ -98,7 +112,7 @@ fn the_http_store_survives_its_leader() {
         let place = usize::from(leader - 1);
         members[place].0.kill().unwrap();
         members[place].0.wait().unwrap();
-        put("/keys/shape", "round");
+        put(other, "/keys/shape", "round");
         members[place] = Member::start(&program, leader, directory.path());
         let end = Instant::now() + PATIENCE;
         while ask(leader, "GET", "/keys/shape", "") != Some((200, "round".to_owned())) {
@@ -107,9 +121,9 @@ fn the_http_store_survives_its_leader() {
     }
     #[cfg(unix)]
     {
-        let leader = put("/keys/colour", "green");
+        let leader = leader();
         members[usize::from(leader - 1)].terminate();
-        assert_ne!(put("/keys/colour", "blue"), leader);
+        put(leader % 3 + 1, "/keys/colour", "blue");
     }
 }
 
@@ -118,6 +132,13 @@ fn the_http_store_survives_its_leader() {
 fn the_other_examples_compile() {
     built("locks");
     built("sqlite");
+}
+
+#[test]
+#[ignore = "long: compiles redb"]
+fn the_job_queue_passes_its_tests() {
+    cargo("build --all-targets", "job-queue");
+    cargo("test", "job-queue");
 }
 
 /// Their input stays open, as in a terminal. The HTTP store has its own test, because it would need the same ports.

@@ -54,7 +54,7 @@ start() {
 }
 publish() { for each in 0 1 2; do echo "${address[each]} store-$each.store"; done >hosts; }
 probe() { curl --silent --fail --max-time 2 --output /dev/null "http://${address[$1]}:9464/$2"; }
-put() { curl --silent --fail --location --max-time 2 --output /dev/null -X PUT -d "$2" "http://${address[$1]}:8000/keys/colour"; }
+put() { curl --silent --fail --max-time 2 --output /dev/null -X PUT -d "$2" "http://${address[$1]}:8000/keys/colour"; }
 
 for pod in 0 1 2; do start $pod; done
 for pod in 0 1 2; do until_true probe $pod healthz; done

@@ -1,8 +1,8 @@
 //! A replicated key-value store over HTTP. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, then:
 //!
 //! ```sh
-//! curl -L -X PUT -d red localhost:8001/keys/colour    # -L: another member sends the client to the leader
-//! curl localhost:8002/keys/colour                     # every member answers, and none with an old value
+//! curl -X PUT -d red localhost:8001/keys/colour    # every member takes writes
+//! curl localhost:8002/keys/colour                  # every member answers, and none with an old value
 //! ```
 //!
 //! In containers the environment names the members: see `deploy/`.
@@ -11,15 +11,16 @@ use std::collections::BTreeMap;
 use std::env::var;
 use std::error::Error;
 use std::io::{self, Read, Write};
+use std::time::Duration;
 
-use axum::extract::{OriginalUri, Path, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use rsl_core::metrics;
 use rsl_core::replica::Tls;
-use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings, WriteError};
+use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -69,21 +70,17 @@ async fn read(State(store): Service, Path(key): Path<String>) -> Response {
     }
 }
 
-async fn put(State(store): Service, Path(key): Path<String>, uri: OriginalUri, value: String) -> Response {
-    answer(store.write(&Command::Put { key, value }).await, &uri)
+async fn put(State(store): Service, Path(key): Path<String>, value: String) -> Response {
+    write(&store, Command::Put { key, value }).await
 }
 
-async fn delete(State(store): Service, Path(key): Path<String>, uri: OriginalUri) -> Response {
-    answer(store.write(&Command::Delete { key }).await, &uri)
+async fn delete(State(store): Service, Path(key): Path<String>) -> Response {
+    write(&store, Command::Delete { key }).await
 }
 
-fn answer(result: Result<Option<String>, WriteError>, OriginalUri(uri): &OriginalUri) -> Response {
-    match result {
+async fn write(store: &Replicated<Store>, command: Command) -> Response {
+    match store.write_anywhere(&command, Duration::from_secs(10)).await {
         Ok(before) => Json(json!({ "before": before })).into_response(),
-        // Nothing was executed: the client asks the leader.
-        Err(WriteError::NotLeader(Some(leader))) => {
-            Redirect::temporary(&format!("{}{uri}", leader.client_address)).into_response()
-        }
         Err(error) if error.is_not_executed() => {
             (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response()
         }
@@ -92,7 +89,7 @@ fn answer(result: Result<Option<String>, WriteError>, OriginalUri(uri): &Origina
 }
 
 async fn status(State(store): Service) -> Json<Value> {
-    let leader = store.leader().map(|leader| leader.client_address);
+    let leader = store.leader().map(|leader| leader.id.to_string());
     let members: Vec<String> = store.members().iter().map(|member| member.id().to_string()).collect();
     Json(json!({ "leads": store.is_leader(), "leader": leader, "members": members }))
 }
@@ -114,19 +111,13 @@ async fn stop_signal() -> io::Result<()> {
 
 /// Three members on this machine, and the address for the clients of member `id`.
 fn on_this_machine(id: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
-    let member = |id: u8| {
-        Member::new(&id.to_string(), &format!("127.0.0.1:41{id}0"))
-            .map(|m| m.with_client_address(format!("http://localhost:800{id}")))
-    };
+    let member = |id: u8| Member::new(&id.to_string(), &format!("127.0.0.1:41{id}0"));
     Ok((vec![member(1)?, member(2)?, member(3)?], format!("127.0.0.1:800{id}")))
 }
 
 /// One member on each of these hosts. The first part of its name is its id.
 fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
-    let member = |host: &str| {
-        Member::new(host.split('.').next().unwrap_or(host), &format!("{host}:4100"))
-            .map(|m| m.with_client_address(format!("http://{host}:8000")))
-    };
+    let member = |host: &str| Member::new(host.split('.').next().unwrap_or(host), &format!("{host}:4100"));
     Ok((hosts.split_whitespace().map(member).collect::<Result<_, _>>()?, "0.0.0.0:8000".to_owned()))
 }
 
@@ -134,7 +125,8 @@ fn on_hosts(hosts: &str) -> Result<(Vec<Member>, String), Box<dyn Error>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     tracing_subscriber::fmt().with_writer(io::stderr).init();
-    let (members, address) = var("STORE_HOSTS").map_or_else(|_| on_this_machine(&id), |hosts| on_hosts(&hosts))?;
+    let (members, address) =
+        var("STORE_HOSTS").map_or_else(|_| on_this_machine(&id), |hosts| on_hosts(&hosts))?;
     if let Ok(accepted) = var("STORE_THUMBPRINTS") {
         let mut accepted = accepted.split_whitespace();
         Tls::process().set_thumbprints(Some(accepted.next().unwrap_or("")), accepted.next(), false, false)?;

@@ -1,5 +1,5 @@
 //! A replicated lock service with leases. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and type
-//! `lock printer anna`, `unlock printer anna` or `show` into the leader.
+//! `lock printer anna`, `unlock printer anna` or `show` into any of them.
 //!
 //! Each lock has a *fencing number* that rises with every owner. Who uses the locked thing checks it, because an owner that
 //! was paused may not know that its lease is over.
@@ -7,44 +7,35 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Read, Write};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use rsl_core::replicated::{Application, Member, Replicated, Settings};
+use rsl_core::replicated::{Application, Member, Replicated, Settings, Timed};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-/// A lock is free again after this many seconds without renewal.
-const LEASE: u64 = 30;
+/// A lock is free again after this time without renewal.
+const LEASE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Lock {
     owner: String,
     fencing: u64,
-    expires: u64,
+    expires: SystemTime,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Locks {
     locks: BTreeMap<String, Lock>,
     fencing: u64,
-    /// Seconds since the service began. Members must apply commands alike, so they take the time from a command, not from
-    /// their clocks.
-    now: u64,
+    /// The time that the members agree on. Their own clocks would give each another result.
+    now: Option<SystemTime>,
 }
 
+/// `Lock` also renews a lock.
 #[derive(Serialize, Deserialize)]
 enum Command {
-    /// Takes the lock, or renews it.
-    Lock {
-        name: String,
-        owner: String,
-    },
-    Unlock {
-        name: String,
-        owner: String,
-    },
-    /// A second has passed at the leader.
-    Tick,
+    Lock { name: String, owner: String },
+    Unlock { name: String, owner: String },
 }
 
 rsl_core::json_codec!(Command);
@@ -56,14 +47,8 @@ impl Application for Locks {
 
     fn apply(&mut self, command: Command) -> Option<u64> {
         match command {
-            Command::Tick => {
-                self.now += 1;
-                let now = self.now;
-                self.locks.retain(|_, lock| lock.expires > now);
-                None
-            }
             Command::Lock { name, owner } => {
-                let expires = self.now + LEASE;
+                let expires = self.now? + LEASE;
                 if let Some(lock) = self.locks.get_mut(&name) {
                     let renews = lock.owner == owner;
                     lock.expires = if renews { expires } else { lock.expires };
@@ -88,6 +73,21 @@ impl Application for Locks {
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
         *self = serde_json::from_reader(from).map_err(io::Error::other)?;
         Ok(())
+    }
+
+    fn timed(&mut self) -> Option<&mut dyn Timed> {
+        Some(self)
+    }
+}
+
+impl Timed for Locks {
+    fn advance(&mut self, now: SystemTime) {
+        self.now = Some(now);
+        self.locks.retain(|_, lock| lock.expires > now);
+    }
+
+    fn alarm(&self) -> Option<SystemTime> {
+        self.locks.values().map(|lock| lock.expires).min()
     }
 }
 
@@ -117,17 +117,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         stopped = &mut stop => return Ok(stopped?),
     };
 
-    let clock = locks.clone();
-    tokio::spawn(async move {
-        let mut seconds = tokio::time::interval(Duration::from_secs(1));
-        loop {
-            seconds.tick().await;
-            if clock.is_leader() {
-                // A lost tick only makes leases longer.
-                let _ = clock.write(&Command::Tick).await;
-            }
-        }
-    });
     tokio::select! {
         typed = console(&locks) => typed?,
         stopped = stop => stopped?,
@@ -155,7 +144,7 @@ async fn console(locks: &Replicated<Locks>) -> Result<(), Box<dyn Error>> {
                 continue;
             }
         };
-        match locks.write(&command).await {
+        match locks.write_anywhere(&command, Duration::from_secs(10)).await {
             Ok(Some(fencing)) => println!("done; fencing number {fencing}"),
             Ok(None) => println!("no: somebody else has the lock, or nobody"),
             Err(error) => println!("{error}"),
