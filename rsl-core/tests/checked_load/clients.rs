@@ -8,17 +8,27 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use rsl_core::replicated::{ReadError, RequestId, WriteError};
+use rsl_core::replicated::{ReadError, Replicated, RequestId, WriteError};
 use tokio::task::JoinSet;
 
 use crate::history::{Call, History};
-use crate::members::{Handle, Members, PAUSE};
-use crate::store::{Add, KEYS};
+use crate::members::{Members, PAUSE};
+use crate::store::{Add, KEYS, Sums};
 
 /// What each steady writer, and the steady reader of each member, finishes between two faults.
 const CALLS: u64 = 15;
 /// The longest time for which a future is not polled.
 const LATE: Duration = Duration::from_millis(400);
+/// How long a write at any member waits. Partitions last longer, so that some outcomes stay unknown.
+const FORWARDING: Duration = Duration::from_secs(1);
+
+/// Where the writers go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WritesAt {
+    Leader,
+    /// Each writer begins at another member, and repeats a command at the next one.
+    AnyMember,
+}
 
 /// How a client treats its calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,8 +49,9 @@ const WRITERS: [Habit; 6] =
 const READERS: [Habit; 3] = [Habit::Steady, Habit::Late, Habit::Late];
 
 /// What the clients of a set share.
-pub(crate) struct Clients {
-    members: Arc<Members>,
+pub(crate) struct Clients<A: Sums> {
+    members: Arc<Members<A>>,
+    writes_at: WritesAt,
     pub(crate) history: History,
     /// The answered writes of steady writers.
     writes: AtomicU64,
@@ -49,11 +60,16 @@ pub(crate) struct Clients {
     stop: AtomicBool,
 }
 
-impl Clients {
+impl<A: Sums> Clients<A> {
     /// `ids` are the members that run at some time. The clients end with [`stop`](Self::stop), or panic at an unexpected error.
-    pub(crate) fn start(members: &Arc<Members>, ids: &[u8]) -> (Arc<Clients>, JoinSet<()>) {
+    pub(crate) fn start(
+        members: &Arc<Members<A>>,
+        ids: &[u8],
+        writes_at: WritesAt,
+    ) -> (Arc<Self>, JoinSet<()>) {
         let clients = Arc::new(Clients {
             members: Arc::clone(members),
+            writes_at,
             history: History::default(),
             writes: AtomicU64::new(0),
             reads: ids.iter().map(|id| (*id, AtomicU64::new(0))).collect(),
@@ -114,25 +130,38 @@ impl Clients {
         }
     }
 
-    /// Writes at a leader. `None` if the outcome stays unknown.
+    /// `None` if the outcome stays unknown.
     async fn write(&self, habit: Habit, id: RequestId, add: Add) -> Option<u64> {
-        use WriteError::{Busy, NotLeader, Stopped, Unknown};
+        use WriteError::{Busy, NotLeader, NotTaken, Stopped, Unknown};
+        let (is_anywhere, mut turn) = (self.writes_at == WritesAt::AnyMember, id.client);
         loop {
-            let (leader, member) = self.members.leader().await;
-            let outcome = match habit {
-                Habit::Steady => member.write_once(id, &add).await,
-                Habit::Late => late(&member, member.write_once(id, &add)).await,
-                Habit::Impatient => {
-                    drop(poll_once(pin!(member.write_once(id, &add))).await);
+            let (at, member) =
+                if is_anywhere { self.members.any(turn).await } else { self.members.leader().await };
+            turn += 1;
+            let once = || async {
+                if is_anywhere {
+                    member.write_once_anywhere(id, &add, FORWARDING).await
+                } else {
                     member.write_once(id, &add).await
                 }
+            };
+            let outcome = match habit {
+                Habit::Steady => once().await,
+                Habit::Late => late(&member, once()).await,
+                Habit::Impatient => {
+                    drop(poll_once(pin!(once())).await);
+                    once().await
+                }
+                Habit::Unnumbered if is_anywhere => member.write_anywhere(&add, FORWARDING).await,
                 Habit::Unnumbered => member.write(&add).await,
             };
             match outcome {
                 Ok(before) => return Some(before),
                 Err(Unknown(_)) if habit == Habit::Unnumbered => return None,
-                Err(NotLeader(_) | Unknown(_) | Busy | Stopped) => tokio::time::sleep(PAUSE).await,
-                Err(error) => panic!("member {leader}, {id:?}: {error}"),
+                Err(NotLeader(_)) if !is_anywhere => tokio::time::sleep(PAUSE).await,
+                Err(NotTaken) if is_anywhere => tokio::time::sleep(PAUSE).await,
+                Err(Unknown(_) | Busy | Stopped) => tokio::time::sleep(PAUSE).await,
+                Err(error) => panic!("member {at}, {id:?}: {error}"),
             }
         }
     }
@@ -152,9 +181,15 @@ impl Clients {
         }
     }
 
-    async fn read(&self, client: u16, habit: Habit, member: &Handle, key: u8) -> Result<(), ReadError> {
+    async fn read(
+        &self,
+        client: u16,
+        habit: Habit,
+        member: &Replicated<A>,
+        key: u8,
+    ) -> Result<(), ReadError> {
         let began = self.history.now();
-        let read = member.read(|store| store.get(key));
+        let read = member.read(|store| store.store().get(key));
         let sum = if habit == Habit::Late { late(member, read).await } else { read.await }?;
         self.history.record(client, began, Call::Read { key, sum });
         Ok(())
@@ -166,7 +201,7 @@ async fn poll_once<F: Future + Unpin>(mut call: F) -> Poll<F::Output> {
 }
 
 /// Begins a call, and polls it again at the worst moment: when the member has just loaded its state anew.
-async fn late<T>(member: &Handle, call: impl Future<Output = T>) -> T {
+async fn late<A: Sums, T>(member: &Replicated<A>, call: impl Future<Output = T>) -> T {
     let (mut call, mut progress) = (pin!(call), member.watch());
     let run = progress.borrow().run;
     if let Poll::Ready(result) = poll_once(&mut call).await {

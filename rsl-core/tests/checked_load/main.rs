@@ -19,12 +19,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clients::Clients;
+use clients::{Clients, WritesAt};
 use members::{FOUNDERS, IDS, Members, Options, PAUSE};
 use network::Cut;
 use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
-use rsl_core::replicated::restore_backup;
-use store::Add;
+use rsl_core::replicated::{OnDisk, restore_backup};
+use store::{Add, DiskStore, Store, Sums};
 
 /// A call that never ends fails the test.
 const PATIENCE: Duration = Duration::from_secs(240);
@@ -66,6 +66,21 @@ async fn linearizable_with_trunks() {
     tokio::join!(tokio::time::timeout(PATIENCE, lanes), check).0.expect("packets take a trunk");
 }
 
+/// The leader answers reads by itself, also while it is cut off and does not know it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linearizable_with_read_leases() {
+    let lease = Duration::from_millis(500);
+    Run::new("leases", 21_300).check(Cut::Hold, Arc::new(move |setup| setup.read_lease(lease))).await;
+}
+
+/// A write that is applied twice, by a forward or by a replay, gives a sum that no order of the calls explains.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn linearizable_with_writes_anywhere_and_a_state_on_disk() {
+    let run = Run::new("disk", 21_400);
+    let more = async |set: &_, clients: &_| run.lose_power(set, clients).await;
+    run.check_with(Cut::Hold, Arc::new(|setup| setup), WritesAt::AnyMember, more).await;
+}
+
 /// The run of one test.
 struct Run {
     /// It stays when the test fails.
@@ -89,16 +104,28 @@ impl Run {
 
     /// `cut` is how the leader is cut off.
     async fn check(&self, cut: Cut, options: Options) {
+        self.check_with::<Store>(cut, options, WritesAt::Leader, async |_, _| ()).await;
+    }
+
+    /// `more` are faults beside those of every run.
+    async fn check_with<A: Sums>(
+        &self,
+        cut: Cut,
+        options: Options,
+        writes_at: WritesAt,
+        more: impl AsyncFnOnce(&Members<A>, &Clients<A>),
+    ) {
         let set = Arc::new(Members::new(&self.directory.join("set"), self.port, Arc::clone(&options)).await);
         let all = async {
             for id in FOUNDERS {
                 set.run(id).await;
             }
-            let (clients, mut tasks) = Clients::start(&set, &IDS);
+            let (clients, mut tasks) = Clients::start(&set, &IDS, writes_at);
             let faults = async {
                 clients.progress(&FOUNDERS).await;
                 self.hand_over(&set, &clients).await;
                 self.partition(&set, &clients, cut).await;
+                more(&set, &clients).await;
                 self.replace_members(&set, &clients).await;
             };
             tokio::select! {
@@ -118,7 +145,7 @@ impl Run {
         drop(std::fs::remove_dir_all(&self.directory));
     }
 
-    async fn hand_over(&self, set: &Members, clients: &Clients) {
+    async fn hand_over<A: Sums>(&self, set: &Members<A>, clients: &Clients<A>) {
         for id in [1, 2] {
             self.step(&format!("member {id} hands over"));
             let member = set.get(id);
@@ -136,7 +163,7 @@ impl Run {
         }
     }
 
-    async fn partition(&self, set: &Members, clients: &Clients, cut: Cut) {
+    async fn partition<A: Sums>(&self, set: &Members<A>, clients: &Clients<A>, cut: Cut) {
         let others = |id: u8| -> Vec<u8> { FOUNDERS.into_iter().filter(|other| *other != id).collect() };
         let (leader, _) = set.leader().await;
         self.step(&format!("member {leader} leads, and is cut off"));
@@ -164,8 +191,38 @@ impl Run {
         clients.progress(&FOUNDERS).await;
     }
 
+    /// Stores lose what they have not synced: that of the leader, that of another member, and all at once.
+    async fn lose_power(&self, set: &Members<OnDisk<DiskStore>>, clients: &Clients<OnDisk<DiskStore>>) {
+        for (skipped, count) in [(0, 1), (1, 1), (0, 3)] {
+            // A sync may have come just before.
+            let mut has_lost = false;
+            while !has_lost {
+                let (leader, _) = set.leader().await;
+                let from_leader = FOUNDERS.into_iter().cycle().skip_while(|id| *id != leader);
+                let ids: Vec<u8> = from_leader.skip(skipped).take(count).collect();
+                self.step(&format!("member {leader} leads, and {ids:?} lose power"));
+                for id in &ids {
+                    let member = set.get(*id);
+                    set.kill(*id).await;
+                    has_lost |=
+                        member.read_local(Sums::store) != *DiskStore::open(set.store_file(*id)).sums();
+                }
+                for id in ids {
+                    set.run(id).await;
+                }
+                clients.progress(&FOUNDERS).await;
+            }
+        }
+        let (leader, _) = set.leader().await;
+        self.step(&format!("member {leader} leads, and loses its store but not its log"));
+        set.kill(leader).await;
+        std::fs::remove_file(set.store_file(leader)).unwrap();
+        set.run(leader).await;
+        clients.progress(&FOUNDERS).await;
+    }
+
     /// One member at a time loses its disk, while all others run: it votes again when all have answered it.
-    async fn replace_members(&self, set: &Members, clients: &Clients) {
+    async fn replace_members<A: Sums>(&self, set: &Members<A>, clients: &Clients<A>) {
         let (leader, _) = set.leader().await;
         self.step(&format!("member {leader} leads, and loses its disk"));
         set.wipe(leader).await;
@@ -195,14 +252,14 @@ impl Run {
 }
 
 /// Ends a set without clients, and makes a new one with the same state from its backup.
-async fn restore(set: &Members, directory: &Path, port: u16, options: Options) {
+async fn restore<A: Sums>(set: &Members<A>, directory: &Path, port: u16, options: Options) {
     let (backup, copies) = (directory.join("backup"), directory.join("copies"));
     set.at_leader(async |leader| leader.backup(&backup).await).await;
-    let state = set.get(2).read(Clone::clone).await.unwrap();
+    let state = set.get(2).read(A::store).await.unwrap();
     for (id, _) in set.all() {
         set.kill(id).await;
     }
-    let copy = Members::new(&copies, port, options).await;
+    let copy = Members::<A>::new(&copies, port, options).await;
     let members = FOUNDERS.map(|id| copy.member(id));
     for (id, member) in FOUNDERS.into_iter().zip(&members) {
         restore_backup(&backup, &copies, member.id(), &members).unwrap();
@@ -210,7 +267,7 @@ async fn restore(set: &Members, directory: &Path, port: u16, options: Options) {
     }
     for (id, member) in copy.all() {
         member.ready().await.unwrap();
-        assert_eq!(member.read(Clone::clone).await.unwrap(), state, "member {id}");
+        assert_eq!(member.read(A::store).await.unwrap(), state, "member {id}");
     }
     for id in FOUNDERS {
         copy.kill(id).await;

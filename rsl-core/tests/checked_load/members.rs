@@ -10,9 +10,8 @@ use rsl_core::replicated::{ChangeError, Member, Replicated, Settings, WriteError
 use rsl_core::types::{MemberSet, Node};
 
 use crate::network::{Network, own_address, proxy_address};
-use crate::store::Store;
+use crate::store::Sums;
 
-pub(crate) type Handle = Replicated<Store>;
 /// The options of all members of a set.
 pub(crate) type Options = Arc<dyn Fn(Setup) -> Setup + Send + Sync>;
 
@@ -36,19 +35,19 @@ fn config(config: ConfigBuilder) -> ConfigBuilder {
 }
 
 /// The running members, by number, and where their files are.
-pub(crate) struct Members {
+pub(crate) struct Members<A: Sums> {
     directory: PathBuf,
     port: u16,
     options: Options,
     pub(crate) network: Network,
-    running: Mutex<Vec<(u8, Handle)>>,
+    running: Mutex<Vec<(u8, Replicated<A>)>>,
     /// Counts the calls of [`leader`](Self::leader).
     turn: AtomicUsize,
 }
 
-impl Members {
+impl<A: Sums> Members<A> {
     /// A set of which no member runs yet. No other set of the process has this port or the next one.
-    pub(crate) async fn new(directory: &Path, port: u16, options: Options) -> Members {
+    pub(crate) async fn new(directory: &Path, port: u16, options: Options) -> Self {
         std::fs::create_dir(directory).unwrap();
         let network = Network::start(&IDS, port).await;
         Members {
@@ -85,9 +84,13 @@ impl Members {
         };
         let own = Member::new(&id.to_string(), &format!("{}:{}", own_address(id), self.port)).unwrap();
         let settings = Settings::joining(&self.directory, own).config(config).setup(setup);
-        let handle =
-            Replicated::start(settings.read_timeout(Duration::from_secs(20)), Store::default).await.unwrap();
+        let handle = A::start(settings.read_timeout(Duration::from_secs(20)), self.store_file(id)).await;
         self.change(|running| running.push((id, handle)));
+    }
+
+    /// Where a member keeps a state on disk.
+    pub(crate) fn store_file(&self, id: u8) -> PathBuf {
+        self.directory.join(format!("store-{id}"))
     }
 
     /// Ends a member without a handover. Clients that use it meanwhile get errors.
@@ -101,22 +104,24 @@ impl Members {
     pub(crate) async fn wipe(&self, id: u8) {
         self.kill(id).await;
         std::fs::remove_dir_all(self.directory.join(id.to_string())).unwrap();
+        // A state in memory has none.
+        drop(std::fs::remove_file(self.store_file(id)));
         self.run(id).await;
     }
 
-    fn change<R>(&self, change: impl FnOnce(&mut Vec<(u8, Handle)>) -> R) -> R {
+    fn change<R>(&self, change: impl FnOnce(&mut Vec<(u8, Replicated<A>)>) -> R) -> R {
         change(&mut self.running.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(crate) fn all(&self) -> Vec<(u8, Handle)> {
+    pub(crate) fn all(&self) -> Vec<(u8, Replicated<A>)> {
         self.change(|running| running.clone())
     }
 
-    pub(crate) fn find(&self, id: u8) -> Option<Handle> {
+    pub(crate) fn find(&self, id: u8) -> Option<Replicated<A>> {
         self.all().into_iter().find(|(running, _)| *running == id).map(|(_, handle)| handle)
     }
 
-    pub(crate) fn get(&self, id: u8) -> Handle {
+    pub(crate) fn get(&self, id: u8) -> Replicated<A> {
         self.find(id).expect("it runs")
     }
 
@@ -131,12 +136,22 @@ impl Members {
     }
 
     /// A member that believes that it leads, when there is one. If there are several, callers get each in turn.
-    pub(crate) async fn leader(&self) -> (u8, Handle) {
+    pub(crate) async fn leader(&self) -> (u8, Replicated<A>) {
         loop {
             let mut leaders = self.all();
             leaders.retain(|(_, handle)| handle.is_leader());
             if let Some(index) = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(leaders.len()) {
                 return leaders.swap_remove(index);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// One of the members that run, when there is one. Consecutive numbers give each in turn.
+    pub(crate) async fn any(&self, number: u64) -> (u8, Replicated<A>) {
+        loop {
+            if let Some(member) = self.all().into_iter().cycle().nth(usize::try_from(number).unwrap()) {
+                return member;
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -151,7 +166,7 @@ impl Members {
     }
 
     /// Calls the leader until one has kept its leadership for the whole call.
-    pub(crate) async fn at_leader<T>(&self, call: impl AsyncFn(Handle) -> Result<T, WriteError>) -> T {
+    pub(crate) async fn at_leader<T>(&self, call: impl AsyncFn(Replicated<A>) -> Result<T, WriteError>) -> T {
         loop {
             match call(self.leader().await.1).await {
                 Ok(result) => return result,
@@ -164,7 +179,7 @@ impl Members {
     /// Adds a member that runs, or removes one, which then still runs.
     pub(crate) async fn set_member(&self, id: u8, is_member: bool) {
         let member = self.member(id);
-        let change = async |leader: Handle| {
+        let change = async |leader: Replicated<A>| {
             let changed = if is_member {
                 leader.add_member(member.clone()).await
             } else {

@@ -1,9 +1,14 @@
-//! The replicated application: a sum for each key.
+//! The replicated application: a sum for each key, in memory or on disk.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use rsl_core::replicated::{Application, Codec};
+use rsl_core::replicated::{
+    Application, Batch, Codec, DiskApplication, Notes, OnDisk, Replicable, Replicated, Settings, Snapshot,
+    StoreResult,
+};
 
 pub(crate) const KEYS: u8 = 4;
 /// What a command takes. The replay of a restart then lasts long enough for calls to meet it.
@@ -64,5 +69,79 @@ impl Application for Store {
             *sum = u64::from_le_bytes(bytes);
         }
         Ok(())
+    }
+}
+
+/// The sums and the notes in a file that only `sync` writes. So the end of a member is a loss of power for its store.
+pub(crate) struct DiskStore {
+    file: PathBuf,
+    sums: Store,
+    notes: BTreeMap<u32, Vec<u8>>,
+}
+
+impl DiskStore {
+    pub(crate) fn open(file: PathBuf) -> DiskStore {
+        let read = |bytes: Vec<u8>| serde_json::from_slice(&bytes).unwrap();
+        let (sums, notes) = std::fs::read(&file).map(read).unwrap_or_default();
+        DiskStore { file, sums: Store(sums), notes }
+    }
+
+    pub(crate) const fn sums(&self) -> &Store {
+        &self.sums
+    }
+}
+
+impl DiskApplication for DiskStore {
+    type Command = Add;
+    type Answer = u64;
+
+    fn apply(&mut self, batch: Batch<'_, Add, u64>) -> StoreResult<()> {
+        self.notes.extend(batch.run(|add, _| StoreResult::Ok(self.sums.apply(add)))?);
+        Ok(())
+    }
+
+    fn sync(&mut self, notes: Notes) -> StoreResult<()> {
+        self.notes.extend(notes);
+        Ok(std::fs::write(&self.file, serde_json::to_vec(&(self.sums.0, &self.notes))?)?)
+    }
+
+    fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self.notes.get(&key).cloned())
+    }
+
+    fn snapshot(&self) -> StoreResult<Snapshot> {
+        let sums = self.sums.clone();
+        Ok(Box::new(move |into| sums.save(into)))
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> StoreResult<()> {
+        Ok(self.sums.load(from)?)
+    }
+}
+
+/// Either kind of store.
+pub(crate) trait Sums: Replicable<Command = Add, Answer = u64> + Sized {
+    /// `file` is for a state on disk.
+    async fn start(settings: Settings, file: PathBuf) -> Replicated<Self>;
+    fn store(&self) -> Store;
+}
+
+impl Sums for Store {
+    async fn start(settings: Settings, _: PathBuf) -> Replicated<Self> {
+        Replicated::start(settings, Store::default).await.unwrap()
+    }
+
+    fn store(&self) -> Store {
+        self.clone()
+    }
+}
+
+impl Sums for OnDisk<DiskStore> {
+    async fn start(settings: Settings, file: PathBuf) -> Replicated<Self> {
+        Replicated::start_on_disk(settings, DiskStore::open(file)).await.unwrap()
+    }
+
+    fn store(&self) -> Store {
+        self.sums.clone()
     }
 }
