@@ -97,8 +97,10 @@ impl World<'_> {
         process.look_for_vouch();
         let before = process.core.role();
         process.core.step(local, inputs, &mut output);
-        let Output { effects, reads, progress, returned, .. } = output;
+        let Output { effects, reads, progress, returned, lease, .. } = output;
         let after = process.core.role();
+        process.lease = lease;
+        self.check_leases()?;
         self.answer_reads(end, reads)?;
         self.checker.returned(end.node, returned)?;
         if let Some(lesson) = lesson {
@@ -120,6 +122,24 @@ impl World<'_> {
         let leads = before == Role::Primary || after == Role::Primary;
         self.perform(end, effects, progress, leads)?;
         self.identify(end)
+    }
+
+    /// A reader may come at any moment, so nobody knows a later decree than a member with a lease.
+    fn check_leases(&self) -> Check {
+        let running = || {
+            self.nodes.iter().enumerate().filter_map(|(node, known)| Some((node, known.process.as_ref()?)))
+        };
+        let holds =
+            |process: &Process| process.lease.is_some_and(|until| process.clock.shows(self.now) < until);
+        for (node, holder) in running().filter(|(_, process)| holds(process)) {
+            let passed = holder.core.status().passed;
+            if let Some((other, _)) = running().find(|(_, other)| other.core.status().passed > passed) {
+                let text =
+                    format!("node {node} has a lease at {passed}, and node {other} knows a later decree");
+                return Err(Violation::new("consistent reads", text));
+            }
+        }
+        Ok(())
     }
 
     fn allow_pipelining(&mut self, end: End) {

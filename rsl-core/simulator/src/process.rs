@@ -112,6 +112,8 @@ pub(super) struct Process {
     pub(super) reads: BTreeMap<ReadToken, Decree>,
     /// Nothing of the process runs before.
     pub(super) frozen_until: Instant,
+    /// Until when, by its own clock, its application reads without a turn.
+    pub(super) lease: Option<Instant>,
     /// The directory has been told that nothing is missing.
     pub(super) has_relearned: bool,
     /// The engine knows that the operator has vouched.
@@ -271,6 +273,7 @@ impl Start<'_> {
             return_mark,
             reads: BTreeMap::new(),
             frozen_until: self.now,
+            lease: None,
             has_relearned: false,
             is_vouched: false,
             progress: (None, None),
