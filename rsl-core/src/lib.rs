@@ -1,5 +1,56 @@
-//! Replicated State Library: keeps the state of a service identical on several machines, through crashes. It is multi-Paxos
-//! with the wire and file formats of legacy RSL.
+//! Keeps the state of a service identical on several machines, through crashes: multi-Paxos with its own log, network and TLS.
+//!
+//! A service implements [`Application`](replicated::Application), and runs one [`Replicated`](replicated::Replicated) on each
+//! machine. A write is answered when it is on the disks of a majority. A read at any member sees every write that was answered
+//! before.
+//!
+//! ```
+//! use std::io::{self, Read, Write};
+//! use std::time::Duration;
+//!
+//! use rsl_core::replicated::{Application, Member, Replicated, Settings};
+//!
+//! #[derive(Default)]
+//! struct Sum(u64);
+//!
+//! impl Application for Sum {
+//!     type Command = u64;
+//!     type Answer = u64;
+//!
+//!     fn apply(&mut self, more: u64) -> u64 {
+//!         self.0 += more;
+//!         self.0
+//!     }
+//!
+//!     fn save(&self, file: &mut dyn Write) -> io::Result<()> {
+//!         write!(file, "{}", self.0)
+//!     }
+//!
+//!     fn load(&mut self, file: &mut dyn Read) -> io::Result<()> {
+//!         self.0 = io::read_to_string(file)?.parse().map_err(io::Error::other)?;
+//!         Ok(())
+//!     }
+//! }
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let temporary = tempfile::tempdir()?;
+//! # let directory = temporary.path();
+//! # let [low, high, ..] = std::process::id().to_le_bytes();
+//! # let ip = std::net::Ipv4Addr::new(127, 1 + high % 63, low, 254);
+//! # let is_free = |port: &u16| [*port, port + 1].iter().all(|at| std::net::TcpListener::bind((ip, *at)).is_ok());
+//! # let address = &format!("{ip}:{}", (9000..10_000).find(is_free).unwrap());
+//! // A real set has three or five members, with addresses such as "10.0.0.1:4000".
+//! let members = [Member::new("1", address)?];
+//! let sum = Replicated::start(Settings::new(directory, "1", &members)?, Sum::default).await?;
+//! assert_eq!(sum.write_anywhere(&5, Duration::from_secs(60)).await?, 5);
+//! assert_eq!(sum.read(|sum| sum.0).await?, 5);
+//! sum.shutdown().await;
+//! # Ok(()) }
+//! ```
+//!
+//! The library also reads and writes the messages and files of Azure's Replicated State Library (RSL), and can replace it in a
+//! running set.
 //!
 //! | module | for | feature |
 //! |---|---|---|
@@ -14,7 +65,7 @@
 //! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these are on by default.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
-//! `docs/ARCHITECTURE.md` describes the crates below this one. `[PROTO-66]` at the end of a sentence cites a clause of
+//! In the repository, `docs/SERVICES.md` leads from here to production. `[PROTO-66]` at the end of a sentence cites a clause of
 //! `docs/spec`.
 
 #![forbid(unsafe_code)]
@@ -47,3 +98,8 @@ pub use rsl_core_protocol::{engine, format, wire};
 pub use rsl_core_storage as storage;
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
+
+/// The example in the README of the repository.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct Readme;
