@@ -145,8 +145,8 @@ fn common() -> Result<Vec<Entry>> {
 fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
     let mut entries = vec![document("LICENSE"), document("README.md")];
-    for (from, endings) in [("docs", ["md"]), ("docs/adr", ["md"]), ("docs/spec", ["md"])] {
-        entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &endings)?);
+    for from in ["docs", "docs/adr", "docs/spec", "docs/pictures"] {
+        entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &["md", "svg", "png"])?);
     }
     Ok(entries)
 }

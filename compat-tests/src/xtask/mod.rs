@@ -164,7 +164,7 @@ enum Command {
     },
     /// Make the NuGet package of the managed bindings in target/dotnet/package/, and use it in two small projects.
     Nuget,
-    /// Type the blocks of README.md that bring up a service in Rust, C# and C++, and see the services work.
+    /// Type the blocks of docs/SERVICES.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,
     /// Count the instructions of a request's way through three replicas, and print the change since the record.
     Instructions {

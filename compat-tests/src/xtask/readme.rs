@@ -1,6 +1,6 @@
-//! `cargo xtask readme`: types the blocks of README.md that bring a service up, and sees it work.
+//! `cargo xtask readme`: types the blocks of docs/SERVICES.md that bring a service up, and sees it work.
 //!
-//! Everything is done where the README says, at the top of the repository, and removed afterwards. Only the commands that
+//! Everything is done where the page says, at the top of the repository, and removed afterwards. Only the commands that
 //! install packages are left out: a new machine is needed to see those work.
 
 use std::fs;
@@ -14,12 +14,14 @@ use super::test::built_binary;
 use crate::native;
 use crate::sample::{Sample, counters_agree};
 
+const PAGE: &str = "docs/SERVICES.md";
+
 /// What the services leave at the top of the repository.
 const LEFT_BEHIND: &[&str] = &["counter", "counter-data", "counter-logs"];
 /// And below it.
 const SCRATCH: &str = "target/counter";
 
-/// A service of the README: the heading above its block, the argument that tells its processes apart.
+/// A service of the page: the heading above its block, the argument that tells its processes apart.
 struct Service {
     heading: &'static str,
     numbers: [&'static str; 3],
@@ -42,13 +44,13 @@ pub(crate) fn run() -> Result<bool> {
 pub(crate) fn add_steps(steps: &mut Steps) {
     for service in SERVICES {
         let name = service.heading.trim_start_matches("## ");
-        steps.run(&format!("README: {name}"), || service.try_out().map(|()| Outcome::check(true)));
+        steps.run(&format!("manual: {name}"), || service.try_out().map(|()| Outcome::check(true)));
     }
 }
 
 impl Service {
     fn try_out(&self) -> Result<()> {
-        let readme = fs::read_to_string(root().join("README.md")).context("README.md")?;
+        let readme = fs::read_to_string(root().join(PAGE)).context(PAGE)?;
         let commands =
             commands(&readme, self.heading).with_context(|| format!("{}: no commands", self.heading))?;
         let (start, before) = commands.split_last().context("no command")?;
@@ -102,7 +104,7 @@ impl Service {
 
 fn shell(script: &str) -> Command {
     let mut command = Command::new("sh");
-    // The README knows one target directory.
+    // The page knows one target directory.
     command.args(["-c", script]).current_dir(root()).env_remove("CARGO_TARGET_DIR");
     native::outside_of_cargo(&mut command);
     if native::is_workspace_built() {
