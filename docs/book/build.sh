@@ -13,8 +13,8 @@ rm -rf $stage
 mkdir -p $pages
 cp docs/book/book.toml docs/book/book.css $stage
 cp -R README.md CONTRIBUTING.md docs $pages
-for page in README.md CONTRIBUTING.md csharp-bindings/README.md docs/*.md docs/adr/*.md docs/spec/*.md; do
-    grep -o '](\.\./[^)#]*' "$page" | sed "s,^](,$(dirname "$page")/,"
+for page in README.md csharp-bindings/README.md migration/benches/peers/README.md docs/*.md docs/*/*.md; do
+    grep -o ']([^)#]*' "$page" | sed "s,^](,$(dirname "$page")/,"
 done | sort -u | while read -r file; do
     if [ -f "$file" ]; then
         mkdir -p "$pages/$(dirname "$file")"
@@ -40,8 +40,8 @@ cat >$pages/api.md <<PAGE
 # API of C, C++ and C#
 
 - [C](api/rsl__c_8h.html)
-- [C++](api/namespace_r_s_lib.html)
-- [C#](api/namespace_managed_r_s_lib.html)
+- [C++](api/namespaceRSLib.html)
+- [C#](api/namespaceManagedRSLib.html)
 PAGE
 
 mdbook build $stage --dest-dir "$PWD/target/book"
