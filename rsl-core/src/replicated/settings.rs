@@ -193,18 +193,12 @@ impl Settings {
         self
     }
 
-    /// Changes options of the replica, such as TLS.
+    /// Changes options of the replica, such as TLS, after the changes of earlier calls.
     #[must_use]
     pub fn setup(mut self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
-        self.adjust = Arc::new(change);
+        let before = self.adjust;
+        self.adjust = Arc::new(move |setup| change(before(setup)));
         self
-    }
-
-    /// Like [`setup`](Self::setup), after the change that this has.
-    #[cfg(feature = "testing")]
-    pub(crate) fn then_setup(self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
-        let before = Arc::clone(&self.adjust);
-        self.setup(move |setup| change(before(setup)))
     }
 
     /// Sets how long a read waits for a majority and for this member to catch up. Default 30 s.

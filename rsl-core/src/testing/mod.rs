@@ -232,7 +232,7 @@ impl<A: Replicable> TestSet<A> {
                 .checkpoint_query_interval(INTERVAL)
         });
         let settings = (self.adjust)(settings)
-            .then_setup(move |setup| Setup { cut_off: Some(Arc::clone(&cut_off)), ..setup });
+            .setup(move |setup| Setup { cut_off: Some(Arc::clone(&cut_off)), ..setup });
         self.running[member] = Some((self.start)(settings, &store).await?);
         Ok(())
     }
