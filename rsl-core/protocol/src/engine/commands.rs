@@ -4,6 +4,7 @@ use super::core::Engine;
 use super::effect::{AbortReason, Apply, BootstrapResult};
 use super::input::Command;
 use super::timers::randomized_election_delay;
+use crate::wire::Signal;
 
 impl Engine {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -18,7 +19,13 @@ impl Engine {
             }
             Command::ChangeConfiguration { members, token } => self.on_change_configuration(members, token),
             Command::Bootstrap { members, timeout, token } => self.on_bootstrap_call(members, timeout, token),
-            Command::AttemptPromotion => self.attempt_promotion(self.election.delay),
+            Command::AttemptPromotion => {
+                // Without the primary's help, a lease never ends, and under load somebody is always ahead.
+                if self.last_pulse().is_some() {
+                    self.ask_for_leadership(Signal::Named);
+                }
+                self.attempt_promotion(self.election.delay);
+            }
             Command::RelinquishPrimary => self.on_relinquish(),
             Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
             Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),

@@ -112,7 +112,7 @@ impl Engine {
         }
     }
 
-    fn ask_for_leadership(&mut self, signal: Signal) {
+    pub(super) fn ask_for_leadership(&mut self, signal: Signal) {
         if self.role == Role::Secondary && self.votes && self.peers.contains_key(&self.promised.member) {
             self.signal(Destination::Peer(self.promised.member), signal);
         }

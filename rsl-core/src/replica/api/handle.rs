@@ -204,7 +204,8 @@ impl Replica {
     }
 
     /// Asks the replica to start one election [API-85]. If a checkpoint or the execution prevents that, the replica
-    /// keeps trying for up to an election delay [HARD-332].
+    /// keeps trying for up to an election delay [HARD-332]. With fast fail-over or leases, it also asks the primary to
+    /// [hand over](Self::hand_over_to).
     pub fn attempt_promotion(&self) {
         self.command(Command::AttemptPromotion);
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::harness::*;
 use crate::engine::lease::Lease;
-use crate::engine::{Fate, Notice, RequestToken, Write};
+use crate::engine::{Command, Fate, Input, Notice, RequestToken, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_millis(700);
@@ -99,6 +99,14 @@ fn nobody_else_leads_during_a_lease_unless_it_is_handed_over() {
     cluster.run_until(5 * SECOND, |cluster| cluster.primary_among(&others(second)).is_some());
     // The clocks may differ by so much.
     assert!(cluster.replicas[&second].now.since(until) >= 3 * SECOND / 5);
+}
+
+#[test]
+fn a_promotion_ends_the_lease() {
+    let (mut cluster, first) = fast(Some(3 * SECOND));
+    let second = others(first)[0];
+    cluster.replicas.get_mut(&second).unwrap().give(vec![Input::Command(Command::AttemptPromotion)]);
+    cluster.run_until(DELAY, |cluster| cluster.primary_among(&[second]).is_some());
 }
 
 /// Another caller's request has the same bytes. The first primary may have proposed it for this caller, for all that is known here.
