@@ -1,6 +1,6 @@
 //! Gives the shared library its name, so that programs find it by name whatever path it was linked or loaded from.
 //!
-//! `RSL_SONAME` sets another one: an installed library has its version in it (`cargo xtask install`).
+//! `RSL_SONAME` sets another one: an installed library has a number in it (`cargo xtask install`).
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

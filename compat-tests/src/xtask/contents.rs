@@ -13,7 +13,6 @@ use crate::windows::STATIC_MSVC;
 
 /// The version of the workspace.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Compatible versions have the same of it: the major number, and the minor one while the major one is 0.
 const MAJOR: &str = env!("CARGO_PKG_VERSION_MAJOR");
 const MINOR: &str = env!("CARGO_PKG_VERSION_MINOR");
 /// What a program needs beside the static library (`rustc --print native-static-libs`; libc and libgcc_s come by
@@ -42,9 +41,10 @@ pub(crate) enum Content {
     Link(String),
 }
 
-/// The name that programs ask the loader for: another one than that of an incompatible version.
+/// The name that programs ask the loader for. It does not follow the version: it changes only when programs that were
+/// linked with an earlier library cannot use this one.
 pub(crate) fn soname() -> String {
-    if MAJOR == "0" { format!("librsl.so.0.{MINOR}") } else { format!("librsl.so.{MAJOR}") }
+    "librsl.so.0.1".to_owned()
 }
 
 /// Builds the library and `rsl` with the name of the installed library; gives the directory they are in.

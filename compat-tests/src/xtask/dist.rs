@@ -11,7 +11,6 @@ use super::linux::{self, Processor};
 use super::sources::root;
 use super::steps::{self, Outcome, Steps};
 use super::system_packages::{self, Kind};
-use super::test::cargo;
 use super::{licences, windows_arm, zip};
 use crate::native;
 
@@ -26,36 +25,10 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("packages, installed on an older Linux", || {
         steps::command(Command::new(root().join(OLDER_LINUX)).arg(directory()))
     });
-    steps.run("rsl, installed from a git address", from_git);
 }
 
 fn directory() -> PathBuf {
     native::target().join("dist")
-}
-
-/// `cargo install` clones the repository; `rsl` then does its work outside of any checkout.
-fn from_git() -> Result<Outcome> {
-    let asked = |words: &[&str]| -> Result<String> {
-        let output = Command::new("git").args(words).current_dir(root()).output().context("git")?;
-        ensure!(output.status.success(), "git: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(String::from_utf8(output.stdout)?.trim().to_owned())
-    };
-    let repository = asked(&["rev-parse", "--path-format=absolute", "--git-common-dir"])?;
-    let place = tempfile::tempdir()?;
-    let mut install = cargo();
-    // The packages have the optimised program. This step finds files that are missing in a clone.
-    install.current_dir(place.path()).args([
-        "install",
-        "--quiet",
-        "--debug",
-        "--locked",
-        "migration",
-        "--git",
-    ]);
-    install.arg(format!("file://{repository}")).args(["--rev", &asked(&["rev-parse", "HEAD"])?, "--root"]);
-    install.arg(place.path()).env("CARGO_TARGET_DIR", native::target().join("from-git"));
-    native::run(&mut install)?;
-    steps::command(Command::new(place.path().join("bin/rsl")).arg("demo").current_dir(place.path()))
 }
 
 /// Builds the packages, those for Windows unless `linux_only`, and their checksums, and says what they are. True.

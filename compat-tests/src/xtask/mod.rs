@@ -42,6 +42,7 @@ mod compatibility;
 mod contents;
 mod coverage;
 mod cpp;
+mod crates;
 mod dist;
 mod dotnet;
 mod guest;
@@ -134,6 +135,12 @@ enum Command {
         #[arg(long)]
         linux_only: bool,
     },
+    /// Package the crates under target/package/; from there and from a git address, run the demo and a service.
+    Crates {
+        /// Run only the steps with this in their name; may be repeated.
+        #[arg(long, value_name = "PART")]
+        only: Vec<String>,
+    },
     /// Build the managed bindings, their host and samples; test them on every .NET runtime that is here.
     Dotnet(dotnet::Args),
     /// Build for Windows x86_64 under target/windows/: rsl.dll, import libraries, rsl.exe, the C++ host, the samples.
@@ -211,6 +218,7 @@ pub fn main() -> ExitCode {
         Command::Header => header::run(),
         Command::Install { prefix } => install::run(&prefix),
         Command::Dist { linux_only } => dist::run(linux_only),
+        Command::Crates { only } => Ok(crates::run(only)),
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),
         Command::Arm => arm::run(),

@@ -79,6 +79,7 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     arm::add_steps(&mut steps);
     guest::add_steps(&mut steps, None);
     dist::add_steps(&mut steps);
+    super::crates::add_steps(&mut steps);
     steps.run("package of the managed bindings", || Ok(Outcome::check(nuget::run(true)?)));
     steps.run("licences, bans, sources", || {
         steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
