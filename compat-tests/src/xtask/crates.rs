@@ -48,8 +48,10 @@ pub(crate) fn add_steps(steps: &mut Steps) {
 }
 
 fn package() -> Result<Outcome> {
+    // Cargo takes a version for unchanging: in a directory that it knows, it would verify against the packages of an earlier run.
+    let fresh = tempfile::tempdir()?;
     let mut libraries = cargo();
-    libraries.args(["package", "--locked", "--allow-dirty"]);
+    libraries.args(["package", "--locked", "--allow-dirty"]).env("CARGO_BUILD_BUILD_DIR", fresh.path());
     native::run(libraries.args(LIBRARIES.iter().flat_map(|name| ["--package", name])))?;
     let place = tempfile::tempdir()?;
     let mut tool = as_if_published(place.path())?;
