@@ -55,7 +55,13 @@ fn package() -> Result<Outcome> {
     native::run(libraries.args(LIBRARIES.iter().flat_map(|name| ["--package", name])))?;
     let place = tempfile::tempdir()?;
     let mut tool = as_if_published(place.path())?;
-    steps::command(tool.args(["package", "--allow-dirty", "--manifest-path"]).arg(root().join(TOOL_MANIFEST)))
+    let manifest = root().join(TOOL_MANIFEST);
+    // Cargo notes the stand-ins in the lock file.
+    let lock = manifest.with_extension("lock");
+    let before = fs::read(&lock)?;
+    let outcome = steps::command(tool.args(["package", "--allow-dirty", "--manifest-path"]).arg(manifest));
+    fs::write(lock, before)?;
+    outcome
 }
 
 fn from_packages() -> Result<Outcome> {
