@@ -45,6 +45,7 @@ pub trait DiskApplication: Send + Sync + 'static {
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>>;
 
     /// Hands out the present state, for instance as a read transaction. It is written on another thread while batches are applied.
+    /// The library sends its notes by itself, so leave them out.
     ///
     /// # Errors
     /// Then the copy or the backup fails, and this member continues.
