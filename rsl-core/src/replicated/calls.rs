@@ -32,6 +32,12 @@ impl<T> Calls<T> {
         Answer { number: self.0.lock().insert(Call::Waiting(None)), calls: self, has_ended: false }
     }
 
+    pub(super) fn begin_many(&self, count: usize) -> Vec<Answer<'_, T>> {
+        let mut calls = self.0.lock();
+        let begin = |_| Answer { number: calls.insert(Call::Waiting(None)), calls: self, has_ended: false };
+        (0..count).map(begin).collect()
+    }
+
     /// Ends calls with these answers, and wakes their callers.
     pub(super) fn end(&self, answers: impl IntoIterator<Item = (usize, T)>) {
         let mut callers = Vec::new();

@@ -43,6 +43,7 @@
 //! | to | use |
 //! |---|---|
 //! | write at any member | [`Replicated::write_anywhere`] |
+//! | write many commands at once | [`Replicated::write_many`] |
 //! | keep the state in a database | [`DiskApplication`] |
 //! | save checkpoints without a pause | [`Application::snapshot`] |
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
@@ -62,6 +63,7 @@ mod control;
 mod error;
 mod handle;
 mod machine;
+mod many;
 mod notes;
 mod on_disk;
 #[cfg(feature = "testing")]

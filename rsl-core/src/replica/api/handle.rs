@@ -90,6 +90,16 @@ impl Replica {
         Ok(())
     }
 
+    /// Like [`replicate`](Self::replicate) for all of these requests, or for none.
+    pub(crate) fn replicate_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
+        let shared = self.shared();
+        shared.admission.submit_all(requests)?;
+        if shared.admission.is_due() {
+            shared.mailbox.wake();
+        }
+        Ok(())
+    }
+
     /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback
     /// `execute_fast_read` gets the request when the local state is new enough. The replica asks a majority for that, many
     /// reads with one question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request`

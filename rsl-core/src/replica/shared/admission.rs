@@ -146,6 +146,28 @@ impl Admission {
         self.check(&state, len)?;
         state.requests.try_reserve(1).map_err(|_| Refused::QueueFull)?;
         self.queued.fetch_add(len + OVERHEAD, Ordering::Relaxed);
+        self.push(&mut state, payload, cookie, grouping);
+        Ok(())
+    }
+
+    /// Accepts all of these requests, or none. Against the limit they count like one.
+    pub(crate) fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
+        let lens = || requests.iter().map(|(payload, _)| payload.len() as u64);
+        let (size, mut state) = (lens().map(|len| len + OVERHEAD).sum::<u64>(), self.state.lock());
+        if lens().any(|len| len == 0 || !self.fits(&state, len)) {
+            return Err(Refused::InvalidParameter);
+        }
+        state.check()?;
+        self.check_space(size.saturating_sub(OVERHEAD))?;
+        state.requests.try_reserve(requests.len()).map_err(|_| Refused::QueueFull)?;
+        self.queued.fetch_add(size, Ordering::Relaxed);
+        for (payload, cookie) in requests {
+            self.push(&mut state, payload, cookie, Grouping::Batched);
+        }
+        Ok(())
+    }
+
+    fn push(&self, state: &mut State, payload: Bytes, cookie: Cookie, grouping: Grouping) {
         state.draining = grouping == Grouping::LastDecree;
         if state.requests.is_empty() {
             state.since = Some(Instant::now());
@@ -159,7 +181,6 @@ impl Admission {
         if state.requests.len() >= state.wanted {
             self.is_due.store(true, Ordering::Release);
         }
-        Ok(())
     }
 
     /// Accepts a request in any role.

@@ -4,6 +4,7 @@ mod anywhere;
 mod changes;
 mod checkpoints;
 mod late;
+mod many;
 mod on_disk;
 mod once;
 mod time;
