@@ -1,22 +1,26 @@
-//! Benchmarks `Replicated` of rsl-core in three processes. Each client is a task in the leader's
+//! Benchmarks `Replicated` of rsl-core in three processes. Each client is a task in the first node's
 //! process that awaits its answers.
 
+use std::error::Error;
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rsl_core::replicated::{Application, Member, Replicated, Settings};
 
-use crate::Load;
-use crate::client::{Sample, payload};
-use crate::mesh::{NODES, Processes};
+use crate::client::{STUCK, Sample, payload};
+use crate::mesh::{NODES, Processes, address};
 use crate::tasks::{Caller, runtime, tasks};
+use crate::{Library, Load};
 
 const PORT: u16 = 23_600;
+const LEASE: Duration = Duration::from_millis(500);
+/// The commands in one call of `write_many`.
+const MANY: usize = 64;
 
 /// Counts the commands, and answers with the count.
 #[derive(Default)]
-struct Counter(u64);
+pub struct Counter(u64);
 
 impl Application for Counter {
     type Command = Vec<u8>;
@@ -39,64 +43,101 @@ impl Application for Counter {
     }
 }
 
-async fn start(id: u64, zeroed_log: bool, dir: &Path) -> Result<Replicated<Counter>, String> {
-    let member = |id: u64| Member::new(&id.to_string(), &format!("127.0.24.{id}:{PORT}"));
-    let members =
-        (1..=NODES).map(member).collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?;
-    let settings = Settings::new(dir, &id.to_string(), &members).map_err(|error| error.to_string())?;
-    let settings = settings.setup(move |setup| setup.zeroed_log(zeroed_log));
-    Replicated::start(settings, Counter::default).await.map_err(|error| error.to_string())
+/// Member `id` of a set.
+pub fn member(id: u64, set: u16) -> Result<Member, Box<dyn Error>> {
+    Ok(Member::new(&id.to_string(), &format!("{}:{}", address(id), PORT + 2 * set))?)
 }
 
-/// A task that writes, or reads at the leader.
+/// Starts member `id` of so many sets, with the defaults of new services. One that is not among the first members waits to be added.
+pub async fn start(
+    who: Library,
+    id: u64,
+    sets: u16,
+    dir: &Path,
+) -> Result<Vec<Replicated<Counter>>, Box<dyn Error>> {
+    let mut started = Vec::new();
+    for set in 0..sets {
+        let members = (1..=NODES).map(|id| member(id, set)).collect::<Result<Vec<_>, _>>()?;
+        let (own, journal) = (dir.join(format!("set-{set}")), dir.join(format!("journal-{id}")));
+        let settings = match id {
+            ..=NODES => Settings::new(own, &id.to_string(), &members)?,
+            _ => Settings::joining(own, member(id, set)?),
+        };
+        let settings = settings.setup(move |setup| match who {
+            Library::RslLeaseReads => setup.read_lease(LEASE),
+            _ if sets > 1 => setup.journal(&journal),
+            _ => setup,
+        });
+        started.push(Replicated::start(settings, Counter::default).await?);
+    }
+    Ok(started)
+}
+
+/// Makes member `id` the leader, and waits until it has answered a write.
+pub async fn lead(counter: &Replicated<Counter>, id: u64) -> Result<(), Box<dyn Error>> {
+    counter.ready().await?;
+    for id in [1, id] {
+        if !counter.transfer_leadership_to(member(id, 0)?.id()).await {
+            return Err(format!("member {id} does not lead").into());
+        }
+        counter.write_anywhere(&payload(0, 0), STUCK).await?;
+    }
+    Ok(())
+}
+
+/// A task that writes or reads.
 struct Client {
     counter: Replicated<Counter>,
+    who: Library,
     size: usize,
-    reads: bool,
+    /// The commands of a call.
+    many: usize,
 }
 
 impl Caller for Client {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
-        if self.reads {
-            self.counter.read(|counter| counter.0).await.map_err(|error| error.to_string())
-        } else {
-            let command = payload(number, self.size);
-            self.counter.write(&command).await.map_err(|error| error.to_string())
-        }
+        let (counter, command) = (&self.counter, || payload(number, self.size));
+        let written = match self.who {
+            Library::RslAsync => counter.write(&command()).await,
+            Library::RslForwarded => counter.write_anywhere(&command(), STUCK).await,
+            Library::RslMany => {
+                let commands: Vec<_> = std::iter::repeat_with(command).take(self.many).collect();
+                counter.write_many(&commands).await.map(|answers| answers[0])
+            }
+            _ => return counter.read(|counter| counter.0).await.map_err(|error| error.to_string()),
+        };
+        written.map_err(|error| error.to_string())
     }
 }
 
-/// Runs a node without clients until its standard input is closed.
-pub fn run(id: u64, zeroed_log: bool, dir: &Path) -> Result<(), String> {
-    let counter = runtime(1)?.block_on(start(id, zeroed_log, dir))?;
-    io::stdin().read_to_end(&mut Vec::new()).map_err(|error| error.to_string())?;
-    counter.replica().unload();
+/// Runs a node without clients until its standard input is closed. For each line there it writes once, and prints the time of the
+/// answer in microseconds since 1970.
+pub fn run(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn Error>> {
+    let runtime = runtime(1)?;
+    let counters = runtime.block_on(start(who, id, sets, dir))?;
+    for _ in io::stdin().lines() {
+        runtime.block_on(counters[0].write(&payload(0, 100)))?;
+        println!("{}", UNIX_EPOCH.elapsed()?.as_micros());
+    }
+    counters.iter().for_each(|counter| counter.replica().unload());
     Ok(())
 }
 
-/// Measures writes, or linearizable reads.
-pub fn measure(
-    library: &str,
-    load: Load,
-    zeroed_log: bool,
-    reads: bool,
-    dir: &Path,
-) -> Result<Sample, String> {
-    let mut others = Processes::default();
-    for id in 2..=NODES {
-        others.start(library, dir, id, &[]).map_err(|error| error.to_string())?;
-    }
+/// Measures writes, or linearizable reads. An election meanwhile is an error.
+pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
+    let others = Processes::others(who, dir)?;
     let sample = runtime(1)?.block_on(async {
-        let counter = start(1, zeroed_log, dir).await?;
-        counter.ready().await.map_err(|error| error.to_string())?;
-        while !counter.is_leader() {
-            counter.replica().attempt_promotion();
-            tokio::time::sleep(Duration::from_millis(300)).await;
+        let counter = start(who, 1, 1, dir).await?.remove(0);
+        lead(&counter, if who == Library::RslForwarded { 2 } else { 1 }).await?;
+        let ballot = || counter.replica().status().map(|status| status.promised);
+        let (first, many) = (ballot(), if who == Library::RslMany { MANY.min(load.inflight) } else { 1 });
+        let client = |_| Client { counter: counter.clone(), who, size: load.size, many };
+        let sample = tasks(Load { inflight: load.inflight / many.max(1), ..load }, client).await?;
+        if ballot() != first {
+            return Err("there was an election".into());
         }
-        let client = |_| Client { counter: counter.clone(), size: load.size, reads };
-        let sample = tasks(load, client).await?;
         counter.replica().unload();
-        Ok::<_, String>(sample)
+        Ok::<_, Box<dyn Error>>(Sample { ops_per_s: sample.ops_per_s * many as f64, ..sample })
     })?;
     others.wait()?;
     Ok(sample)

@@ -3,13 +3,14 @@
 //!
 //! | `--who` | clients | network | persists before it acknowledges |
 //! |---|---|---|---|
-//! | `rsl` | one thread | TCP over loopback, three processes | requests on a majority, one fdatasync per decree |
-//! | `rsl-async` | tasks that call `Replicated` | the same | the same |
-//! | `rsl-pipelining` | one thread | the same | the same, with several votes in flight: for slow networks |
-//! | `rsl-zeroed-log` | one thread | the same | the same, written over zeroes: for sets without legacy members |
+//! | `rsl` | one thread, callbacks | TCP over loopback, three processes | requests on a majority, one fdatasync per vote, written over zeroes |
+//! | `rsl-v6` | the same | the same | the same, appended, with one vote in flight: the defaults of ported services |
+//! | `rsl-async` | tasks that await `Replicated::write` | the same | like `rsl` |
+//! | `rsl-many` | tasks that await `write_many` with 64 commands | the same | like `rsl` |
+//! | `rsl-forwarded` | tasks that await `write_anywhere` at a follower | the same | like `rsl` |
 //! | `raft`, 0.7 | one thread | the same | entries and hard state on a majority, one fdatasync per `Ready` |
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
-//! | `openraft-memory`, 0.9 | tasks | calls between three tasks | nothing: its in-memory store |
+//! | `openraft`, 0.9 | tasks | the same | entries and votes on a majority, one fdatasync per `append`; its leader appends each request alone |
 //! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
 //!
 //! The following measure linearizable reads at the leader, which persist nothing. Each read in
@@ -17,26 +18,31 @@
 //!
 //! | `--who` | how the leader learns that its state is current |
 //! |---|---|
-//! | `rsl-async-reads` | `Replicated::read`: one round of messages for all waiting reads |
-//! | `raft-reads` | ReadIndex with `ReadOnlyOption::Safe`: one round for all reads received in a
-//! turn |
-//! | `openraft-memory-reads` | `ensure_linearizable`: one round for each read |
+//! | `rsl-reads` | `Replicated::read`: one round of messages for all waiting reads |
+//! | `rsl-lease-reads` | the same with `read_lease`: it asks nobody |
+//! | `raft-reads` | ReadIndex with `ReadOnlyOption::Safe`: one round for all reads received in a turn |
+//! | `openraft-reads` | `ensure_linearizable`: one round for each read |
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod async_peer;
 mod client;
 mod delay;
+mod etcd;
 mod floor;
 mod mesh;
 mod omnipaxos_peer;
 mod openraft_peer;
+mod pauses;
+mod picture;
 mod raft_peer;
 mod report;
 mod rsl_peer;
+mod summary;
 mod tasks;
 mod wal;
 
+use std::error::Error;
 use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -47,7 +53,6 @@ use clap::{Parser, ValueEnum as _};
 use client::{STUCK, Sample, closed_loop};
 use mesh::{Mesh, Submit};
 use report::Row;
-use rsl_peer::Kind;
 use wal::Wal;
 
 /// Measure rsl beside other replication libraries.
@@ -59,7 +64,7 @@ struct Args {
     /// Requests per second of an open loop. Latencies count from the time at which a request was due.
     #[arg(long, value_delimiter = ',')]
     rate: Vec<u32>,
-    /// Delay everything between the nodes by this many milliseconds in each direction. Not for openraft.
+    /// Delay everything between the nodes by this many milliseconds in each direction. Not for openraft and `Replicated`.
     #[arg(long, default_value_t = 0)]
     delay_ms: u64,
     /// Bytes of a request.
@@ -77,6 +82,18 @@ struct Args {
     /// A directory on the disk to be measured. Without it: a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
+    /// Measure the first table of docs/PERFORMANCE.md, with its own loads and libraries, and with pauses.
+    #[arg(long, conflicts_with_all = ["inflight", "rate", "size", "who", "delay_ms"])]
+    summary: bool,
+    /// Only the figures of the summary whose name contains this.
+    #[arg(long, requires = "summary")]
+    only: Option<String>,
+    /// Draw the summary into this file.
+    #[arg(long, requires = "summary")]
+    svg: Option<PathBuf>,
+    /// The program of etcd, for the summary.
+    #[arg(long, default_value = "etcd")]
+    etcd: PathBuf,
 }
 
 /// The parameters of a closed-loop or open-loop load with one request size.
@@ -100,22 +117,28 @@ struct Node {
     dir: PathBuf,
     #[arg(long)]
     delay_ms: u64,
+    #[arg(long)]
+    run: u32,
+    #[arg(long, default_value_t = 1)]
+    sets: u16,
     /// Where the nodes before this one listen.
     ports: Vec<u16>,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Library {
     Rsl,
-    RslPipelining,
+    RslV6,
     RslAsync,
-    RslAsyncReads,
-    RslZeroedLog,
+    RslMany,
+    RslForwarded,
+    RslReads,
+    RslLeaseReads,
     Raft,
     RaftReads,
     Omnipaxos,
-    OpenraftMemory,
-    OpenraftMemoryReads,
+    Openraft,
+    OpenraftReads,
     Floor,
 }
 
@@ -129,9 +152,10 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     if std::env::args_os().nth(1).is_some_and(|first| first == "node") {
         arguments.next();
-        let Node { library, id, dir, delay_ms, ports } = Node::parse_from(arguments);
+        let Node { library, id, dir, delay_ms, run, sets, ports } = Node::parse_from(arguments);
+        mesh::RUN.get_or_init(|| run);
         delay::DELAY.get_or_init(|| Duration::from_millis(delay_ms));
-        let ran = library.join(id, &ports, &dir);
+        let ran = library.join(id, sets, &ports, &dir);
         return ran.map_or_else(
             |error| {
                 eprintln!("peers, node {id}: {error}");
@@ -145,7 +169,7 @@ fn main() -> ExitCode {
     // this setting. Other systems have no such file.
     let _ = std::fs::write("/proc/self/timerslack_ns", "1");
     delay::DELAY.get_or_init(|| Duration::from_millis(args.delay_ms));
-    match run(&args) {
+    match if args.summary { summary::run(&args) } else { run(&args) } {
         Ok(table) => {
             println!("{table}");
             ExitCode::SUCCESS
@@ -158,6 +182,11 @@ fn main() -> ExitCode {
 }
 
 impl Args {
+    /// A new directory for one measurement.
+    fn directory(&self) -> std::io::Result<tempfile::TempDir> {
+        tempfile::tempdir_in(self.dir.clone().unwrap_or_else(std::env::temp_dir))
+    }
+
     fn loads(&self) -> Vec<Load> {
         let is_default = self.inflight.is_empty() && self.rate.is_empty();
         let windows = if is_default { &[1, 16, 64, 256, 1024, 4096] } else { &self.inflight[..] };
@@ -171,14 +200,12 @@ impl Args {
     }
 }
 
-fn run(args: &Args) -> Result<comfy_table::Table, String> {
-    let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
     let of_load = |load| args.who.iter().map(move |&who| Row { load, who, samples: Vec::new() });
     let mut rows: Vec<Row> = args.loads().into_iter().flat_map(of_load).collect();
     for round in 1..=args.rounds {
         for row in &mut rows {
-            let dir = tempfile::tempdir_in(&parent).map_err(|error| error.to_string())?;
-            row.samples.push(row.who.measure(row.load, dir.path())?);
+            row.samples.push(row.who.measure(row.load, args.directory()?.path())?);
         }
         eprintln!("round {round} of {}: done", args.rounds);
     }
@@ -188,17 +215,21 @@ fn run(args: &Args) -> Result<comfy_table::Table, String> {
 impl Library {
     /// Whether reads are measured, not writes.
     const fn reads(self) -> bool {
-        matches!(self, Library::RslAsyncReads | Library::RaftReads | Library::OpenraftMemoryReads)
+        matches!(
+            self,
+            Library::RslReads | Library::RslLeaseReads | Library::RaftReads | Library::OpenraftReads
+        )
     }
 
     /// Runs a node other than the first, until the first one exits.
-    fn join(self, id: u64, ports: &[u16], dir: &Path) -> Result<(), String> {
+    fn join(self, id: u64, sets: u16, ports: &[u16], dir: &Path) -> Result<(), Box<dyn Error>> {
         match self {
-            Library::Rsl => rsl_peer::run(id, Kind::Usual, dir),
-            Library::RslPipelining => rsl_peer::run(id, Kind::Pipelining, dir),
-            Library::RslAsync | Library::RslAsyncReads => async_peer::run(id, false, dir),
-            Library::RslZeroedLog => rsl_peer::run(id, Kind::ZeroedLog, dir),
-            _ => self.run(Mesh::join(id, ports).map_err(|error| error.to_string())?, dir, channel().0),
+            Library::Rsl | Library::RslV6 => Ok(rsl_peer::run(id, self, dir)?),
+            Library::Openraft | Library::OpenraftReads => openraft_peer::run(id, dir),
+            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {
+                Ok(self.run(Mesh::join(id, ports)?, dir, channel().0)?)
+            }
+            _ => async_peer::run(self, id, sets, dir),
         }
     }
 
@@ -214,23 +245,20 @@ impl Library {
         ran.map_err(|error| error.to_string())
     }
 
-    /// Measures with three processes. The client runs in the process of the first node, which is
-    /// the leader.
-    fn measure(self, load: Load, dir: &Path) -> Result<Sample, String> {
+    /// Measures with three processes. The client runs in the process of the first node.
+    fn measure(self, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
         match self {
-            Library::Rsl => return rsl_peer::measure(load, Kind::Usual, dir),
-            Library::RslPipelining => return rsl_peer::measure(load, Kind::Pipelining, dir),
-            Library::RslAsync | Library::RslAsyncReads => {
-                return async_peer::measure(&self.to_string(), load, false, self.reads(), dir);
+            Library::Rsl | Library::RslV6 => Ok(rsl_peer::measure(self, load, dir)?),
+            Library::Openraft | Library::OpenraftReads => openraft_peer::measure(self, load, dir),
+            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {
+                Ok(self.measure_on_mesh(load, dir)?)
             }
-            Library::RslZeroedLog => return rsl_peer::measure(load, Kind::ZeroedLog, dir),
-            Library::OpenraftMemory | Library::OpenraftMemoryReads => {
-                return openraft_peer::measure(load, self.reads());
-            }
-            Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {}
+            _ => async_peer::measure(self, load, dir),
         }
-        let (mesh, submit, others) =
-            Mesh::found(&self.to_string(), dir).map_err(|error| error.to_string())?;
+    }
+
+    fn measure_on_mesh(self, load: Load, dir: &Path) -> Result<Sample, String> {
+        let (mesh, submit, others) = Mesh::found(self, dir).map_err(|error| error.to_string())?;
         let (acknowledged, acks) = channel();
         std::thread::scope(|scope| {
             let node = scope.spawn(move || self.run(mesh, dir, acknowledged));

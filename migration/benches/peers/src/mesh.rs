@@ -5,14 +5,16 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
 use tokio::sync::oneshot;
+
+use crate::Library;
 
 /// The number of nodes in a set.
 pub const NODES: u64 = 3;
@@ -83,20 +85,35 @@ pub struct Mesh {
     awake: Arc<AtomicBool>,
 }
 
+/// The number of the measuring process. Its nodes inherit it.
+pub static RUN: OnceLock<u32> = OnceLock::new();
+
+/// The loopback address of a node with fixed ports. Each run has its own, so that two can share a machine.
+pub fn address(id: u64) -> Ipv4Addr {
+    let run = *RUN.get_or_init(std::process::id);
+    Ipv4Addr::new(127, 128 | (run >> 8) as u8, run as u8, id as u8)
+}
+
 /// The other nodes' processes. Dropping this kills those that are still running.
 #[derive(Default)]
-pub struct Processes(Vec<Child>);
+pub struct Processes(pub Vec<Child>);
 
 impl Processes {
-    /// Starts node `id` of `library`. `ports` are those of the nodes with lower ids.
-    pub fn start(&mut self, library: &str, dir: &Path, id: u64, ports: &[u16]) -> io::Result<()> {
+    /// Starts all nodes but the first.
+    pub fn others(library: Library, dir: &Path) -> io::Result<Processes> {
+        let mut others = Processes::default();
+        (2..=NODES).try_for_each(|id| others.start(library, dir, id, &[])).map(|()| others)
+    }
+
+    /// Starts node `id` of `library`, with further arguments of a `Node`.
+    pub fn start(&mut self, library: Library, dir: &Path, id: u64, more: &[String]) -> io::Result<()> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args(["node", "--library", library, "--id", &id.to_string(), "--dir"]).arg(dir);
+        command.args(["node", "--library", &library.to_string(), "--id", &id.to_string(), "--dir"]).arg(dir);
         let delay = crate::delay::delay().unwrap_or_default();
         command.args(["--delay-ms", &delay.as_millis().to_string()]);
-        command.args(ports.iter().map(u16::to_string));
+        command.args(["--run", &std::process::id().to_string()]).args(more);
         // Waiting for the child closes its standard input.
-        self.0.push(command.stdin(Stdio::piped()).spawn()?);
+        self.0.push(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
         Ok(())
     }
 
@@ -123,9 +140,11 @@ impl Drop for Processes {
 
 impl Mesh {
     /// Creates node 1 and starts the other nodes.
-    pub fn found(library: &str, dir: &Path) -> io::Result<(Mesh, Submit, Processes)> {
+    pub fn found(library: Library, dir: &Path) -> io::Result<(Mesh, Submit, Processes)> {
         let mut processes = Processes::default();
-        let (mesh, submit) = Mesh::connect(1, &[], |id, ports| processes.start(library, dir, id, ports))?;
+        let (mesh, submit) = Mesh::connect(1, &[], |id, ports| {
+            processes.start(library, dir, id, &ports.iter().map(u16::to_string).collect::<Vec<_>>())
+        })?;
         Ok((mesh, submit, processes))
     }
 

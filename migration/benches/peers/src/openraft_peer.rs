@@ -1,86 +1,51 @@
-//! openraft 0.9 over its in-memory store: three nodes as tasks that call each other. Nothing is durable.
+//! openraft 0.9 in three processes, with a log that it syncs.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+mod network;
+mod store;
 
-use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::storage::Adaptor;
-use openraft::{Config, Raft, RaftStorage as _};
-use openraft_memstore::{ClientRequest, MemNodeId, MemStore, TypeConfig};
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::io::{self, Cursor, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::Load;
-use crate::client::Sample;
+use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use serde_bytes::ByteBuf;
+
+use self::network::Network;
+use self::store::{Counter, Log};
+use crate::client::{STUCK, Sample, payload};
+use crate::mesh::{NODES, Processes};
 use crate::tasks::{Caller, runtime, tasks};
+use crate::wal::Wal;
+use crate::{Library, Load};
 
-type Node = Raft<TypeConfig>;
+openraft::declare_raft_types!(Types: D = ByteBuf, R = u64, NodeId = u64, Node = EmptyNode);
 
-/// The nodes by id.
-#[derive(Clone, Default)]
-struct Router(Arc<Mutex<BTreeMap<MemNodeId, Node>>>);
-
-/// A client connection to one node.
-struct Way {
-    router: Router,
-    to: MemNodeId,
-}
-
-type Failure<E = openraft::error::Infallible> = RPCError<MemNodeId, (), RaftError<MemNodeId, E>>;
-
-impl Way {
-    fn node(&self) -> Result<Node, Unreachable> {
-        let node = self.router.0.lock().expect("no task panics").get(&self.to).cloned();
-        node.ok_or_else(|| Unreachable::new(&std::io::Error::other("not started")))
-    }
-}
-
-impl RaftNetworkFactory<TypeConfig> for Router {
-    type Network = Way;
-
-    async fn new_client(&mut self, to: MemNodeId, _node: &()) -> Way {
-        Way { router: self.clone(), to }
-    }
-}
-
-impl RaftNetwork<TypeConfig> for Way {
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<MemNodeId>, Failure> {
-        let answer = self.node()?.append_entries(rpc).await;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.to, error)))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<MemNodeId>, Failure<InstallSnapshotError>> {
-        let answer = self.node()?.install_snapshot(rpc).await;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.to, error)))
-    }
-
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<MemNodeId>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<MemNodeId>, Failure> {
-        let answer = self.node()?.vote(rpc).await;
-        answer.map_err(|error| RPCError::RemoteError(RemoteError::new(self.to, error)))
-    }
+async fn start(id: u64, dir: &Path) -> Result<(Raft<Types>, Arc<AtomicU64>), Box<dyn Error>> {
+    let config = Config {
+        snapshot_policy: SnapshotPolicy::Never,
+        // The first node stays the leader. The interval is also the timeout of its calls, which a long queue must not exceed.
+        enable_elect: false,
+        heartbeat_interval: 1000,
+        election_timeout_min: 2000,
+        election_timeout_max: 4000,
+        ..Config::default()
+    };
+    let listener = network::listen(id).await?;
+    let (log, counter) = (Log::new(Wal::create(&dir.join(format!("openraft-{id}")))?), Counter::default());
+    let count = Arc::clone(&counter.count);
+    let network = if id == 1 { Network::connect(2..=NODES).await? } else { Network::default() };
+    let raft = Raft::new(id, Arc::new(config.validate()?), network, log, counter).await?;
+    tokio::spawn(network::serve(listener, raft.clone()));
+    Ok((raft, count))
 }
 
 /// A task that writes, or reads at the leader.
 struct Client {
-    leader: Node,
-    store: Arc<MemStore>,
-    name: String,
+    leader: Raft<Types>,
+    count: Arc<AtomicU64>,
     size: usize,
     reads: bool,
 }
@@ -89,50 +54,34 @@ impl Caller for Client {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
         if self.reads {
             self.leader.ensure_linearizable().await.map_err(|error| error.to_string())?;
-            let (applied, _) = self.store.last_applied_state().await.map_err(|error| error.to_string())?;
-            return Ok(applied.map_or(0, |applied| applied.index));
+            return Ok(self.count.load(Ordering::Acquire));
         }
-        let (client, status) = (self.name.clone(), "x".repeat(self.size));
-        let request = ClientRequest { client, serial: number + 1, status };
-        let written = self.leader.client_write(request).await.map_err(|error| error.to_string())?;
-        Ok(written.log_id.index)
+        let written = self.leader.client_write(payload(number, self.size).into()).await;
+        written.map(|written| written.data).map_err(|error| error.to_string())
     }
+}
+
+/// Runs a node without clients until its standard input is closed.
+pub fn run(id: u64, dir: &Path) -> Result<(), Box<dyn Error>> {
+    let runtime = runtime(1)?;
+    let _node = runtime.block_on(start(id, dir))?;
+    io::stdin().read_to_end(&mut Vec::new())?;
+    Ok(())
 }
 
 /// Measures writes, or linearizable reads.
-pub fn measure(load: Load, reads: bool) -> Result<Sample, String> {
-    runtime(2)?.block_on(run(load, reads))
-}
-
-async fn run(load: Load, reads: bool) -> Result<Sample, String> {
-    let router = Router::default();
-    let config = Config { snapshot_policy: openraft::SnapshotPolicy::Never, ..Config::default() };
-    let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
-    let stores = [(); 3].map(|()| Arc::new(MemStore::new()));
-    for (id, store) in (0..).zip(&stores) {
-        let (log, machine) = Adaptor::new(Arc::clone(store));
-        let node = Raft::new(id, Arc::clone(&config), router.clone(), log, machine);
-        let node = node.await.map_err(|error| error.to_string())?;
-        router.0.lock().expect("no task panics").insert(id, node);
-    }
-    let nodes: Vec<Node> = router.0.lock().expect("no task panics").values().cloned().collect();
-    let leader = &nodes[0];
-    let members = BTreeMap::from([(0, ()), (1, ()), (2, ())]);
-    leader.initialize(members).await.map_err(|error| error.to_string())?;
-    let patience = Some(Duration::from_secs(10));
-    let leads = leader.wait(patience).current_leader(0, "the first node leads").await;
-    leads.map_err(|error| error.to_string())?;
-
-    let client = |task: usize| Client {
-        leader: leader.clone(),
-        store: Arc::clone(&stores[0]),
-        name: task.to_string(),
-        size: load.size,
-        reads,
-    };
-    let sample = tasks(load, client).await?;
-    for node in nodes {
-        node.shutdown().await.map_err(|error| error.to_string())?;
-    }
+pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
+    let others = Processes::others(who, dir)?;
+    let sample = runtime(1)?.block_on(async {
+        let (leader, count) = start(1, dir).await?;
+        leader.initialize((1..=NODES).collect::<BTreeSet<_>>()).await?;
+        leader.wait(Some(STUCK)).applied_index_at_least(Some(1), "the first node leads").await?;
+        let (size, reads) = (load.size, who.reads());
+        let client = |_| Client { leader: leader.clone(), count: Arc::clone(&count), size, reads };
+        let sample = tasks(load, client).await?;
+        leader.shutdown().await?;
+        Ok::<_, Box<dyn Error>>(sample)
+    })?;
+    others.wait()?;
     Ok(sample)
 }

@@ -14,10 +14,15 @@ impl Row {
     /// The lowest, median and highest value over the rounds. Each figure gets its own median,
     /// because in an open loop the round with the median throughput is arbitrary.
     fn range(&self, figure: fn(&Sample) -> f64) -> [f64; 3] {
-        let mut values: Vec<f64> = self.samples.iter().map(figure).collect();
-        values.sort_by(f64::total_cmp);
-        [0, values.len() / 2, values.len() - 1].map(|place| values[place])
+        range(self.samples.iter().map(figure))
     }
+}
+
+/// The lowest, median and highest of at least one value.
+pub fn range(values: impl Iterator<Item = f64>) -> [f64; 3] {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    [0, values.len() / 2, values.len() - 1].map(|place| values[place])
 }
 
 /// A table of the rows of each load.

@@ -1,4 +1,4 @@
-//! The replica of rsl-core, version 6, with an application that counts what it executes.
+//! The replica of rsl-core with callbacks, and an application that counts what it executes.
 
 use std::io::{Read as _, Write};
 use std::net::Ipv4Addr;
@@ -10,28 +10,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rsl_core::replica::{
-    Config, Cookie, CookieSink, Execution, Grouping, Replica, Setup, StateMachine, StateReader,
+    Config, ConfigBuilder, Cookie, CookieSink, Execution, Grouping, Replica, Setup, StateMachine, StateReader,
 };
 use rsl_core::types::{MemberSet, Node, ProtocolVersion};
 
-use crate::Load;
 use crate::client::{Sample, closed_loop};
 use crate::delay::{delay, forward};
-use crate::mesh::{NODES, Processes};
+use crate::mesh::{NODES, Processes, address};
+use crate::{Library, Load};
 
 const PORT: u16 = 23_500;
 /// With a delay, a proxy takes a replica's port in the member set, and the replica listens on that
 /// port plus this offset.
 const BEHIND: u16 = 100;
 
-/// The variant of rsl to measure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    Usual,
-    /// Several votes in flight.
-    Pipelining,
-    ZeroedLog,
-}
 /// How long to wait for a primary.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -69,12 +61,12 @@ impl StateMachine for Counter {
     }
 }
 
-fn start(id: u64, kind: Kind, dir: &Path, acknowledged: Sender<usize>) -> Result<Replica, String> {
+fn start(id: u64, who: Library, dir: &Path, acknowledged: Sender<usize>) -> Result<Replica, String> {
     let node = |id: u64| {
         let member = id.to_string().parse().map_err(|error| format!("{error:?}"))?;
         let (ip, port) = match delay() {
             Some(_) => (Ipv4Addr::LOCALHOST, PORT + 10 * id as u16),
-            None => (Ipv4Addr::new(127, 0, 23, id as u8), PORT),
+            None => (address(id), PORT),
         };
         let host_name = Bytes::new();
         Ok::<_, String>(Node { id: member, ip, rsl_port: port, learn_port: port + 1, app_port: 0, host_name })
@@ -90,20 +82,22 @@ fn start(id: u64, kind: Kind, dir: &Path, acknowledged: Sender<usize>) -> Result
     let nodes = (1..=NODES).map(node).collect::<Result<Vec<_>, _>>()?;
     let dir = dir.join(format!("rsl-{id}"));
     std::fs::create_dir(&dir).map_err(|error| error.to_string())?;
-    let config = Config::builder(dir).build().map_err(|error| error.to_string())?;
-    let setup = Setup::new(config, ProtocolVersion::V6, own)
-        .members(MemberSet { nodes, cookie: Bytes::new() })
-        .accept_all_messages(true)
-        .pipelining(kind == Kind::Pipelining)
-        .zeroed_log(kind == Kind::ZeroedLog);
+    let setup = if who == Library::RslV6 {
+        let config = Config::builder(dir).build().map_err(|error| error.to_string())?;
+        Setup::new(config, ProtocolVersion::V6, own).accept_all_messages(true)
+    } else {
+        let config = ConfigBuilder::for_new_service(dir).build().map_err(|error| error.to_string())?;
+        Setup::for_new_service(config, own)
+    };
+    let setup = setup.members(MemberSet { nodes, cookie: Bytes::new() });
     // Only node 1 may become primary, because the client is in its process.
     let machine = Counter { leads: id == 1, own: AtomicUsize::new(0), acknowledged };
     Replica::start(setup, Arc::new(machine)).map_err(|error| error.to_string())
 }
 
 /// Runs a node without a client until its standard input is closed.
-pub fn run(id: u64, kind: Kind, dir: &Path) -> Result<(), String> {
-    let replica = start(id, kind, dir, channel().0)?;
+pub fn run(id: u64, who: Library, dir: &Path) -> Result<(), String> {
+    let replica = start(id, who, dir, channel().0)?;
     std::io::stdin().read_to_end(&mut Vec::new()).map_err(|error| error.to_string())?;
     replica.unload();
     Ok(())
@@ -111,18 +105,10 @@ pub fn run(id: u64, kind: Kind, dir: &Path) -> Result<(), String> {
 
 /// Measures with three processes. The client runs in the process of the first node, which is the
 /// primary.
-pub fn measure(load: Load, kind: Kind, dir: &Path) -> Result<Sample, String> {
-    let library = match kind {
-        Kind::Usual => "rsl",
-        Kind::Pipelining => "rsl-pipelining",
-        Kind::ZeroedLog => "rsl-zeroed-log",
-    };
-    let mut others = Processes::default();
-    for id in 2..=NODES {
-        others.start(library, dir, id, &[]).map_err(|error| error.to_string())?;
-    }
+pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, String> {
+    let others = Processes::others(who, dir).map_err(|error| error.to_string())?;
     let (acknowledged, acks) = channel();
-    let replica = start(1, kind, dir, acknowledged)?;
+    let replica = start(1, who, dir, acknowledged)?;
     let begun = Instant::now();
     while !(replica.is_primary() && replica.is_in_stable_state()) {
         if begun.elapsed() > PATIENCE {

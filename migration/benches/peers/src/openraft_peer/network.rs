@@ -1,0 +1,159 @@
+//! The calls of openraft over TCP. All calls to a node share one connection, and those that wait together share a system call.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
+use openraft::error::{Infallible, InstallSnapshotError, RPCError, RaftError, Unreachable};
+use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
+use openraft::{EmptyNode, Raft};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+
+use super::Types;
+use crate::client::STUCK;
+use crate::mesh::address;
+
+const PORT: u16 = 23_400;
+
+type Failure<E = Infallible> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
+type Halves = (BufReader<OwnedReadHalf>, BufWriter<OwnedWriteHalf>);
+
+#[derive(Serialize, Deserialize)]
+enum Call {
+    Append(AppendEntriesRequest<Types>),
+    Vote(VoteRequest<u64>),
+}
+
+/// The connections of the leader.
+#[derive(Default)]
+pub struct Network(BTreeMap<u64, Way>);
+
+/// The connection to one node. It takes calls with the channels for their answers.
+#[derive(Clone)]
+pub struct Way(mpsc::UnboundedSender<(Vec<u8>, oneshot::Sender<Vec<u8>>)>);
+
+fn halves(stream: TcpStream) -> io::Result<Halves> {
+    stream.set_nodelay(true)?;
+    let (from, to) = stream.into_split();
+    Ok((BufReader::with_capacity(64 << 10, from), BufWriter::with_capacity(64 << 10, to)))
+}
+
+async fn read(from: &mut BufReader<OwnedReadHalf>) -> io::Result<Vec<u8>> {
+    let mut message = vec![0; from.read_u32_le().await? as usize];
+    from.read_exact(&mut message).await.map(|_| message)
+}
+
+async fn write(to: &mut BufWriter<OwnedWriteHalf>, message: &[u8], is_last: bool) -> io::Result<()> {
+    to.write_u32_le(message.len() as u32).await?;
+    to.write_all(message).await?;
+    if is_last { to.flush().await } else { Ok(()) }
+}
+
+pub async fn listen(id: u64) -> io::Result<TcpListener> {
+    TcpListener::bind((address(id), PORT)).await
+}
+
+/// Answers the calls of the leader, in order.
+pub async fn serve(listener: TcpListener, raft: Raft<Types>) -> io::Result<()> {
+    let (mut from, mut to) = halves(listener.accept().await?.0)?;
+    loop {
+        let answer = match postcard::from_bytes(&read(&mut from).await?).map_err(io::Error::other)? {
+            Call::Append(call) => {
+                postcard::to_stdvec(&raft.append_entries(call).await.map_err(io::Error::other)?)
+            }
+            Call::Vote(call) => postcard::to_stdvec(&raft.vote(call).await.map_err(io::Error::other)?),
+        };
+        write(&mut to, &answer.map_err(io::Error::other)?, from.buffer().is_empty()).await?;
+    }
+}
+
+impl Network {
+    /// Waits until these nodes listen.
+    pub async fn connect(ids: impl Iterator<Item = u64>) -> io::Result<Network> {
+        let (mut ways, begun) = (BTreeMap::new(), Instant::now());
+        for id in ids {
+            let stream = loop {
+                match TcpStream::connect((address(id), PORT)).await {
+                    Err(_) if begun.elapsed() < STUCK => tokio::time::sleep(Duration::from_millis(5)).await,
+                    result => break result?,
+                }
+            };
+            ways.insert(id, Way::over(halves(stream)?));
+        }
+        Ok(Network(ways))
+    }
+}
+
+impl Way {
+    /// An error ends the tasks of the connection, and with them its calls.
+    fn over((mut from, mut to): Halves) -> Way {
+        let (way, mut calls) = mpsc::unbounded_channel::<(Vec<u8>, oneshot::Sender<Vec<u8>>)>();
+        let (sent, mut callers) = mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Some((call, caller)) = calls.recv().await
+                && sent.send(caller).is_ok()
+                && write(&mut to, &call, calls.is_empty()).await.is_ok()
+            {}
+        });
+        tokio::spawn(async move {
+            while let Ok(answer) = read(&mut from).await
+                && let Some(caller) = callers.recv().await
+            {
+                // The call may have timed out.
+                let _ = caller.send(answer);
+            }
+        });
+        Way(way)
+    }
+
+    async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable> {
+        let (caller, answer) = oneshot::channel();
+        let call = postcard::to_stdvec(&call).map_err(|error| Unreachable::new(&error))?;
+        self.0.send((call, caller)).map_err(|error| Unreachable::new(&error))?;
+        let answer = answer.await.map_err(|error| Unreachable::new(&error))?;
+        postcard::from_bytes(&answer).map_err(|error| Unreachable::new(&error))
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Way;
+
+    async fn new_client(&mut self, to: u64, _node: &EmptyNode) -> Way {
+        self.0[&to].clone()
+    }
+}
+
+impl RaftNetwork<Types> for Way {
+    async fn append_entries(
+        &mut self,
+        call: AppendEntriesRequest<Types>,
+        _option: RPCOption,
+    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+        Ok(self.call(Call::Append(call)).await?)
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _call: InstallSnapshotRequest<Types>,
+        _option: RPCOption,
+    ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
+        unreachable!("snapshots are off")
+    }
+
+    async fn vote(
+        &mut self,
+        call: VoteRequest<u64>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<u64>, Failure> {
+        Ok(self.call(Call::Vote(call)).await?)
+    }
+}
