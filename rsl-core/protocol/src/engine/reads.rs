@@ -6,7 +6,8 @@
 //! of a majority is therefore late enough. Legacy replicas answer the same question in every version [PROTO-48].
 //!
 //! A primary knows what was chosen under its ballot, so it needs only the answers of members that have promised a higher one. With
-//! a [lease](super::lease) it asks nobody.
+//! a [lease](super::lease) it asks nobody. Without votes in flight it first asks only those who were its majority last time: further
+//! answers would come too late to count, and delay the next round.
 //!
 //! A secondary learns from the vote for the next decree that its newest one is chosen. So that a read need not wait for
 //! that, the answer of the primary says it.
@@ -24,6 +25,10 @@ use crate::wire::{Message, Numbered, StatusResponse};
 
 /// The most rounds whose decree has not passed yet.
 const MAX_ROUNDS: usize = 64;
+/// If the members that were asked first have not answered within this time, all are asked.
+const FIRST_CHOICE: Duration = Duration::from_millis(4);
+/// One in so many questions goes to all members at once, because another one may have become the quickest.
+const ALL_EVERY: u64 = 64;
 
 /// The number of a read. Later reads have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,6 +40,8 @@ struct Round {
     /// The last of these reads.
     last: ReadToken,
     asked_at: Instant,
+    /// When to ask all members, if only some were asked.
+    widens_at: Option<Instant>,
     /// The configuration that was asked.
     configuration: u32,
     /// The ballot of this replica, if it was primary.
@@ -68,6 +75,8 @@ pub(super) struct Reads {
     /// The number of questions so far.
     asked: u64,
     asked_at: Option<Instant>,
+    /// The members that had answered when the last round ended.
+    quickest: Vec<MemberId>,
     /// The shortest time between two questions.
     pub(super) interval: Duration,
     pub(super) found: Option<(ReadToken, Decree)>,
@@ -96,13 +105,15 @@ impl Engine {
         }
         let (others_needed, follows) = (self.others_needed(), self.follows_votes());
         let (now, passed, configuration) = (self.now, self.passed, self.configuration.number);
-        let Reads { waiting, rounds, found, .. } = &mut self.reads;
+        let Reads { waiting, rounds, found, quickest, .. } = &mut self.reads;
         rounds.retain(|_, round| {
             // A configuration that has changed meanwhile can have chosen later decrees with other members.
             let is_valid = follows && round.configuration == configuration;
             match round.decree(others_needed).filter(|decree| *decree <= passed) {
                 Some(decree) if is_valid => {
                     *found = (*found).max(Some((round.last, decree)));
+                    quickest.clear();
+                    quickest.extend(round.answers.keys());
                     false
                 }
                 _ if is_valid && now.since(round.asked_at) < RESEND_INTERVAL => true,
@@ -112,12 +123,18 @@ impl Engine {
                 }
             }
         });
+        let is_late =
+            |(number, round): (&u64, &mut Round)| round.widens_at.take_if(|at| *at <= now).map(|_| *number);
+        for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
+            self.send_read_question(number, Destination::AllPeers);
+        }
     }
 
     /// When [`run_reads`](Self::run_reads) has something to do without an input.
     pub(super) fn reads_deadline(&self) -> Option<Instant> {
         let reads = &self.reads;
-        let late = reads.rounds.values().map(|round| round.asked_at + RESEND_INTERVAL);
+        let late =
+            reads.rounds.values().map(|round| round.widens_at.unwrap_or(round.asked_at + RESEND_INTERVAL));
         let next = reads.asked_at.map_or(self.now, |at| at + reads.interval);
         late.chain(self.may_ask().then_some(next)).min()
     }
@@ -144,9 +161,11 @@ impl Engine {
         let number = self.returning.run + self.reads.asked;
         self.reads.asked += 1;
         self.reads.asked_at = Some(self.now);
+        let first = self.first_to_ask();
         let round = Round {
             last,
             asked_at: self.now,
+            widens_at: (!first.is_empty()).then_some(self.now + FIRST_CHOICE),
             configuration: self.configuration.number,
             led: self.is_established().then_some(self.promised),
             own: match self.votes {
@@ -157,12 +176,26 @@ impl Engine {
             answers: BTreeMap::new(),
         };
         self.reads.rounds.insert(number, round);
-        if !self.decides_alone() {
-            let query = Numbered::Read(number).query(self.version);
-            // It tells nothing about this replica, so it does not wait for the log.
-            let message = Message::StatusQuery(query);
-            self.out.push(Effect::Send { to: Destination::AllPeers, message, after: None });
+        if first.is_empty() && !self.decides_alone() {
+            self.send_read_question(number, Destination::AllPeers);
         }
+        first.into_iter().for_each(|member| self.send_read_question(number, Destination::Peer(member)));
+    }
+
+    /// The members whose answers are likely to be enough. None means that all are asked. With votes in flight nobody knows whose
+    /// disk will delay its answer.
+    fn first_to_ask(&self) -> Vec<MemberId> {
+        let is_calm = self.is_established() && self.proposer.outstanding.is_empty();
+        let quickest = self.reads.quickest.iter().copied().filter(|member| self.is_voter(*member));
+        let first: Vec<MemberId> = quickest.take(self.others_needed()).collect();
+        let is_enough = first.len() == self.others_needed();
+        if is_calm && is_enough && !self.reads.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
+    }
+
+    fn send_read_question(&mut self, number: u64, to: Destination) {
+        // It tells nothing about this replica, so it does not wait for the log.
+        let message = Message::StatusQuery(Numbered::Read(number).query(self.version));
+        self.out.push(Effect::Send { to, message, after: None });
     }
 
     /// The owner of this ballot says that its vote is chosen. Only the owner counts: a replica that has learned an old vote may hold it

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::harness::{Cluster, TestReplica, at, status_response, vote};
+use super::harness::{Cluster, TestReplica, at, id, status_response, vote};
 use crate::engine::{Destination, Notice, ReadToken, Role};
 use crate::types::{Ballot, Decree, MemberId, Position};
 use crate::wire::Message;
@@ -86,6 +86,33 @@ fn reads_share_questions() {
     replica.sent.clear();
     replica.wait(Duration::from_secs(1));
     assert!(replica.sent.iter().any(|(_, message)| matches!(message, Message::StatusQuery(_))));
+}
+
+/// A primary first asks the member that has answered last time, and all if that one is late.
+#[test]
+fn a_primary_first_asks_its_last_majority() {
+    let questions = |primary: &mut TestReplica| {
+        let question = |(to, message)| match message {
+            Message::StatusQuery(query) => Some((to, query.position())),
+            _ => None,
+        };
+        std::mem::take(&mut primary.sent).into_iter().filter_map(question).collect::<Vec<_>>()
+    };
+    let mut primary = TestReplica::primary(|_| {});
+    let first = ask(&mut primary, 1);
+    answer(&mut primary, first, 3, 0);
+    for (read, quickest, other) in [(2, 3, 2), (3, 2, 3)] {
+        assert_eq!(primary.engine.reads.found.take().unwrap().0, ReadToken(read - 1));
+        primary.sent.clear();
+        primary.engine.notice(Notice::Read(ReadToken(read)));
+        primary.give(vec![]);
+        let [(to, question)] = questions(&mut primary)[..] else { panic!("one question") };
+        assert_eq!(to, Destination::Peer(id(quickest)));
+        primary.wait(Duration::from_millis(10));
+        assert_eq!(questions(&mut primary), [(Destination::AllPeers, question)]);
+        assert!(primary.engine.reads.found.is_none());
+        answer(&mut primary, question, other, 0);
+    }
 }
 
 /// A member that reports a far too high decree delays no read when the others are a majority.
