@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::calls::Calls;
+use super::calls::{Calls, PORTION, give_way};
 use crate::replica::{Refused, Replica};
 
 /// The most reads that ask together.
@@ -67,6 +67,15 @@ impl Group {
     fn end(mut self, answer: Result<(), Refused>) {
         self.calls.end(self.numbers.drain(..).map(|number| (number, Some(answer))));
     }
+
+    async fn end_in_portions(mut self, answer: Result<(), Refused>) {
+        while self.numbers.len() > PORTION {
+            let portion = self.numbers.drain(self.numbers.len() - PORTION..);
+            self.calls.end(portion.map(|number| (number, Some(answer))));
+            give_way().await;
+        }
+        self.end(answer);
+    }
 }
 
 impl Drop for Group {
@@ -93,7 +102,7 @@ impl Begun {
         let mut numbers = Vec::new();
         while self.begun.recv_many(&mut numbers, MOST).await > 0 {
             // Other tasks that are ready to run may read, too.
-            tokio::task::yield_now().await;
+            give_way().await;
             while numbers.len() < MOST
                 && let Ok(number) = self.begun.try_recv()
             {
@@ -104,7 +113,7 @@ impl Begun {
             // A replica that refuses drops the group.
             let _ = replica.when_current(timeout, move |answer| {
                 // Waking many tasks from the runtime costs far less than from another thread.
-                runtime.spawn(async move { group.end(answer) });
+                runtime.spawn(group.end_in_portions(answer));
             });
         }
     }
