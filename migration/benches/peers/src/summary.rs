@@ -63,7 +63,7 @@ fn figures() -> Vec<Figure> {
     let mut rates =
         |name: &str, panel: Option<usize>, size, windows: &[usize], all: &[(&'static str, Library)]| {
             for &inflight in windows {
-                let label = format!("{} in flight", number(inflight as f64).trim_end_matches(".0"));
+                let label = format!("{} in flight", commas(inflight.to_string()));
                 let cells = all.iter().map(|&(name, who)| (name, Cell::Rate(who, inflight, size))).collect();
                 add(&format!("{name}, {label}"), panel.map(|panel| (panel, label)), cells);
             }
@@ -113,7 +113,10 @@ pub fn number(value: f64) -> String {
         return format!("{value:.1}");
     }
     let unit = 10_f64.powf((value.log10().floor() - 2.0).max(0.0));
-    let mut digits = format!("{:.0}", (value / unit).round() * unit);
+    commas(format!("{:.0}", (value / unit).round() * unit))
+}
+
+fn commas(mut digits: String) -> String {
     for place in (1..digits.len()).rev().skip(2).step_by(3) {
         digits.insert(place, ',');
     }
