@@ -7,23 +7,6 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 use slab::Slab;
 
-/// Callers get their answers in portions of this size. The queue of a thread of tokio holds that many, and they run while their memory
-/// is still in the cache.
-pub(super) const PORTION: usize = 128;
-
-/// Lets the tasks run that are ready on this thread. Unlike `yield_now` of tokio, this takes no system call.
-pub(super) async fn give_way() {
-    let mut has_given_way = false;
-    let once = |context: &mut Context<'_>| {
-        if std::mem::replace(&mut has_given_way, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    };
-    std::future::poll_fn(once).await;
-}
-
 #[derive(Debug)]
 enum Call<T> {
     Waiting(Option<Waker>),

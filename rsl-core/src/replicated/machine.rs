@@ -12,7 +12,7 @@ use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
 
 use super::alarm::Alarm;
 use super::batch::Done;
-use super::calls::{Calls, PORTION, give_way};
+use super::calls::Calls;
 use super::clients::{Clients, MAX_CLIENTS};
 use super::request::Time;
 use super::state::State;
@@ -78,6 +78,8 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
 }
 
+/// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
+const ANSWERS: usize = 128;
 impl<A: Replicable> Machine<A> {
     pub(super) fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Machine<A> {
         let calls = Arc::new(Calls::default());
@@ -185,9 +187,9 @@ impl<A: Replicable> Machine<A> {
             };
             count += 1;
             answers.extend(self.end_request(cookies()).map(|call| (call, outcome)));
-            // Callers continue while the rest of the decree is executed. A transaction on disk may still fail.
-            if answers.len() >= PORTION && self.create.is_some() {
-                self.end_calls(std::mem::replace(&mut answers, Vec::with_capacity(PORTION)));
+            // A transaction on disk may still fail.
+            if answers.len() >= ANSWERS && self.create.is_some() {
+                self.end_calls(std::mem::take(&mut answers));
             }
         };
         let mut state = self.state.write();
@@ -255,9 +257,6 @@ fn end_calls<T: Send + 'static>(calls: &Arc<Calls<Outcome<T>>>) -> Option<mpsc::
     runtime.spawn(async move {
         while let Some(answers) = given.answers.recv().await {
             given.calls.end(answers);
-            if !given.answers.is_empty() {
-                give_way().await;
-            }
         }
     });
     Some(sender)

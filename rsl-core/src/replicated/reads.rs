@@ -1,16 +1,34 @@
 //! Consistent reads: those that begin at about the same time ask the replica together.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::calls::{Calls, PORTION, give_way};
+use super::calls::Calls;
 use crate::replica::{Refused, Replica};
 
 /// The most reads that ask together.
 const MOST: usize = 4096;
+
+/// Reads get their answers in portions of this size. The queue of a thread of tokio holds that many, and they run while their memory
+/// is still in the cache.
+const PORTION: usize = 128;
+
+/// Lets the tasks run that are ready on this thread. Unlike `yield_now` of tokio, this takes no system call.
+async fn give_way() {
+    let mut has_given_way = false;
+    let once = |context: &mut Context<'_>| {
+        if std::mem::replace(&mut has_given_way, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    };
+    std::future::poll_fn(once).await;
+}
 
 /// The answer of the replica. `None` means that nobody has asked it: the read does that itself.
 type Answer = Option<Result<(), Refused>>;
