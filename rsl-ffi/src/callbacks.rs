@@ -153,7 +153,7 @@ macro_rules! call {
 
 impl Machine {
     fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::SeqCst)
+        self.with(Replica::has_failed).unwrap_or(false)
     }
 
     fn listens(&self) -> bool {
@@ -190,12 +190,6 @@ impl StateMachine for Machine {
     }
 
     fn execute(&self, request: &[u8], execution: &mut Execution) {
-        if self.has_failed() {
-            if execution.cookie() != Cookie::NONE {
-                self.abort_request(Refused::ShuttingDown, execution.cookie());
-            }
-            return;
-        }
         let mut save = 0_i32;
         let cookie = cookie_out(execution.cookie());
         call!(self, execute_replicated(request.as_ptr().cast(), request.len(), cookie, &raw mut save), else ());
@@ -205,10 +199,7 @@ impl StateMachine for Machine {
     }
 
     fn after_execute(&self) {
-        // A state on disk would commit a part of the decree, and a restart would skip the rest.
-        if !self.has_failed() {
-            call!(self, after_execute(), else ());
-        }
+        call!(self, after_execute(), else ());
         self.leave_cancelled_restore();
     }
 

@@ -151,10 +151,7 @@ pub unsafe extern "C" fn rsl_machine_fail(
             // SAFETY: the caller passes a string.
             unsafe { CStr::from_ptr(reason_or_null) }.to_string_lossy()
         };
-        machine.machine.require(|replica| {
-            replica.fail(reason);
-            machine.machine.failed.store(true, Ordering::SeqCst);
-        })
+        machine.machine.require(|replica| replica.fail(reason))
     })
 }
 

@@ -170,7 +170,6 @@ impl Starting<'_> {
         *life = Life::Starting;
         machine.muted.store(false, Ordering::SeqCst);
         machine.shuts_down.store(false, Ordering::SeqCst);
-        machine.failed.store(false, Ordering::SeqCst);
         machine.replica.store(None);
         Ok(Starting(machine))
     }

@@ -48,8 +48,6 @@ pub(crate) struct Machine {
     pub(crate) muted: AtomicBool,
     /// The last callback of this run has begun.
     pub(crate) shuts_down: AtomicBool,
-    /// The application has given up this run.
-    pub(crate) failed: AtomicBool,
 }
 
 /// Where a machine is in its life. It may go round more than once.
@@ -86,7 +84,6 @@ impl Machine {
             handle: AtomicUsize::new(0),
             muted: AtomicBool::new(false),
             shuts_down: AtomicBool::new(false),
-            failed: AtomicBool::new(false),
         });
         let mut all = ALL.lock();
         all.retain(|machine| machine.strong_count() > 0);

@@ -160,11 +160,14 @@ mod tests {
         assert_eq!((test.reader_threads(), test.fast_read_threshold()), (2, 5));
         let original = config("--maxLogs 3", false, false).unwrap();
         assert_eq!((original.election_delay(), original.max_logs()), (seconds(10), 3));
-        assert_eq!(config("--new-leader-grace-period 1m", true, true).unwrap().election_delay(), seconds(3));
+        assert_eq!(
+            config("--new-leader-grace-period 1m", true, true).unwrap().election_delay(),
+            seconds(7) / 10
+        );
         let later = config("--election-delay 9s --electionDelaySec 7", true, true).unwrap();
         assert_eq!(later.election_delay(), seconds(7));
         let refused = config("--electionDelaySec -1", true, false).unwrap_err();
-        assert_eq!(refused, "--electionDelaySec is -1 s, allowed is 1 s to 3600 s");
+        assert_eq!(refused, "--electionDelaySec is -1 s, allowed is 0.01 s to 3600 s");
         assert!(config("--maxLogs 4294967296", true, false).is_err());
         for wrong in ["--maxLogs x", "--m_maxLogs 1", "--simulated-memory", "--journal a --memory-journal b"]
         {

@@ -44,6 +44,7 @@ pub(super) struct Recorder {
     hook: OnceLock<Hook>,
     replica: OnceLock<Replica>,
     refuse_save: AtomicBool,
+    fails: AtomicBool,
     events: Mutex<Vec<Event>>,
     changed: Condvar,
     blocked: Mutex<bool>,
@@ -69,6 +70,17 @@ impl Recorder {
         self.changed.notify_all();
         if let (Some(hook), Some(replica)) = (self.hook.get(), self.replica.get()) {
             hook(&event, replica);
+        }
+    }
+
+    /// It fails when it next loads its state or has executed a request.
+    pub(super) fn fail_soon(&self) {
+        self.fails.store(true, Ordering::Relaxed);
+    }
+
+    fn fail_if_asked(&self) {
+        if self.fails.load(Ordering::Relaxed) {
+            self.replica.get().unwrap().fail("asked to fail");
         }
     }
 
@@ -116,6 +128,7 @@ impl StateMachine for Recorder {
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
         self.note(Event::Loaded(checkpoint.map(|reader| reader.size())));
+        self.fail_if_asked();
         true
     }
 
@@ -135,6 +148,7 @@ impl StateMachine for Recorder {
             execution.save_state();
         }
         self.note(Event::Executed(execution.decree().0, request.to_vec(), execution.cookie().0));
+        self.fail_if_asked();
     }
 
     fn after_execute(&self) {

@@ -284,7 +284,7 @@ impl<A: Replicable> Replicated<A> {
             let run = self.catch_up().await?;
             // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
             if let Some(state) = self.0.machine.state_of(run) {
-                return Ok(read(&state));
+                return if state.is_torn { Err(ReadError::Stopped) } else { Ok(read(&state)) };
             }
         }
     }

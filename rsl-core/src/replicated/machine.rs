@@ -193,10 +193,12 @@ impl<A: Replicable> Machine<A> {
             }
         };
         let mut state = self.state.write();
+        state.is_torn = true;
         state.apply((vote, || replica?.set_identity()), &self.clients, &mut done)?;
         if count != vote.request_count() {
             return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands"));
         }
+        state.is_torn = false;
         self.recent.add(vote, state.time, repeats);
         self.set_alarm(&mut state)?;
         drop(state);

@@ -90,13 +90,22 @@ pub(super) struct State<A> {
     /// It has no command after this decree.
     pub(super) decree: Decree,
     pub(super) time: Time,
+    /// The application has failed in the middle of a batch.
+    pub(super) is_torn: bool,
     /// Of a state on disk, with the time of its last sync.
     notebook: Option<(Notebook, Instant)>,
 }
 
 impl<A: Replicable> State<A> {
     pub(super) fn new(application: A) -> State<A> {
-        State { application, run: 0, decree: Decree::ZERO, time: Time::default(), notebook: None }
+        State {
+            application,
+            run: 0,
+            decree: Decree::ZERO,
+            time: Time::default(),
+            is_torn: false,
+            notebook: None,
+        }
     }
 
     /// Applies a decree of the set `set`.

@@ -56,4 +56,10 @@ impl Replica {
     pub fn fail(&self, reason: impl Into<String>) {
         self.shared().fail(reason.into());
     }
+
+    /// Whether the application has [failed](Self::fail).
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.shared().failure().is_some()
+    }
 }

@@ -214,7 +214,7 @@ impl CallbackThread {
         for cookie in shared.reads.drain() {
             machine.abort_request(Refused::ShuttingDown, cookie);
         }
-        if !shared.is_unload_wanted() && reload.wants(&reason) {
+        if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
             // ShutDown is not called here, because it is the last callback of the process's replica [DEC-13].
             if shared.admission.is_open() {
                 shared.admission.ended();

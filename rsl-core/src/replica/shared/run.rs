@@ -205,6 +205,14 @@ impl Shared {
 
     /// Marks the run as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
+        // The application may have failed in the last callbacks, or in the start of this run.
+        let reason = match (reason, self.failure()) {
+            (
+                StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_),
+                Some(why),
+            ) => StopReason::ApplicationFailed(why.to_owned()),
+            (reason, _) => reason,
+        };
         self.mailbox.close();
         *self.life.lock() = Life::Ended { reason: reason.clone(), last };
         self.ended.notify_all();

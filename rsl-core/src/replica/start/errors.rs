@@ -144,6 +144,9 @@ pub enum ReplayError {
     /// The checkpoint could not be written.
     #[error(transparent)]
     Save(#[from] SaveReplayError),
+    /// The application has called [`fail`](crate::replica::Replica::fail).
+    #[error("the application has failed: {0}")]
+    Application(String),
 }
 
 #[cfg(test)]

@@ -93,7 +93,11 @@ fn run(
     }
     machine.attach(&replica);
     let mut target = Target::new(&shared, &**machine, directory);
-    let replayed = offline_replay(disk, directory, max, &mut target)?;
+    let replayed = offline_replay(disk, directory, max, &mut target);
+    if let Some(why) = shared.failure() {
+        return Err(ReplayError::Application(why.to_owned()));
+    }
+    let replayed = replayed?;
     for note in &replayed.notes {
         tracing::warn!(?note, "while replaying");
     }

@@ -7,6 +7,7 @@ use super::errors::StartError;
 use super::launch::Launcher;
 use crate::engine::{Consensus, StopReason};
 use crate::limits;
+use crate::replica::Refused;
 use crate::replica::api::LookUps;
 use crate::replica::apply::{CallbackTasks, CallbackThread, Executor, ThreadGroups, answer_read};
 use crate::replica::catch_up::{Copier, Servers, Transfers};
@@ -129,9 +130,14 @@ pub(crate) fn spawn<C: Consensus + 'static>(
         let mut tasks = Vec::new();
         for _ in 0..setup.config.reader_thread_count() {
             let (machine, shared) = (Arc::clone(machine), Arc::clone(shared));
-            let answer = move |request: Option<&[u8]>, cookie| answer_read(&*machine, request, cookie);
-            let read =
-                move || shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, &answer);
+            let read = move || {
+                let answer = |request: Option<&[u8]>, cookie| match shared.failure() {
+                    // The state may have a part of a decree.
+                    Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
+                    None => answer_read(&*machine, request, cookie),
+                };
+                shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, answer)
+            };
             tasks.extend(callbacks.start(&groups.readers, "rsl reader", Priority::Normal, read)?);
         }
         attach(&shared.reads.changed, tasks);

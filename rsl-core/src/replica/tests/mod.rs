@@ -3,6 +3,7 @@
 mod contract;
 mod exclusion;
 mod execution;
+mod failing_application;
 mod failing_log;
 mod identity;
 mod lifecycle;

@@ -73,6 +73,12 @@ fn a_directory_is_replayed() {
         assert!(!app.events().contains(&Event::Save) && !app.events().contains(&Event::ShutDown));
     }
     let (app, machine) = recorder();
+    app.fail_soon();
+    assert!(matches!(
+        Replica::replay(place.path(), Decree(u64::MAX), &machine),
+        Err(ReplayError::Application(_))
+    ));
+    let (app, machine) = recorder();
     Replica::replay(place.path(), Decree::ZERO, &machine).unwrap();
     assert_eq!(app.events(), []);
     assert_eq!(listing(), before);
