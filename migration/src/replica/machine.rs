@@ -246,8 +246,9 @@ impl StateMachine for HostMachine {
     }
 
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
-        count(&self.counts.copied);
+        // Whoever sees the count expects the decree.
         self.seen.lock().last_copied = decree.to_string();
+        count(&self.counts.copied);
         let file = file.map_or_else(|| "NULL".to_owned(), |file| file.display().to_string());
         self.event(&format!("StateCopied seq={decree} file={file} cookie={:016x}", cookie.0));
     }

@@ -187,7 +187,7 @@ async fn a_backup_holds_the_whole_state() {
 async fn only(place: &Place, members: &[Member]) -> Replicated<OnDisk<Ledger>> {
     let settings = Settings::new(&place.0, "1", members).unwrap();
     let only = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
-    only.ready().await.unwrap();
+    until(|| only.is_leader()).await;
     only
 }
 
