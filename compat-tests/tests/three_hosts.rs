@@ -201,7 +201,7 @@ impl Set {
         self.until("a copied checkpoint", |set| {
             let status = set.status(place).unwrap_or_default();
             last = status["lastCopied"].clone();
-            Ok(copied(&status) > before)
+            Ok(copied(&status) > before && last != "")
         })?;
         // Nothing or 0 where no other had one.
         let decree = last.as_str().and_then(|text| text.parse().ok()).or(last.as_u64());

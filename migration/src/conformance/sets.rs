@@ -164,10 +164,11 @@ fn state_copied(fixture: &Fixture) -> Result<(), Failure> {
     let secondary = &mut set.hosts[(primary + 1) % 3];
     let before = number(&secondary.status()?, "copied")?;
     has(&secondary.ask("copystate 7")?, "rc", "RSLSuccess")?;
+    // A status may come between the two.
     let done = secondary.wait("the state is copied", LATER, |status| {
-        number(status, "copied").is_ok_and(|copied| copied > before)
+        number(status, "copied").is_ok_and(|copied| copied > before) && status["lastCopied"] != ""
     })?;
-    ensure(done["lastCopied"] != "", || format!("nothing was copied: {done}"))
+    ensure(done["lastCopied"] != "0", || format!("nothing was copied: {done}"))
 }
 
 fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
