@@ -76,6 +76,8 @@ fn lose_power(options: &[&str]) {
         let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
         let answer = cluster.control(primary).unwrap().ask("replicate-random 300 100 16", PATIENCE).unwrap();
         acknowledged += answer["executed"].as_u64().unwrap();
+        // A member that lags would have nothing to lose.
+        agreed(&mut cluster, acknowledged);
         (0..3).for_each(|place| cluster.kill(place));
         for (dir, synced) in dirs.iter().zip(synced) {
             let log = newest_log(dir);

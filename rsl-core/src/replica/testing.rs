@@ -78,8 +78,11 @@ impl Recorder {
         self.fails.store(true, Ordering::Relaxed);
     }
 
-    fn fail_if_asked(&self) {
-        if self.fails.load(Ordering::Relaxed) {
+    /// A test that has seen the event asks for the failure of a later one.
+    fn note_and_fail_if_asked(&self, event: Event) {
+        let fails = self.fails.load(Ordering::Relaxed);
+        self.note(event);
+        if fails {
             self.replica.get().unwrap().fail("asked to fail");
         }
     }
@@ -127,8 +130,7 @@ impl StateMachine for Recorder {
     }
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        self.note(Event::Loaded(checkpoint.map(|reader| reader.size())));
-        self.fail_if_asked();
+        self.note_and_fail_if_asked(Event::Loaded(checkpoint.map(|reader| reader.size())));
         true
     }
 
@@ -147,8 +149,8 @@ impl StateMachine for Recorder {
         if request == b"save" {
             execution.save_state();
         }
-        self.note(Event::Executed(execution.decree().0, request.to_vec(), execution.cookie().0));
-        self.fail_if_asked();
+        let executed = Event::Executed(execution.decree().0, request.to_vec(), execution.cookie().0);
+        self.note_and_fail_if_asked(executed);
     }
 
     fn after_execute(&self) {
