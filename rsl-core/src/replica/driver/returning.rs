@@ -78,6 +78,9 @@ impl<C: Consensus> Driver<C> {
                 }
             }
         }
-        self.engine.absent_from(members, probes)
+        let mut absent = self.engine.absent_from(members, probes);
+        // The application hears of a checkpoint before the engine does, and may add a member at once.
+        absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.files.checkpoints().saved == 0);
+        absent
     }
 }
