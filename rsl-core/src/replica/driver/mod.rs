@@ -210,10 +210,11 @@ impl<C: Consensus> Driver<C> {
         if self.is_paused() || self.persisting {
             return Turned::default();
         }
-        let now = self.shared.clock.now();
         self.shared.counters.turn();
         let mut events = std::mem::take(&mut self.events);
-        self.net.turn(now, &mut events);
+        self.net.turn(self.shared.clock.now(), &mut events);
+        // The process may freeze at any moment, and a lease must not count from before its pulse has arrived.
+        let now = self.shared.clock.now();
         self.take_events(now, &mut events);
         self.events = events;
         self.net.take_moving().into_iter().for_each(|member| self.engine.notice(Notice::Traffic(member)));
