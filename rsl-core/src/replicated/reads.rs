@@ -1,7 +1,7 @@
 //! Consistent reads: those that begin at about the same time ask the replica together.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -102,7 +102,8 @@ impl Drop for Group {
     }
 }
 
-/// The reads that have begun. They learn it when the runtime ends: first nobody can add a read, then all that are left end.
+/// The reads that have begun and are in no group yet. When the runtime ends, first nobody can add a read, then these end. Those of a
+/// group are left to it: a number that ends twice would answer a later read.
 struct Begun {
     begun: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<Answer>>,
@@ -111,22 +112,30 @@ struct Begun {
 impl Drop for Begun {
     fn drop(&mut self) {
         self.begun.close();
-        self.calls.end_all(|| None);
+        let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
+        let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
+        let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
+        // It waits only for a caller that is in the middle of sending.
+        while drain.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            std::thread::yield_now();
+        }
     }
 }
 
 impl Begun {
     async fn ask(mut self, replica: Replica, timeout: Duration, runtime: Handle) {
-        let mut numbers = Vec::new();
-        while self.begun.recv_many(&mut numbers, MOST).await > 0 {
+        loop {
+            let mut group = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
+            if self.begun.recv_many(&mut group.numbers, MOST).await == 0 {
+                return;
+            }
             // Other tasks that are ready to run may read, too.
             give_way().await;
-            while numbers.len() < MOST
+            while group.numbers.len() < MOST
                 && let Ok(number) = self.begun.try_recv()
             {
-                numbers.push(number);
+                group.numbers.push(number);
             }
-            let group = Group { calls: Arc::clone(&self.calls), numbers: std::mem::take(&mut numbers) };
             let runtime = runtime.clone();
             // A replica that refuses drops the group.
             let _ = replica.when_current(timeout, move |answer| {
@@ -134,5 +143,22 @@ impl Begun {
                 runtime.spawn(group.end_in_portions(answer));
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_end_of_the_runtime_leaves_the_reads_of_a_group_to_it() {
+        let (calls, (sender, begun)) = (Arc::new(Calls::default()), mpsc::unbounded_channel());
+        let (asked, waiting) = (calls.begin(), calls.begin());
+        let group = Group { calls: Arc::clone(&calls), numbers: vec![asked.number()] };
+        sender.send(waiting.number()).unwrap();
+        drop(Begun { begun, calls: Arc::clone(&calls) });
+        assert_eq!(waiting.await, None);
+        group.end(Ok(()));
+        assert_eq!(asked.await, Some(Ok(())));
     }
 }
