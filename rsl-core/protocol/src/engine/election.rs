@@ -63,6 +63,8 @@ pub(super) struct Election {
     pub(super) pause: Duration,
     /// The members whose connection has closed since the last step.
     pub(super) closed: BTreeSet<MemberId>,
+    /// The sender of the last vote that came while this replica was catching up, and when its next one is due.
+    pub(super) live_primary: Option<(MemberId, Instant)>,
 }
 
 impl Election {

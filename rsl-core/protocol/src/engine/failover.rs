@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::core::{Engine, Role};
-use crate::types::{MemberId, RareBranch};
+use crate::types::{Ballot, MemberId, RareBranch};
 
 /// The pause before a step of an election is first repeated. Each further one is half as long again.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -40,9 +40,16 @@ impl Engine {
 
     /// A pulse has arrived.
     pub(super) fn heard_primary(&mut self) {
-        self.election.at = Some(self.now + self.election.delay);
+        (self.election.at, self.election.live_primary) = (Some(self.now + self.election.delay), None);
         if self.role == Role::Secondary {
             self.election.pause = Duration::ZERO;
+        }
+    }
+
+    /// A vote has arrived. A replica that catches up has no pulses, so these are its signs, and they may be a heartbeat apart.
+    pub(super) fn heard_vote(&mut self, ballot: Ballot) {
+        if self.election.is_fast && self.role == Role::Initializing && ballot >= self.promised {
+            self.election.live_primary = Some((ballot.member, self.now + self.settings.heartbeat_interval));
         }
     }
 
@@ -54,13 +61,14 @@ impl Engine {
         let pulse = self.last_pulse().map(|(_, at)| at.max(self.traffic.heard_at));
         let heard =
             pulse.max(self.acceptor.received_at).filter(|_| pulse.is_none() || !self.subscription.is_closed);
-        self.now.since(heard.unwrap_or_default())
+        self.now.since(heard.max(self.election.live_primary.map(|(_, due)| due)).unwrap_or_default())
     }
 
     /// Handles the connections that have closed since the last turn.
     pub(super) fn on_closed_connections(&mut self) {
-        let has_lost = std::mem::take(&mut self.election.closed).contains(&self.promised.member);
-        if has_lost && self.election.is_fast && self.last_pulse().is_some() {
+        let closed = std::mem::take(&mut self.election.closed);
+        self.election.live_primary.take_if(|(primary, _)| closed.contains(primary));
+        if closed.contains(&self.promised.member) && self.election.is_fast && self.last_pulse().is_some() {
             RareBranch::PrimaryClosed.reached();
             self.subscription.is_closed = true;
             self.election.at = Some(self.now + self.silence());

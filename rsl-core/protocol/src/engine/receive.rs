@@ -84,6 +84,7 @@ impl Engine {
             self.report(Report::BadVoteChecksum(sender));
             return;
         }
+        self.heard_vote(vote.ballot());
         // An acceptor that keeps up takes all votes of this turn, so they need no limit.
         let waits = self.role == Role::Initializing || self.has_log_backlog();
         self.acceptor.cache.push(CachedVote { from, at: self.now, vote }, waits);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::harness::*;
 use crate::engine::lease::Lease;
-use crate::engine::{Command, Fate, Input, Notice, RequestToken, Write};
+use crate::engine::{Command, Fate, Input, Notice, RequestToken, Settings, Write};
+use crate::wire::Message;
 
 const SECOND: Duration = Duration::from_secs(1);
 const DELAY: Duration = Duration::from_millis(700);
@@ -82,6 +83,21 @@ fn one_member_alone_causes_no_election() {
     cluster.cut.clear();
     cluster.run(30 * SECOND);
     assert!(cluster.replicas.values().all(|replica| replica.engine.promised() == ballot));
+}
+
+/// Otherwise it would second any member that loses its connection.
+#[test]
+fn a_member_that_catches_up_has_not_lost_the_primary() {
+    let disk = recovered(&configuration([1, 2, 3]), at(5, 1, 2), ballot(1, 2));
+    let mut replica = TestReplica::new(Settings { heartbeat_interval: SECOND, ..settings(1) }, disk, 1);
+    replica.engine.election.is_fast = true;
+    assert!(replica.engine.primary_heard_ago() > DELAY);
+    replica.receive(2, Message::Vote(vote(at(900, 1, 2), 2, "far ahead")));
+    replica.wait(SECOND);
+    assert_eq!(replica.engine.primary_heard_ago(), Duration::ZERO);
+    replica.engine.notice(Notice::Closed(id(2)));
+    replica.give(Vec::new());
+    assert!(replica.engine.primary_heard_ago() > DELAY);
 }
 
 #[test]
