@@ -48,15 +48,24 @@ static void null_pointers(rsl_machine *machine)
     SAME(rsl_machine_set(machine, "no such setting", "on"), RSL_E_CONFIG);
     SAME(rsl_machine_set(machine, "election_delay", "0 s"), RSL_E_CONFIG);
     SAME(rsl_machine_set(machine, "Trunks", "on"), RSL_OK);
+    SAME(rsl_machine_use_new_service_defaults(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set_state_on_disk(NULL, NULL, NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set_state_on_disk(machine, NULL, NULL), RSL_OK);
+    SAME(rsl_machine_fail(NULL, "why"), RSL_E_ARGUMENT);
+    SAME(rsl_machine_fail(machine, NULL), RSL_E_STATE);
     SAME(rsl_machine_pause(NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_pause(machine), RSL_E_STATE);
     SAME(rsl_machine_resume(NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_resume(machine), RSL_E_STATE);
     SAME(rsl_machine_is_running(NULL), 0);
     rsl_machine_destroy(NULL);
+    rsl_machine_abandon(NULL);
 
     SAME(rsl_machine_replicate(NULL, "x", 1, NULL, 0), RSL_E_ARGUMENT);
     SAME(rsl_machine_replicate(machine, NULL, 1, NULL, 0), RSL_E_ARGUMENT);
+    SAME(rsl_machine_forward(NULL, "x", 1, NULL, 0), RSL_E_ARGUMENT);
+    SAME(rsl_machine_forward(machine, NULL, 1, NULL, 0), RSL_E_ARGUMENT);
+    SAME(rsl_machine_forward(machine, "x", 1, NULL, 0), RSL_E_STATE);
     SAME(rsl_machine_fast_read(NULL, 0, "x", 1, NULL, 0), RSL_E_ARGUMENT);
     SAME(rsl_machine_fast_read(machine, 0, NULL, 1, NULL, 0), RSL_E_ARGUMENT);
     SAME(rsl_machine_consistent_read(NULL, "x", 1, NULL, 0), RSL_E_ARGUMENT);
@@ -116,6 +125,7 @@ static void null_pointers(rsl_machine *machine)
     SAME(rsl_reader_skip(NULL, 1), RSL_WIN32_INVALID_PARAMETER);
     SAME(rsl_reader_seek(NULL, 1), RSL_WIN32_INVALID_PARAMETER);
     SAME(rsl_reader_tell(NULL), 0);
+    SAME(rsl_reader_sequence(NULL), 0);
     SAME(rsl_reader_size(NULL), 0);
     CHECK(rsl_reader_path(NULL) == NULL);
     rsl_reader_close(NULL);
