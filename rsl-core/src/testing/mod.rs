@@ -43,7 +43,7 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tempfile::TempDir;
 
-use crate::replica::Setup;
+use crate::replica::{Role, Setup};
 use crate::replicated::{
     Application, DiskApplication, Member, OnDisk, Replicable, Replicated, RequestId, Settings, StartFailure,
 };
@@ -88,7 +88,7 @@ impl<A: Replicable> Drop for TestSet<A> {
 }
 
 impl<A: Application> TestSet<A> {
-    /// Starts so many members, and waits for their leader. `create` makes an application without any state.
+    /// Starts so many members, and waits until all vote and one leads. `create` makes an application without any state.
     pub async fn start(count: u8, create: impl Fn() -> A + Clone + Send + Sync + 'static) -> TestSet<A> {
         let again = create.clone();
         let start: Start<A> =
@@ -146,6 +146,15 @@ impl<A: Replicable> TestSet<A> {
             set.restart(member).await;
         }
         set.leader().await;
+        // A founder that has missed the first election needs an answer from every member before it votes. Until then the set does not
+        // survive a fault.
+        let votes = |member: &Replicated<A>| {
+            member
+                .replica()
+                .status()
+                .is_some_and(|status| matches!(status.role, Role::Primary | Role::Secondary))
+        };
+        wait("the vote of every member", || set.running.iter().flatten().all(votes).then_some(())).await;
         set
     }
 
