@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason,
-    RevokedCertParams, date_time_ymd,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
+    RevocationReason, RevokedCertParams, SignatureAlgorithm, SigningKey, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 
@@ -65,8 +65,35 @@ impl Identity {
 /// Changes to the usual certificate.
 pub type Adjust = fn(&mut CertificateParams);
 
+/// A key whose signatures have no leading zero byte in either number. The chain engine of Wine 8 rejects the others.
+struct FullLength(KeyPair);
+
+impl PublicKeyData for FullLength {
+    fn der_bytes(&self) -> &[u8] {
+        self.0.der_bytes()
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        self.0.algorithm()
+    }
+}
+
+impl SigningKey for FullLength {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        // The public key is a tag and two numbers. A number with its highest bit set needs one more byte, for the sign.
+        let longest = self.der_bytes().len() / 2 + 1;
+        loop {
+            // In DER: a sequence of two integers, each with its length in its second byte.
+            let signature = self.0.sign(message)?;
+            if usize::from(signature[3]) == longest && usize::from(signature[5 + longest]) == longest {
+                return Ok(signature);
+            }
+        }
+    }
+}
+
 pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
+    issuer: Issuer<'static, FullLength>,
     pub der: Vec<u8>,
     pub pem: String,
 }
@@ -97,7 +124,7 @@ impl Authority {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         adjust(&mut parameters);
-        let key = KeyPair::generate().unwrap();
+        let key = FullLength(KeyPair::generate().unwrap());
         let certificate = match parent {
             Some(parent) => parameters.signed_by(&key, &parent.issuer).unwrap(),
             None => parameters.self_signed(&key).unwrap(),
