@@ -90,6 +90,25 @@ fn a_primary_with_voting_peers_does_not_save_unasked() {
     assert_eq!(set.done(&["checkpoint"], &["--on", primary.as_str().unwrap()])["member"], primary);
 }
 
+#[test]
+#[cfg(unix)]
+fn a_transfer_names_a_legacy_primary_as_the_obstacle() {
+    let legacy = Template::rsl_legacy_model(&native::rsl().unwrap());
+    let mixed = rust().with_arguments(["--admin"]).mixed_with(vec![legacy]);
+    let mut set = Set::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
+    // Asking is easily lost [HARD-332].
+    set.until("the legacy member leads", |set| {
+        if set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(1) {
+            return true;
+        }
+        set.cluster.control(1).unwrap().ask("promote", PATIENCE).unwrap();
+        std::thread::sleep(Duration::from_secs(1));
+        false
+    });
+    let answer = set.run(&["transfer", &set.address(0), "1", "--timeout", "2"]);
+    assert!(answer["error"].as_str().unwrap().contains("runs the legacy library"), "{answer}");
+}
+
 fn rust() -> Template {
     Template::rsl_replica(&native::rsl().unwrap())
 }

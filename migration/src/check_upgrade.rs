@@ -304,7 +304,7 @@ impl Report {
     fn write(&self, out: &mut impl Write) -> io::Result<()> {
         match &self.start {
             Some(start) => {
-                writeln!(out, "take over    yes")?;
+                writeln!(out, "take over    yes{}", if self.ok() { "" } else { ", but see DANGER below" })?;
                 writeln!(out, "  executed   through decree {}", start.executed)?;
                 writeln!(out, "  accepted   through decree {}", start.accepted)?;
                 writeln!(out, "  promised   ballot {}", start.promised)?;

@@ -63,14 +63,17 @@ impl Args {
                 "checkpoint",
             ]);
             let sets = sets(named.clone());
-            for (name, answer) in named {
+            for (name, answer) in named.clone() {
                 let cells = match answer {
                     Ok(answer) => to_row(name, answer),
-                    Err(why) => vec![name.clone(), why.clone()],
+                    Err(_) => vec![name.clone(), String::new(), "no answer".to_owned()],
                 };
                 table.add_row(cells.into_iter().map(Escaped));
             }
             output::print(&table);
+            for (name, why) in named.filter_map(|(name, answer)| Some((name, answer.as_ref().err()?))) {
+                output::print_line(Escaped(format!("{name} does not answer: {why}")));
+            }
             for (set, replicas) in sets {
                 output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
             }

@@ -48,6 +48,8 @@ fn a_directory_is_judged_without_being_touched() {
     let (code, small) = check(&dir, &["--max-message-size-mb", "1"]);
     assert_eq!((code, &small["takeOver"]), (Some(1), &true.into()), "{small}");
     assert!(small["dangers"].to_string().contains("HARD-559"), "{small}");
+    let text = rsl(&["check-upgrade", dir.parent().unwrap().to_str().unwrap()]).stdout;
+    assert!(text.starts_with(b"take over    yes, but see DANGER"), "{}", String::from_utf8_lossy(&text));
     assert_eq!(contents(&dir), before, "it wrote");
 
     // Give the last, complete record a wrong checksum. It may have been acknowledged.

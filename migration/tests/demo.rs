@@ -65,6 +65,13 @@ fn what_cannot_work_is_said_clearly() {
         (format!("./no-such-program {placeholders}"), "cannot start ./no-such-program"),
         ("sh".to_owned(), "placeholder {id} is missing"),
         (format!("sh -c 'echo INIT FAILED; exit 5' {placeholders}"), "INIT FAILED"),
+        (
+            format!(
+                "{} replica --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} --control {{control}}",
+                env!("CARGO_BIN_EXE_rsl")
+            ),
+            "placeholder {execlog} is missing",
+        ),
     ] {
         let output = demo(&["--json", "--host", &host]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");

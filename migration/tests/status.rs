@@ -145,7 +145,8 @@ fn a_replica_that_does_not_answer_is_named_and_fails_the_command() {
     let (code, text) = run(&[&good, &closed, "no-port"]);
     assert_eq!(code, Some(1));
     assert!(text.contains("alpha") && text.contains("secondary"), "{text}");
-    assert!(text.contains(&closed) && text.contains("refused"), "{text}");
+    let reason = text.lines().find(|line| line.starts_with(&format!("{closed} does not answer: ")));
+    assert!(reason.is_some_and(|line| line.contains("refused")), "the reason is below the table: {text}");
     assert!(text.contains("no-port"), "{text}");
     let (code, text) = run(&[&closed, "--json"]);
     assert_eq!(code, Some(1));

@@ -224,6 +224,10 @@ fn what_cannot_be_used_is_said_with_exit_code_2() {
             vec!["bad-links", "--new", "host {id} {dir} {version} {members} {control}"],
             "placeholder {self} is missing: the plan disturbs links",
         ),
+        (
+            vec!["classic-3", "--old", "host {id} {dir} {version} {members} {control}"],
+            "--old: placeholder {execlog} is missing",
+        ),
         (vec!["replica-sets", "--protocol", "2"], "version"),
         (vec!["classic-3", "--protocol", "7"], "7"),
     ] {

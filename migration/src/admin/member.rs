@@ -261,6 +261,7 @@ impl TransferArgs {
                 if next.as_ref().is_ok_and(|next| next.leads()) {
                     return Ok(Step::Done(()));
                 }
+                let primary = next.as_ref().map(|next| next.said.primary).ok();
                 if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
                     if !set.node(id)?.is_voting() {
                         return Err(format!("member {id} has no vote: promote it first"));
@@ -278,6 +279,11 @@ impl TransferArgs {
                         _ => set.command_primary(&Request::Transfer(id))?,
                     }
                     asked = Some(Instant::now());
+                }
+                if let Some(Err(why)) =
+                    primary.filter(|primary| set.node(*primary).is_ok()).map(|primary| set.contact(primary))
+                {
+                    return Ok(Step::Waits(format!("the primary has not handed over: {why}")));
                 }
                 Ok(Step::Waits(format!(
                     "member {id} has not taken over: it is down, is busy, or its application declines to lead"

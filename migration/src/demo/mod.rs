@@ -17,6 +17,10 @@ use migration::tls::make_certificate;
 use crate::upgrade::Scenario;
 use run::Plan;
 
+/// Why a host's command needs `{execlog}`.
+pub(crate) const NO_EXEC_LOG: &str =
+    "placeholder {execlog} is missing: the verdict compares what the replicas have executed";
+
 /// Run a replicated service on this machine, kill its primary under load, and check that nothing was lost.
 ///
 /// Replica processes on loopback elect a primary and replicate requests. The primary is killed (SIGKILL) during the
@@ -105,6 +109,11 @@ impl Args {
             None => self.kills_and_checkpoint(&template, &place.path, &interrupted),
         };
         let ok = outcome.as_ref().is_ok_and(report::Outcome::ok);
+        let lacks_exec_log = self.host.iter().any(|host| host != "rsl" && !host.contains("{execlog}"));
+        let outcome = match outcome {
+            Ok(_) if !ok && lacks_exec_log => Err(NO_EXEC_LOG.to_owned()),
+            outcome => outcome,
+        };
         let kept = place.close(ok);
         let outcome = outcome.map_err(|error| match &kept {
             Some(dir) => format!("{error} (files kept in {})", dir.display()),

@@ -44,7 +44,11 @@ fn built(own: &Path, path: &str, command: &str) -> Result<PathBuf, HostError> {
     let name = Path::new(path).file_name().map(Path::new).unwrap_or(Path::new(path));
     let dir = own.parent().unwrap_or(Path::new("."));
     let places = [dir.join(name), dir.join("..").join(path), dir.join("../..").join(path)];
-    let missing = || HostError::Template(format!("{path} is not built beside {}: {command}", own.display()));
+    let missing = || {
+        let advice =
+            format!("in a checkout, run `{command}`, and this command with `cargo run --bin rsl --`");
+        HostError::Template(format!("{path} is not built beside {}: {advice}", own.display()))
+    };
     places.into_iter().find(|place| place.is_file()).ok_or_else(missing)
 }
 
@@ -61,7 +65,7 @@ mod tests {
         assert_eq!(named("rsl").unwrap(), named("rust").unwrap());
         assert_ne!(named("rust").unwrap(), named("legacy-model").unwrap());
         let missing = named("cpp").unwrap_err().to_string();
-        assert!(missing.contains("cargo xtask cpp"), "{missing}");
+        assert!(missing.contains("in a checkout, run `cargo xtask cpp`"), "{missing}");
         for dir in ["debug", "cpp", "dotnet"] {
             std::fs::create_dir(target.path().join(dir)).unwrap();
         }

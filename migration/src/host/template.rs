@@ -129,7 +129,12 @@ impl Template {
     /// Whether the template has `{self}`, which passes the host's own address separately from the
     /// member list.
     pub fn names_self(&self) -> bool {
-        self.arguments.iter().any(|argument| placeholders(argument).any(|name| name == "self"))
+        self.names("self")
+    }
+
+    /// Whether the template has the placeholder with this name.
+    pub fn names(&self, placeholder: &str) -> bool {
+        self.arguments.iter().any(|argument| placeholders(argument).any(|name| name == placeholder))
     }
 
     /// The program to start.

@@ -47,7 +47,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use migration::host::Template;
 
-use crate::demo::WorkDir;
+use crate::demo::{NO_EXEC_LOG, WorkDir};
 use fleet::Hosts;
 use migration::tls::{self, make_certificate};
 use migration::{output, text_input};
@@ -165,14 +165,15 @@ impl Args {
             commands: [self.old.clone(), self.new.clone()],
             tls: Tls::plain(),
         };
-        if plan.disturbs_links() {
-            for (side, template) in [("old", &hosts.old), ("new", &hosts.new)] {
-                if !template.names_self() {
-                    return Err(Failure::Usage(format!(
-                        "--{side}: placeholder {{self}} is missing: the plan disturbs links, for which a replica has to \
-                         listen elsewhere than the others think"
-                    )));
-                }
+        for (side, template) in [("old", &hosts.old), ("new", &hosts.new)] {
+            if plan.disturbs_links() && !template.names_self() {
+                return Err(Failure::Usage(format!(
+                    "--{side}: placeholder {{self}} is missing: the plan disturbs links, for which a replica has to \
+                     listen elsewhere than the others think"
+                )));
+            }
+            if !template.names("execlog") {
+                return Err(Failure::Usage(format!("--{side}: {NO_EXEC_LOG}")));
             }
         }
         let interrupted = Arc::new(AtomicBool::new(false));
