@@ -7,6 +7,7 @@ use migration::inspect::dir::WorkingDir;
 use migration::inspect::legacy::Outcome;
 use migration::inspect::restart::{Members, Restart};
 use migration::inspect::survey::survey;
+use rsl_core::format::IDENTITY_FILE;
 use rsl_core::storage::Note;
 
 use super::ledger::Votes;
@@ -47,6 +48,8 @@ pub(super) struct Directory {
     pub(super) executed: u64,
     /// Number of the highest ballot promised.
     pub(super) promised: u64,
+    /// The old host is a release of this library. It starts where this one does, also where legacy would not.
+    old_is_release: bool,
     /// Why the next host would not start.
     pub(super) refused: Option<String>,
     /// Problems that count whichever host runs next.
@@ -90,15 +93,34 @@ pub(super) fn examine(
     let ours = restart.start().err();
     let legacy = (restart.legacy.outcome != Outcome::Started)
         .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));
+    // Only the first directory is sure to have seen no other host, and legacy writes no identity.
+    let old_is_release = earlier
+        .first()
+        .map_or_else(|| from == Side::Old && path.join(IDENTITY_FILE).exists(), |first| first.old_is_release);
     let refused = match to {
         Side::New => ours,
+        Side::Old if old_is_release => ours,
         Side::Old => {
             problems.extend(ours.map(|why| format!("our library would not start: {why}")));
             legacy
         }
     };
     let replica = replica.to_owned();
-    Ok((Directory { state, replica, from, to, executed, promised, refused, problems, remains }, votes))
+    Ok((
+        Directory {
+            state,
+            replica,
+            from,
+            to,
+            executed,
+            promised,
+            old_is_release,
+            refused,
+            problems,
+            remains,
+        },
+        votes,
+    ))
 }
 
 /// Whether `line` reports a damaged last record that a process in this state may leave, and that a
@@ -133,6 +155,24 @@ mod tests {
             ends.push(log.len());
         }
         (log, ends)
+    }
+
+    /// The guard stops only legacy [HARD-57].
+    #[test]
+    fn an_earlier_release_is_told_from_legacy() {
+        for is_release in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+            write("0.log", &three_votes().0);
+            if is_release {
+                write(IDENTITY_FILE, b"");
+            }
+            let first = examine(dir.path(), "1", Side::Old, Side::New, State::Stopped, &[]).unwrap().0;
+            write(IDENTITY_FILE, b"");
+            write(rsl_core::format::LEGACY_GUARD_FILE, b"");
+            let back = examine(dir.path(), "1", Side::New, Side::Old, State::Stopped, &[first]).unwrap().0;
+            assert_eq!(back.refused.is_none(), is_release, "{back:?}");
+        }
     }
 
     /// A process that is told to exit may leave its last record torn. Any other damage is a problem
