@@ -96,14 +96,15 @@ fn a_transfer_names_a_legacy_primary_as_the_obstacle() {
     let legacy = Template::rsl_legacy_model(&native::rsl().unwrap());
     let mixed = rust().with_arguments(["--admin"]).mixed_with(vec![legacy]);
     let mut set = Set::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
-    // Asking is easily lost [HARD-332].
+    let mut asked = None::<Instant>;
     set.until("the legacy member leads", |set| {
-        if set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(1) {
-            return true;
+        let leads = set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(1);
+        // Asking is easily lost [HARD-332].
+        if !leads && asked.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
+            asked = Some(Instant::now());
+            set.cluster.control(1).unwrap().ask("promote", PATIENCE).unwrap();
         }
-        set.cluster.control(1).unwrap().ask("promote", PATIENCE).unwrap();
-        std::thread::sleep(Duration::from_secs(1));
-        false
+        leads
     });
     let answer = set.run(&["transfer", &set.address(0), "1", "--timeout", "2"]);
     assert!(answer["error"].as_str().unwrap().contains("runs the legacy library"), "{answer}");
