@@ -162,7 +162,7 @@ impl PacketService {
 
     pub(super) fn accept(&mut self, now: Instant) {
         for _ in 0..ACCEPT_BUDGET {
-            match self.listener.accept(now) {
+            match self.listener.accept(now, &self.poller) {
                 Ok(Some((socket, remote))) => self.admit(now, socket, remote),
                 Ok(None) => return,
                 Err(error) => return self.accept_failed(now, error),

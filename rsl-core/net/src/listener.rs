@@ -21,16 +21,19 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,
+    /// The first `accept` registers the socket, on the thread that polls. The thread that starts a replica may end right
+    /// afterwards, and Wine sometimes loses the poll requests of a thread that ends: the port would never accept.
+    is_registered: bool,
     /// When to accept again. `None`: no connection is waiting.
     accept_at: Option<Instant>,
     errors: LogLimit,
 }
 
 impl Listener {
-    pub(crate) fn new(socket: std::net::TcpListener, poller: &Poller) -> io::Result<Listener> {
-        let mut socket = TcpListener::from_std(socket);
-        poller.registry().register(&mut socket, poller.listener_token(), Interest::READABLE)?;
-        Ok(Listener { socket, accept_at: Some(Instant::default()), errors: LogLimit::default() })
+    /// The first `accept` is due at once.
+    pub(crate) fn new(socket: std::net::TcpListener) -> Listener {
+        let (socket, accept_at) = (TcpListener::from_std(socket), Some(Instant::default()));
+        Listener { socket, is_registered: false, accept_at, errors: LogLimit::default() }
     }
 
     pub(crate) fn address(&self) -> io::Result<SocketAddrV4> {
@@ -47,9 +50,17 @@ impl Listener {
     }
 
     /// The next connection. `None` if none is waiting, or during a pause.
-    pub(crate) fn accept(&mut self, now: Instant) -> io::Result<Option<(TcpStream, SocketAddrV4)>> {
+    pub(crate) fn accept(
+        &mut self,
+        now: Instant,
+        poller: &Poller,
+    ) -> io::Result<Option<(TcpStream, SocketAddrV4)>> {
         use io::ErrorKind::{ConnectionAborted, ConnectionReset, Interrupted, WouldBlock};
         while self.accept_at.is_some_and(|at| at <= now) {
+            if !self.is_registered {
+                poller.registry().register(&mut self.socket, poller.listener_token(), Interest::READABLE)?;
+                self.is_registered = true;
+            }
             match self.socket.accept() {
                 Ok((socket, remote)) => return Ok(Some((socket, of_socket(remote)))),
                 Err(error) if error.kind() == WouldBlock => self.accept_at = None,
@@ -67,5 +78,41 @@ impl Listener {
             tracing::warn!(error = %limits::explain(error), left_out, "cannot accept {what}");
         }
         self.accept_at = Some(now + PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    /// The thread that creates a listener leaves nothing with the poll. No connection is lost by that, early or late.
+    #[test]
+    fn the_thread_that_accepts_registers_the_socket() {
+        let mut poller = Poller::new(None).unwrap();
+        let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let mut listener = Listener::new(socket);
+        let (address, now) = (listener.address().unwrap(), Instant::default());
+        let is_reported = |poller: &mut Poller, within| {
+            let events = poller.wait(Some(within)).unwrap().unwrap();
+            events.iter().any(|event| event.token() == poller.listener_token())
+        };
+        let accepts = |listener: &mut Listener, poller: &Poller, client: &std::net::TcpStream| {
+            let (_, remote) = listener.accept(now, poller).unwrap().expect("a connection waits");
+            assert_eq!(remote, of_socket(client.local_addr().unwrap()));
+            assert!(listener.accept(now, poller).unwrap().is_none());
+            assert_eq!(listener.deadline(), None);
+        };
+
+        let early = std::net::TcpStream::connect(address).unwrap();
+        assert!(!is_reported(&mut poller, Duration::from_millis(100)));
+        accepts(&mut listener, &poller, &early);
+
+        let late = std::net::TcpStream::connect(address).unwrap();
+        assert!(is_reported(&mut poller, Duration::from_secs(60)));
+        listener.ready();
+        accepts(&mut listener, &poller, &late);
     }
 }

@@ -83,7 +83,7 @@ impl PacketService {
         let poller = Poller::new(place.as_ref())?;
         let socket = socket::listen(settings.address, Service::Packets, settings.bind_retry, stop)?;
         Ok(PacketService {
-            listener: Listener::new(socket, &poller)?,
+            listener: Listener::new(socket),
             poller,
             stall_timeout: socket::STALL,
             inbound: Inbounds::new(),

@@ -126,7 +126,7 @@ impl Acceptor {
             settings,
             source,
             shared: Arc::new(Shared::new(poller.waker())),
-            listener: Listener::new(socket, &poller)?,
+            listener: Listener::new(socket),
             poller,
             workers: host.map(|(_, workers)| Arc::clone(workers)),
             ready: Vec::new(),
@@ -206,7 +206,7 @@ impl Acceptor {
 
     fn accept(&mut self, now: Instant, members: &[(MemberId, Ipv4Addr)]) {
         for _ in 0..ACCEPT_BUDGET {
-            match self.listener.accept(now) {
+            match self.listener.accept(now, &self.poller) {
                 Ok(Some((stream, remote))) => self.admit(now, stream, remote, members),
                 Ok(None) => return,
                 Err(error) => return self.accept_failed(now, error),
