@@ -55,6 +55,22 @@ fn one_replica_is_a_set_as_well() {
     assert!(String::from_utf8_lossy(&again.stderr).contains("not empty"), "{again:?}");
 }
 
+/// The missing placeholder explains the findings, and does not hide them.
+#[test]
+fn a_host_without_an_execution_log_is_named_first() {
+    let host = format!(
+        "{} replica --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} --control {{control}}",
+        env!("CARGO_BIN_EXE_rsl")
+    );
+    let dir = tempfile::tempdir().unwrap();
+    let output = demo(&["--json", "--host", &host, "--dir", dir.path().to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let result = json(&output);
+    let problems = result["problems"].as_array().unwrap();
+    assert!(problems[0].as_str().unwrap().contains("placeholder {execlog} is missing"), "{result}");
+    assert!(problems.len() > 1, "{result}");
+}
+
 #[test]
 fn what_cannot_work_is_said_clearly() {
     for arguments in [["--protocol", "7"], ["--size", "15"], ["--replicas", "0"], ["--frm", "x"]] {
@@ -65,13 +81,6 @@ fn what_cannot_work_is_said_clearly() {
         (format!("./no-such-program {placeholders}"), "cannot start ./no-such-program"),
         ("sh".to_owned(), "placeholder {id} is missing"),
         (format!("sh -c 'echo INIT FAILED; exit 5' {placeholders}"), "INIT FAILED"),
-        (
-            format!(
-                "{} replica --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} --control {{control}}",
-                env!("CARGO_BIN_EXE_rsl")
-            ),
-            "placeholder {execlog} is missing",
-        ),
     ] {
         let output = demo(&["--json", "--host", &host]);
         assert_eq!(output.status.code(), Some(1), "{output:?}");

@@ -109,16 +109,14 @@ impl Args {
             None => self.kills_and_checkpoint(&template, &place.path, &interrupted),
         };
         let ok = outcome.as_ref().is_ok_and(report::Outcome::ok);
-        let lacks_exec_log = self.host.iter().any(|host| host != "rsl" && !host.contains("{execlog}"));
-        let outcome = match outcome {
-            Ok(_) if !ok && lacks_exec_log => Err(NO_EXEC_LOG.to_owned()),
-            outcome => outcome,
-        };
         let kept = place.close(ok);
-        let outcome = outcome.map_err(|error| match &kept {
+        let mut outcome = outcome.map_err(|error| match &kept {
             Some(dir) => format!("{error} (files kept in {})", dir.display()),
             None => error,
         })?;
+        if !ok && self.host.iter().any(|host| host != "rsl" && !host.contains("{execlog}")) {
+            outcome.problems.insert(0, NO_EXEC_LOG.to_owned());
+        }
         if self.json {
             output::print_line(outcome.json());
         } else {
