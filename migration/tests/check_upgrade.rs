@@ -43,7 +43,7 @@ fn a_directory_is_judged_without_being_touched() {
     assert!(found["start"]["executed"].as_u64() > Some(1), "{found}");
     assert_eq!((&found["legacy"], &found["version"]), (&"started".into(), &6.into()), "{found}");
     let text = String::from_utf8(rsl(&["check-upgrade", dir.to_str().unwrap()]).stdout).unwrap();
-    assert!(text.contains("take over    yes") && text.contains("way back     open"), "{text}");
+    assert!(text.starts_with("take over    yes\n") && text.contains("way back     open"), "{text}");
 
     let (code, small) = check(&dir, &["--max-message-size-mb", "1"]);
     assert_eq!((code, &small["takeOver"]), (Some(1), &true.into()), "{small}");

@@ -89,7 +89,9 @@ impl Args {
     }
 
     fn try_run(&self) -> Result<bool, String> {
-        let mut template = self.template()?;
+        let (first, others) = self.templates()?;
+        let has_exec_logs = others.iter().chain([&first]).all(|host| host.names("execlog"));
+        let mut template = first.mixed_with(others);
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
         migration::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
@@ -114,7 +116,7 @@ impl Args {
             Some(dir) => format!("{error} (files kept in {})", dir.display()),
             None => error,
         })?;
-        if !ok && self.host.iter().any(|host| host != "rsl" && !host.contains("{execlog}")) {
+        if !ok && !has_exec_logs {
             outcome.problems.insert(0, NO_EXEC_LOG.to_owned());
         }
         if self.json {
@@ -127,18 +129,16 @@ impl Args {
 }
 
 impl Args {
-    fn template(&self) -> Result<Template, String> {
+    /// The template of the first host, and those of the others in a mixed set.
+    fn templates(&self) -> Result<(Template, Vec<Template>), String> {
         let own = Template::rsl_replica(&std::env::current_exe().map_err(|error| error.to_string())?);
         let parse = |text: &String| match text.as_str() {
             "rsl" => Ok(own.clone()),
             text => Template::parse(text).map_err(|error| error.to_string()),
         };
         let mut given = self.host.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        if given.is_empty() {
-            return Ok(own);
-        }
-        let first = given.remove(0);
-        Ok(first.mixed_with(given))
+        let first = if given.is_empty() { own } else { given.remove(0) };
+        Ok((first, given))
     }
 
     fn kills_and_checkpoint(

@@ -62,19 +62,18 @@ impl Template {
                 return Err(wrong(format!("unknown placeholder {{{name}}}")));
             }
         }
-        for name in ["id", "dir", "version", "members", "control"] {
-            if !arguments.iter().any(|argument| placeholders(argument).any(|found| found == name)) {
-                return Err(wrong(format!("placeholder {{{name}}} is missing")));
-            }
-        }
-        Ok(Self {
+        let template = Self {
             program: program.into(),
             arguments,
             dir_map: Vec::new(),
             others: Vec::new(),
             environment: Vec::new(),
             dialect: Dialect::Any,
-        })
+        };
+        match ["id", "dir", "version", "members", "control"].into_iter().find(|name| !template.names(name)) {
+            Some(name) => Err(wrong(format!("placeholder {{{name}}} is missing"))),
+            None => Ok(template),
+        }
     }
 
     /// The template of `rsl replica`, given the path of the `rsl` binary.

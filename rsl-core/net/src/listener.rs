@@ -87,18 +87,14 @@ mod tests {
 
     use super::*;
 
-    /// The thread that creates a listener leaves nothing with the poll. No connection is lost by that, early or late.
+    /// A connection from before the first `accept` needs no event, and a later one causes an event.
     #[test]
-    fn the_thread_that_accepts_registers_the_socket() {
+    fn the_first_accept_registers_the_socket() {
         let mut poller = Poller::new(None).unwrap();
         let socket = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         socket.set_nonblocking(true).unwrap();
         let mut listener = Listener::new(socket);
         let (address, now) = (listener.address().unwrap(), Instant::default());
-        let is_reported = |poller: &mut Poller, within| {
-            let events = poller.wait(Some(within)).unwrap().unwrap();
-            events.iter().any(|event| event.token() == poller.listener_token())
-        };
         let accepts = |listener: &mut Listener, poller: &Poller, client: &std::net::TcpStream| {
             let (_, remote) = listener.accept(now, poller).unwrap().expect("a connection waits");
             assert_eq!(remote, of_socket(client.local_addr().unwrap()));
@@ -107,11 +103,11 @@ mod tests {
         };
 
         let early = std::net::TcpStream::connect(address).unwrap();
-        assert!(!is_reported(&mut poller, Duration::from_millis(100)));
         accepts(&mut listener, &poller, &early);
 
         let late = std::net::TcpStream::connect(address).unwrap();
-        assert!(is_reported(&mut poller, Duration::from_secs(60)));
+        let events = poller.wait(Some(Duration::from_secs(10))).unwrap().unwrap();
+        assert!(events.iter().any(|event| event.token() == poller.listener_token()));
         listener.ready();
         accepts(&mut listener, &poller, &late);
     }

@@ -145,7 +145,6 @@ impl<A: Replicable> TestSet<A> {
         for member in 0..usize::from(count) {
             set.restart(member).await;
         }
-        set.leader().await;
         // A founder that has missed the first election needs an answer from every member before it votes. Until then the set does not
         // survive a fault.
         let votes = |member: &Replicated<A>| {
@@ -155,6 +154,7 @@ impl<A: Replicable> TestSet<A> {
                 .is_some_and(|status| matches!(status.role, Role::Primary | Role::Secondary))
         };
         wait("the vote of every member", || set.running.iter().flatten().all(votes).then_some(())).await;
+        set.leader().await;
         set
     }
 
