@@ -93,6 +93,8 @@ use rsl_core_system::{limits, threads};
 #[doc(hidden)]
 pub use rsl_core_net as net;
 #[doc(hidden)]
+pub use rsl_core_node as node;
+#[doc(hidden)]
 pub use rsl_core_protocol::{engine, format, wire};
 #[doc(hidden)]
 pub use rsl_core_storage as storage;

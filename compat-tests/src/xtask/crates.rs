@@ -14,10 +14,11 @@ use crate::native;
 use crate::sample::{Sample, counters_agree};
 
 /// The crates of the workspace that go to a registry.
-const LIBRARIES: [&str; 11] = [
+const LIBRARIES: [&str; 12] = [
     "legacy-model",
     "rsl-core",
     "rsl-core-net",
+    "rsl-core-node",
     "rsl-core-protocol",
     "rsl-core-storage",
     "rsl-core-system",

@@ -19,10 +19,11 @@ const COMPLETE: &[&str] =
     &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
 
 /// The packages whose unit tests run on every system.
-pub(crate) const UNIT_TESTED: [&str; 9] = [
+pub(crate) const UNIT_TESTED: [&str; 10] = [
     "rsl-core",
     "rsl-core-protocol",
     "rsl-core-storage",
+    "rsl-core-node",
     "rsl-core-system",
     "rsl-core-net",
     "rsl-sim",

@@ -12,8 +12,15 @@ use super::super::sources::root;
 use super::patch::Catcher;
 
 /// The packages whose unit tests may notice a mutant.
-const PACKAGES: [&str; 6] =
-    ["rsl-core", "rsl-core-protocol", "rsl-core-storage", "rsl-core-net", "rsl-sim", "legacy-model"];
+const PACKAGES: [&str; 7] = [
+    "rsl-core",
+    "rsl-core-protocol",
+    "rsl-core-storage",
+    "rsl-core-node",
+    "rsl-core-net",
+    "rsl-sim",
+    "legacy-model",
+];
 /// A simulation or a test binary that runs this long does not end.
 const LIMIT: Duration = Duration::from_secs(300);
 /// What the unmutated tree needs is a fraction of that.
