@@ -1,12 +1,15 @@
 //! A replica that is either the production engine or the legacy model, for mixed clusters in one program.
 
+use std::time::Duration;
+
 use crate::LegacyModel;
 use rsl_core_protocol::engine::{
-    Consensus, Effect, Engine, Input, Notice, Options, Output, ReadToken, Recovered, Role, Settings, Status,
-    Window,
+    Absence, Consensus, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken,
+    Recovered, Restart, Role, Settings, Status, Unready, Wait, Window,
 };
-use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
-use rsl_core_protocol::wire::Vote;
+use rsl_core_protocol::format::Progress;
+use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
+use rsl_core_protocol::wire::{StatusResponse, Vote};
 
 /// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]
@@ -28,7 +31,23 @@ macro_rules! either {
 }
 
 impl Core {
-    /// Starts from the state that a restart found on disk.
+    /// Starts the model or the engine from the state that a restart found on disk.
+    #[must_use]
+    pub fn open_as(
+        is_model: bool,
+        parameters: Parameters,
+        restart: Restart,
+        seed: u64,
+        now: Instant,
+    ) -> Core {
+        if is_model {
+            Core::Model(Box::new(Consensus::open(parameters, restart, seed, now)))
+        } else {
+            Core::Engine(Box::new(Engine::open(parameters, restart, seed, now)))
+        }
+    }
+
+    /// Like [`open_as`](Self::open_as).
     #[must_use]
     pub fn start(
         model: bool,
@@ -103,6 +122,59 @@ impl Core {
     #[must_use]
     pub fn role(&self) -> Role {
         either!(self, core => core.role())
+    }
+}
+
+/// Implements methods of the trait by those of the engine or the model.
+macro_rules! forward {
+    (&self: $($name:ident($($argument:ident: $type:ty),*) -> $result:ty,)*) => {
+        $(fn $name(&self, $($argument: $type),*) -> $result {
+            either!(self, core => Consensus::$name(&**core, $($argument),*))
+        })*
+    };
+    (&mut self: $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?,)*) => {
+        $(fn $name(&mut self, $($argument: $type),*) $(-> $result)? {
+            either!(self, core => Consensus::$name(&mut **core, $($argument),*))
+        })*
+    };
+}
+
+/// The constructors of the trait start the engine. [`Core::open_as`] offers the choice.
+impl Consensus for Core {
+    fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Core {
+        Core::open_as(false, parameters, restart, seed, now)
+    }
+
+    fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Core {
+        Core::recover(false, settings, disk, seed, now)
+    }
+
+    fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Core {
+        Core::start(false, settings, disk, options, seed, now)
+    }
+
+    fn promised(&self) -> Ballot {
+        Core::promised(self)
+    }
+
+    forward! { &self:
+        has_identity() -> bool, deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status,
+        role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
+        return_mark() -> Option<Position>, must_relearn() -> bool, waits_for() -> Option<Wait>,
+        unready(now: Instant) -> Option<Unready>,
+        absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
+    }
+
+    forward! { &mut self:
+        handle(now: Instant, events: Vec<Event>, output: &mut Output),
+        notice(notice: Notice<'_>),
+        step(now: Instant, inputs: Vec<Input>, output: &mut Output),
+        turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),
+        restore_votes(votes: Vec<Vote>), restore_progress(progress: Progress), set_majority_timeout(limit: Duration),
+        step_down_in_place(yes: bool), set_window(window: Window), begin_read(read: ReadToken),
+        set_read_interval(interval: Duration), copy_checkpoint_at(at: Decree), renew_files(), allow_pipelining(yes: bool), vouch(),
+        introduce(answer: &StatusResponse), note_chosen(chosen: Position), take_reads() -> Option<(ReadToken, Decree)>,
+        take_progress() -> Option<Progress>,
     }
 }
 

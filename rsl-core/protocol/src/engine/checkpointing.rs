@@ -8,7 +8,7 @@ use super::effect::{Apply, FetchId, SaveRequest};
 use super::input::{FetchOutcome, SaveOutcome};
 use super::prng::Prng;
 use super::timers::is_due;
-use super::{CheckpointInfo, Recovered, Settings};
+use super::{CheckpointInfo, Parameters, Recovered};
 use crate::types::{Ballot, Configuration, Decree, Instant};
 use crate::wire::LogRange;
 use std::net::SocketAddrV4;
@@ -76,7 +76,12 @@ pub(super) struct Checkpointing {
 }
 
 impl Checkpointing {
-    pub(super) fn new(settings: &Settings, disk: &Recovered, prng: &mut Prng, now: Instant) -> Checkpointing {
+    pub(super) fn new(
+        settings: &Parameters,
+        disk: &Recovered,
+        prng: &mut Prng,
+        now: Instant,
+    ) -> Checkpointing {
         let due_at = next_due(settings, FIRST_CHECKPOINT_PERCENT, prng, now).map(|due| {
             let earlier = due - disk.checkpoint_lag;
             if earlier > now { earlier } else { due }
@@ -169,7 +174,7 @@ impl Checkpointing {
     }
 }
 
-fn next_due(settings: &Settings, percent: u32, prng: &mut Prng, now: Instant) -> Option<Instant> {
+fn next_due(settings: &Parameters, percent: u32, prng: &mut Prng, now: Instant) -> Option<Instant> {
     let interval = settings.max_checkpoint_interval;
     (!interval.is_zero()).then(|| now + prng.randomize_duration(interval, percent, interval))
 }

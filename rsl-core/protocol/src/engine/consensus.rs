@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::earlier::{input_or_notice, split};
 use super::{
-    Absence, Effect, Engine, Input, Notice, Options, Output, Probe, ReadToken, Recovered, Role, Settings,
-    Status, Unready, Wait, Window,
+    Absence, Effect, Engine, Event, Input, Notice, Options, Output, Parameters, Probe, ReadToken, Recovered,
+    Restart, Role, Settings, Status, Unready, Wait, Window,
 };
 use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
@@ -17,8 +18,23 @@ pub trait Consensus: Sized + Send {
     /// replicas do not.
     const HAS_IDENTITY: bool = true;
 
+    /// [`HAS_IDENTITY`](Self::HAS_IDENTITY), for a core whose kind is chosen at run time.
+    fn has_identity(&self) -> bool { Self::HAS_IDENTITY }
+
     /// Starts from the state that a restart found on disk. `seed` determines every random choice; `now` is the
     /// driver's monotonic clock.
+    fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Self {
+        let (settings, disk, options) = split(parameters, restart);
+        Self::start(settings, disk, options, seed, now)
+    }
+
+    /// Runs one turn, and adds all its results to `output`.
+    fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
+        let inputs = events.into_iter().filter_map(|event| input_or_notice(event, |notice| self.notice(notice))).collect();
+        self.step(now, inputs, output);
+    }
+
+    /// [`open`](Self::open) with the defaults.
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self;
     /// Handles the inputs and appends what the driver has to do to `effects`.
     fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>);
@@ -123,6 +139,10 @@ macro_rules! forward {
 
 #[expect(deprecated, reason = "drivers of earlier releases call them through the trait")]
 impl Consensus for Engine {
+    fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Engine {
+        Engine::open(parameters, restart, seed, now)
+    }
+
     fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Engine {
         Engine::recover(settings, disk, seed, now)
     }
@@ -154,6 +174,7 @@ impl Consensus for Engine {
     }
 
     forward! { &mut self:
+        handle(now: Instant, events: Vec<Event>, output: &mut Output),
         notice(notice: Notice<'_>),
         step(now: Instant, inputs: Vec<Input>, output: &mut Output),
         turn(now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>),

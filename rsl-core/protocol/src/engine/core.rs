@@ -27,7 +27,7 @@ use super::subscription::Subscription;
 use super::timers::randomized_election_delay;
 use super::traffic::Traffic;
 use super::window::Flight;
-use super::{AbortReason, Effect, Question, Recovered, Settings, StopReason};
+use super::{AbortReason, Effect, Parameters, Question, Restart, StopReason};
 use crate::types::{Ballot, Configuration, Decree, Instant, LogLimit, MemberId, Node, ProtocolVersion};
 use crate::wire::{Header, LogRange, Message, Vote};
 
@@ -84,7 +84,7 @@ impl Peer {
 /// LE = `executed`, LP = `passed`.
 #[derive(Debug)]
 pub struct Engine {
-    pub(super) settings: Settings,
+    pub(super) settings: Parameters,
     /// The source of all random choices.
     pub(super) prng: Prng,
     /// Time of the current turn.
@@ -148,11 +148,12 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Like [`start`](Self::start), without options.
+    /// Starts from the state that a restart found on disk. `seed` determines every random choice.
     ///
     /// The configured version must be able to encode the member id; the driver refuses other settings [HARD-302].
     #[must_use]
-    pub fn recover(settings: Settings, mut disk: Recovered, seed: u64, now: Instant) -> Engine {
+    pub fn open(settings: Parameters, restart: Restart, seed: u64, now: Instant) -> Engine {
+        let Restart { recovered: mut disk, votes, progress, lacks_state } = restart;
         let returning = Returning::recover(&mut disk, seed, now);
         assert!(
             settings.version.has_string_ids() || settings.member.is_canonical_number(),
@@ -164,7 +165,7 @@ impl Engine {
             prng.randomize(settings.max_log_len, settings.log_len_randomize_percent, settings.max_log_len);
         let election_delay = randomized_election_delay(&settings, settings.election_delay, &mut prng);
         let checkpoints = Checkpointing::new(&settings, &disk, &mut prng, now);
-        Engine {
+        let mut engine = Engine {
             prng,
             now,
             out: Vec::new(),
@@ -203,7 +204,20 @@ impl Engine {
             lease: Lease::default(),
             forwarder: Forwarder::default(),
             settings,
-        }
+        };
+        engine.keep_unpassed(votes);
+        engine.note_proved(progress);
+        engine.proposer.leadership.limit = engine.settings.majority_timeout;
+        engine.proposer.steps_down_in_place = engine.settings.steps_down_in_place;
+        engine.flight.window = engine.settings.window;
+        engine.laggards.limit = engine.settings.spare_logs;
+        engine.handover.is_preferred = engine.settings.prefers_to_lead;
+        engine.election.is_fast = engine.settings.fast_failover;
+        engine.lease = Lease::new(engine.settings.read_lease, now);
+        engine.lacks_state = lacks_state;
+        engine.checkpoints.are_local = engine.settings.stores_state;
+        engine.checkpoints.takes_turns = engine.settings.saves_in_turn && !engine.settings.stores_state;
+        engine
     }
 
     /// The role. Cheaper than [`status`](Self::status).

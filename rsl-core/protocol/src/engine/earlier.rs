@@ -1,14 +1,214 @@
-//! The methods through which drivers of earlier releases change the engine. `step.rs` has their successors.
+//! The types and methods that drivers of earlier releases use, as adapters to [`Engine::open`] and [`Engine::handle`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Engine, Notice, ReadToken, Window};
-use crate::format::Progress;
-use crate::types::{Decree, Position};
-use crate::wire::{StatusResponse, Vote};
+use super::turn::Deferred;
+use super::{
+    Answer, AppendSeq, Command, Effect, Engine, Event, FetchId, FetchOutcome, Origin, Output, Parameters,
+    PeerLink, QuestionId, ReadToken, Recovered, Restart, SaveOutcome, Window, Write,
+};
+use crate::format::{Progress, Record};
+use crate::types::{Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
+use crate::wire::{Message, StatusResponse, Vote};
+
+/// The [`Parameters`] that have no default.
+#[expect(missing_docs, reason = "its successor explains the same names")]
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub member: MemberId,
+    pub learn_port: u16,
+    pub version: ProtocolVersion,
+    pub new_leader_grace_period: Duration,
+    pub heartbeat_interval: Duration,
+    pub election_delay: Duration,
+    pub election_randomize_percent: u32,
+    pub max_election_randomize: Duration,
+    pub initialize_retry_interval: Duration,
+    pub prepare_retry_interval: Duration,
+    pub vote_retry_interval: Duration,
+    pub receive_timeout: Duration,
+    pub vote_max_outstanding_interval: Duration,
+    pub checkpoint_query_interval: Duration,
+    pub join_messages_interval: Duration,
+    pub max_checkpoint_interval: Duration,
+    pub max_log_len: u64,
+    pub log_len_randomize_percent: u32,
+    pub max_cache_len: u64,
+    pub max_vote_len: u64,
+    pub promote_while_catching_up: bool,
+    pub remote_bootstrap: bool,
+    pub use_global_accept_flag: bool,
+}
+
+/// The fields of [`Parameters`] and [`Restart`] that have a default.
+#[expect(missing_docs, reason = "its successor explains the same names")]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    pub votes: Vec<Vote>,
+    pub progress: Progress,
+    pub majority_timeout: Option<Duration>,
+    pub steps_down_in_place: bool,
+    pub window: Window,
+    pub spare_logs: u64,
+    pub prefers_to_lead: bool,
+    pub fast_failover: bool,
+    pub read_lease: Option<Duration>,
+    pub saves_in_turn: bool,
+    pub stores_state: bool,
+    pub lacks_state: bool,
+}
+
+/// An [`Event`] for [`Engine::step`].
+#[expect(missing_docs, reason = "its successor explains the same names")]
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "moved once, from the driver into the turn; a box would cost an allocation per message"
+)]
+pub enum Input {
+    Message { from: Origin, message: Message },
+    Command(Command),
+    Appended { through: AppendSeq },
+    Executed { decree: Decree, save_state: bool },
+    Saved(SaveOutcome),
+    MembersPersisted { members: Arc<MemberSet>, written: bool },
+    Answered { question: QuestionId, answer: Answer },
+    Fetched { fetch: FetchId, records: Vec<Record> },
+    FetchEnded { fetch: FetchId, outcome: FetchOutcome },
+    Links(Vec<PeerLink>),
+}
+
+/// An [`Event`] for [`Engine::notice`]. It has no effect of its own; the next turn acts on it.
+#[expect(missing_docs, reason = "its successor explains the same names")]
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    Read(ReadToken),
+    ReadInterval(Duration),
+    CopyCheckpoint(Decree),
+    FilesDamaged,
+    MayPipeline(bool),
+    Vouched,
+    Newcomer(&'a StatusResponse),
+    Traffic(MemberId),
+    HandOver(MemberId),
+    SaveCheckpoint(Decree),
+    DiskFull,
+    Forward(Vec<Write>),
+    Closed(MemberId),
+    SavesAside,
+    StateArrived,
+}
+
+/// Converts the settings in both directions, field by field.
+macro_rules! same_fields {
+    (Settings: $($setting:ident)*; Options: $($option:ident)*) => {
+        fn join(settings: Settings, options: &Options) -> Parameters {
+            Parameters { $($setting: settings.$setting,)* $($option: options.$option,)* }
+        }
+
+        /// The arguments for a core of an earlier release.
+        pub(super) fn split(parameters: Parameters, restart: Restart) -> (Settings, Recovered, Options) {
+            let Restart { recovered, votes, progress, lacks_state } = restart;
+            let options = Options { votes, progress, lacks_state, $($option: parameters.$option,)* };
+            (Settings { $($setting: parameters.$setting,)* }, recovered, options)
+        }
+    };
+}
+
+same_fields! {
+    Settings: member learn_port version new_leader_grace_period heartbeat_interval election_delay
+        election_randomize_percent max_election_randomize initialize_retry_interval prepare_retry_interval
+        vote_retry_interval receive_timeout vote_max_outstanding_interval checkpoint_query_interval
+        join_messages_interval max_checkpoint_interval max_log_len log_len_randomize_percent max_cache_len
+        max_vote_len promote_while_catching_up remote_bootstrap use_global_accept_flag;
+    Options: majority_timeout steps_down_in_place window spare_logs prefers_to_lead fast_failover read_lease
+        saves_in_turn stores_state
+}
+
+impl From<Settings> for Parameters {
+    fn from(settings: Settings) -> Parameters {
+        join(settings, &Options::default())
+    }
+}
+
+/// Converts the events in both directions, variant by variant.
+macro_rules! same_variants {
+    (Input: $($input:ident $fields:tt),*; Notice: $($notice:ident $(($value:ident))?),*) => {
+        impl From<Input> for Event {
+            #[inline]
+            fn from(input: Input) -> Event {
+                match input {
+                    $(Input::$input $fields => Event::$input $fields,)*
+                }
+            }
+        }
+
+        impl From<Notice<'_>> for Event {
+            fn from(notice: Notice<'_>) -> Event {
+                match notice {
+                    $(Notice::$notice $(($value))? => Event::$notice $(($value))?,)*
+                    Notice::Newcomer(answer) => Event::Newcomer(Box::new(*answer)),
+                }
+            }
+        }
+
+        /// Returns the event as an input for a core of an earlier release, or gives it to `notify`.
+        pub(super) fn input_or_notice(event: Event, notify: impl FnOnce(Notice<'_>)) -> Option<Input> {
+            match event {
+                $(Event::$input $fields => return Some(Input::$input $fields),)*
+                $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
+                Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
+            }
+            None
+        }
+    };
+}
+
+same_variants! {
+    Input: Message { from, message }, Command(command), Appended { through }, Executed { decree, save_state },
+        Saved(outcome), MembersPersisted { members, written }, Answered { question, answer },
+        Fetched { fetch, records }, FetchEnded { fetch, outcome }, Links(links);
+    Notice: Read(read), ReadInterval(interval), CopyCheckpoint(decree), FilesDamaged, MayPipeline(yes), Vouched,
+        Traffic(member), HandOver(member), SaveCheckpoint(decree), DiskFull, Forward(writes), Closed(member),
+        SavesAside, StateArrived
+}
+
+impl Engine {
+    /// [`open`](Self::open) with the defaults.
+    #[must_use]
+    pub fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Engine {
+        Engine::open(settings.into(), disk.into(), seed, now)
+    }
+
+    /// Like [`open`](Self::open).
+    #[must_use]
+    pub fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Engine {
+        let parameters = join(settings, &options);
+        let Options { votes, progress, lacks_state, .. } = options;
+        Engine::open(parameters, Restart { recovered: disk, votes, progress, lacks_state }, seed, now)
+    }
+
+    /// Takes an event between two turns. [`deadline`](Self::deadline) says when the next turn is due.
+    pub fn notice(&mut self, notice: Notice<'_>) {
+        self.take_event(notice.into(), &mut Deferred::default());
+    }
+
+    /// Like [`handle`](Self::handle).
+    pub fn step(&mut self, now: Instant, inputs: Vec<Input>, output: &mut Output) {
+        self.handle(now, inputs.into_iter().map(Event::from).collect(), output);
+    }
+
+    /// A turn that returns only its effects.
+    pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
+        self.run_turn(now, inputs.into_iter().map(Event::from).collect(), effects);
+    }
+}
 
 #[doc(hidden)]
-#[deprecated = "use `Engine::start`, `Engine::notice` and `Engine::step`"]
+#[deprecated = "use `Engine::open` and `Engine::handle`"]
 #[rustfmt::skip]
 impl Engine {
     pub fn restore_votes(&mut self, votes: Vec<Vote>) { self.keep_unpassed(votes) }

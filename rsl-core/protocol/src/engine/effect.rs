@@ -2,7 +2,7 @@
 //!
 //! The contract for drivers (the replica and the simulator):
 //! 1. Perform the effects in order, and those of one turn before the inputs of the next.
-//! 2. Write appends in the order of their numbers. `Input::Appended` reports that they are on stable storage,
+//! 2. Write appends in the order of their numbers. `Event::Appended` reports that they are on stable storage,
 //!    and never falls. One write and one sync may cover the appends of several turns: turns may continue before
 //!    an append is durable.
 //! 3. Send a message with `after` only when that append is durable; [`Outbox`](super::Outbox) does this for
@@ -21,8 +21,9 @@ use std::time::Duration;
 
 use super::input::ConnectionId;
 use super::report::Report;
-use crate::format::Record;
-use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use super::{Fate, ReadToken, Write};
+use crate::format::{Progress, Record};
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, ProtocolVersion};
 use crate::wire::{Message, PrimaryCookie, Vote};
 
 /// Number of an append, counted from 1 in each run.
@@ -97,7 +98,7 @@ pub enum Effect {
     /// first message to a peer and at every change.
     Peers(Configuration),
     /// Persist the first member set in a checkpoint without application state [STOR-52].
-    /// `Input::MembersPersisted` reports the result.
+    /// `Event::MembersPersisted` reports the result.
     PersistMembers(SaveRequest),
     /// A call of Bootstrap has ended.
     BootstrapEnded {
@@ -106,7 +107,7 @@ pub enum Effect {
         /// The result.
         result: BootstrapResult,
     },
-    /// Ask the application; the answer comes as `Input::Answered`.
+    /// Ask the application; the answer comes as `Event::Answered`.
     Ask {
         /// The question's number.
         question: QuestionId,
@@ -226,7 +227,7 @@ pub enum Apply {
     Save(SaveRequest),
     /// Continue after a decree that requested a checkpoint: none is saved now.
     Release {
-        /// The decree that `Input::Executed` reported with `save_state`.
+        /// The decree that `Event::Executed` reported with `save_state`.
         decree: Decree,
     },
     /// StateCopied: the checkpoint that a primary copied in the background has arrived [XFER-25].
@@ -264,7 +265,7 @@ pub enum AbortReason {
 /// What a transfer brings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchKind {
-    /// Log records, delivered as `Input::Fetched`.
+    /// Log records, delivered as `Event::Fetched`.
     Votes,
     /// A checkpoint file, which appears under its final name when it is complete.
     Checkpoint {
@@ -298,4 +299,21 @@ pub enum StopReason {
     Panicked(String),
     /// The application cannot continue, for instance because its own disk fails.
     ApplicationFailed(String),
+}
+
+/// What turns leave for the driver.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Output {
+    /// To be performed in order.
+    pub effects: Vec<Effect>,
+    /// The last read whose decree has passed. The same decree is late enough for all reads before it. The application has to
+    /// execute it before it answers them.
+    pub reads: Option<(ReadToken, Decree)>,
+    /// For the progress file, once the appends among the effects are durable. The file is never synced.
+    pub progress: Option<Progress>,
+    /// Forwarded requests that this replica will not execute with their tokens.
+    pub returned: Vec<(Write, Fate)>,
+    /// Until this time a read needs only what has passed here. It counts, and so does its end, before any of the effects.
+    pub lease: Option<Instant>,
 }

@@ -9,9 +9,10 @@ use bytes::Bytes;
 
 use super::effect::{AppendSeq, BootstrapToken, ChangeToken, FetchId, QuestionId, RequestToken, StopReason};
 use super::recovered::CheckpointInfo;
+use super::{ReadToken, Write};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
-use crate::wire::{Message, PrimaryCookie};
+use crate::wire::{Message, PrimaryCookie, StatusResponse};
 
 /// The number of a connection. The driver never uses a number twice in one run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,13 +41,14 @@ pub struct Origin {
     pub address: SocketAddrV4,
 }
 
-/// One event for the engine.
+/// Everything that enters the engine.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "moved once, from the driver into the turn; a box would cost an allocation per message"
 )]
-pub enum Input {
+#[non_exhaustive]
+pub enum Event {
     /// A decoded message with a correct packet checksum. The engine verifies the message checksum of votes.
     Message {
         /// Where it came from.
@@ -103,6 +105,37 @@ pub enum Input {
     /// The current state of the links to the peers. The driver gives it at least in every turn that a deadline
     /// causes.
     Links(Vec<PeerLink>),
+    /// A consistent read begins. [`Output::reads`](super::Output::reads) returns it when its decree has passed, which needs a majority.
+    Read(ReadToken),
+    /// The shortest time between two questions for reads, because legacy members log each of them.
+    ReadInterval(Duration),
+    /// The other members save a checkpoint after this decree, and this primary copies it.
+    CopyCheckpoint(Decree),
+    /// Files are damaged. Another log and a checkpoint replace them.
+    FilesDamaged,
+    /// Whether this replica begins to have several votes in flight when it is primary. Allow it only while all members know
+    /// version 7: others cannot participate from the next vote on. Once it has begun, it continues in any case.
+    MayPipeline(bool),
+    /// An operator says that this directory may vote as it is. It first learns what the members that answer have.
+    Vouched,
+    /// A member of the set of the next change has answered [`Engine::question_for_newcomers`](super::Engine::question_for_newcomers).
+    Newcomer(Box<StatusResponse>),
+    /// A long message to or from this member has advanced, and is not complete.
+    Traffic(MemberId),
+    /// This member should lead. The primary and that member itself can arrange it.
+    HandOver(MemberId),
+    /// Saves a checkpoint here, after this decree or a later one, unless there is such a one.
+    SaveCheckpoint(Decree),
+    /// Space is short, so no log files are kept for other members.
+    DiskFull,
+    /// Requests for the primary, whichever member that is.
+    Forward(Vec<Write>),
+    /// The connection to this member has closed, or was refused.
+    Closed(MemberId),
+    /// The oldest save continues beside the execution.
+    SavesAside,
+    /// The application has the state that it lacked.
+    StateArrived,
 }
 
 /// What the application or the host requests.

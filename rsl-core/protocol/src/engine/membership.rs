@@ -26,7 +26,7 @@ pub(super) struct Membership {
     pub(super) state_configurations: VecDeque<Configuration>,
     /// The highest configuration number known to be defunct. Messages of that configuration and earlier ones are refused.
     pub(super) defunct: u32,
-    /// The last `Input::Links`, kept for the peers of a later configuration.
+    /// The last `Event::Links`, kept for the peers of a later configuration.
     pub(super) links: Vec<PeerLink>,
     /// The addresses of the members of earlier configurations, since this process started.
     former_members: BTreeSet<std::net::Ipv4Addr>,

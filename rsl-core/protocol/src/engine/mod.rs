@@ -1,6 +1,6 @@
 //! The consensus core: one replica's multi-Paxos as a deterministic state machine.
 //!
-//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::step`] with the time and the
+//! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the time and the
 //! inputs (messages, commands, completions), and performs the effects that the turn returns. Both drivers, the replica
 //! and the simulator, run this same code.
 //!
@@ -104,9 +104,9 @@
 //!
 //! # One turn
 //!
-//! [`Engine::turn`] runs these steps in this order [PROTO-53]:
+//! [`Engine::handle`] runs these steps in this order [PROTO-53]:
 //!
-//! 1. `sort_input`: status queries, parcels and completions take effect, votes enter the vote cache, the rest is sorted.
+//! 1. `take_event`: status queries, parcels and completions take effect, votes enter the vote cache, the rest is sorted.
 //! 2. `on_traffic`: long messages that move postpone the timers.
 //! 3. `enter_configuration`: an inactive replica that is a member starts.
 //! 4. `on_command`: commands of the application.
@@ -137,7 +137,7 @@
 //! # The contract of effects
 //!
 //! The driver performs the effects in order, and all effects of a turn before the inputs of the next one. It appends the
-//! log records in order and reports them with [`Input::Appended`] once they are on stable storage. It sends a message with
+//! log records in order and reports them with [`Event::Appended`] once they are on stable storage. It sends a message with
 //! `after` only when that append is durable. It stops the replica when a write fails. The head of `effect.rs` has the
 //! complete list.
 
@@ -182,7 +182,7 @@ mod returning;
 mod settings;
 mod status;
 mod status_answer;
-mod step;
+
 mod subscription;
 mod timers;
 mod traffic;
@@ -196,23 +196,23 @@ mod tests;
 pub use self::core::{Engine, Role};
 pub use claims::Claim;
 pub use consensus::Consensus;
+pub use earlier::{Input, Notice, Options, Settings};
 pub use effect::{
     AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, ChangeToken, Destination, Effect,
-    FetchId, FetchKind, Question, QuestionId, RequestToken, SaveRequest, StopReason,
+    FetchId, FetchKind, Output, Question, QuestionId, RequestToken, SaveRequest, StopReason,
 };
 pub use forwarding::{Fate, Write};
 pub use identity::{IdentityAlert, SetIdentity, Step, View};
 pub use input::{
-    Answer, Command, ConnectionId, Direction, FetchOutcome, Input, Origin, PeerLink, Request, SaveOutcome,
+    Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
 };
 pub use outbox::Outbox;
 pub use participation::{Absence, Probe, Unready};
 pub use prng::Prng;
 pub use reads::ReadToken;
-pub use recovered::{CheckpointInfo, LogFileInfo, Recovered};
+pub use recovered::{CheckpointInfo, LogFileInfo, Recovered, Restart};
 pub use report::Report;
 pub use returning::Wait;
-pub use settings::Settings;
+pub use settings::Parameters;
 pub use status::{PeerVote, Status};
-pub use step::{Notice, Options, Output};
 pub use window::Window;

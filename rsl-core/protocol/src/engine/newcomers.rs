@@ -32,7 +32,7 @@ impl Newcomers {
 }
 
 impl Engine {
-    /// The message for the learn port of each member that a change adds. Its answer is a [`Notice`](super::Notice).
+    /// The message for the learn port of each member that a change adds. Its answer is a [`Event`](super::Event).
     #[must_use]
     pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
         Message::StatusQuery(Numbered::Inquiry(0).query(version))

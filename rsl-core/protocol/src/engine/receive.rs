@@ -32,13 +32,13 @@ impl Engine {
             Message::JoinRequest(header) => self.on_join_request(&from, &header),
             message => {
                 if self.verify(&from, message.header(), message.traits().sets_ballot) {
-                    self.handle(from, message);
+                    self.dispatch(from, message);
                 }
             }
         }
     }
 
-    fn handle(&mut self, from: Origin, message: Message) {
+    fn dispatch(&mut self, from: Origin, message: Message) {
         tracing::trace!(id = ?message.id(), position = %message.header().position(), from = %message.header().member, "message");
         match message {
             Message::VoteAccepted(header) => {

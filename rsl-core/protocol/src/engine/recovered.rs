@@ -2,8 +2,29 @@
 
 use std::time::Duration;
 
+use crate::format::Progress;
 use crate::types::{Ballot, Configuration, Decree, Position};
 use crate::wire::Vote;
+
+/// All that an engine gets from the disk at its start.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Restart {
+    /// What the checkpoint and the log contain.
+    pub recovered: Recovered,
+    /// The accepted votes between the last executed decree and the newest vote.
+    pub votes: Vec<Vote>,
+    /// What the progress file proves.
+    pub progress: Progress,
+    /// The application's state has to be copied from another member first, until [`StateArrived`](super::Event::StateArrived).
+    pub lacks_state: bool,
+}
+
+impl From<Recovered> for Restart {
+    fn from(recovered: Recovered) -> Restart {
+        Restart { recovered, votes: Vec::new(), progress: Progress::default(), lacks_state: false }
+    }
+}
 
 /// The result of restoring a working directory [STOR-59] [XFER-44].
 #[derive(Clone, Debug)]

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use super::Window;
 use crate::types::{MemberId, ProtocolVersion};
 
 /// The validated settings of one engine. The engine randomizes them itself where a field says so.
 #[derive(Clone, Debug)]
-pub struct Settings {
+#[non_exhaustive]
+pub struct Parameters {
     /// The member id of this replica.
     pub member: MemberId,
     /// The port where this replica serves its log [WIRE-1].
@@ -54,4 +56,23 @@ pub struct Settings {
     pub remote_bootstrap: bool,
     /// Use the flag of SetAcceptMessages instead of asking the application. Legacy: m_useGlobalAcceptMessagesFlag.
     pub use_global_accept_flag: bool,
+    /// How long a primary waits for an answer of a majority, or for its log, before it steps down. By default the election
+    /// delay. [`Self::vote_max_outstanding_interval`] remains the upper limit [PROTO-109] [HARD-323].
+    pub majority_timeout: Option<Duration>,
+    /// A primary that has given up leadership continues as a secondary. By default it stops, as in legacy [HARD-321].
+    pub steps_down_in_place: bool,
+    /// Limits the votes in flight.
+    pub window: Window,
+    /// The bytes of old log files that may stay served for members that catch up. Twice the checkpoint's size may in any case.
+    pub spare_logs: u64,
+    /// This replica asks for leadership whenever it has followed another primary for a while.
+    pub prefers_to_lead: bool,
+    /// Elections take milliseconds, and an idle set writes nothing.
+    pub fast_failover: bool,
+    /// The length of the leases that this replica grants and asks for.
+    pub read_lease: Option<Duration>,
+    /// A secondary saves a checkpoint only while no other one does.
+    pub saves_in_turn: bool,
+    /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
+    pub stores_state: bool,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Settings;
+use super::Parameters;
 use super::core::{Engine, Role};
 use super::prng::Prng;
 use crate::types::Instant;
@@ -113,6 +113,6 @@ pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
     deadline.is_some_and(|deadline| now >= deadline)
 }
 
-pub(super) fn randomized_election_delay(settings: &Settings, delay: Duration, prng: &mut Prng) -> Duration {
+pub(super) fn randomized_election_delay(settings: &Parameters, delay: Duration, prng: &mut Prng) -> Duration {
     prng.randomize_duration(delay, settings.election_randomize_percent, settings.max_election_randomize)
 }
