@@ -162,22 +162,21 @@ impl Sink<'_> {
                 return Ok(());
             }
         };
-        let member = message.header().member;
-        // Questions of nobody are harmless.
+        let (member, kind) = (message.header().member, message.kind());
+        // Anonymous queries are harmless.
         if self.checks_members && !member.is_empty() && tls.is_some_and(|tls| !tls.names(member)) {
             return Err(Closed::Tls(not_named(member)));
         }
-        if from.direction == Direction::Outbound && !message.traits().is_answer {
+        if from.direction == Direction::Outbound && !kind.traits().is_answer {
             stats.unexpected_messages += 1;
-            tracing::debug!(from = %from.address, id = ?message.id(), "message on an outbound connection dropped");
+            tracing::debug!(from = %from.address, id = %kind, "message on an outbound connection dropped");
             return Ok(());
         }
         stats.messages_received += 1;
         if let Some(peer) = self.peers.member(member) {
             if peer.ip() == *from.address.ip() {
                 (self.arrived.is_member, self.arrived.member) = (true, Some(member));
-                if message.traits().is_from_member
-                    && message.header().configuration == self.notes.configuration
+                if kind.traits().is_from_member && message.header().configuration == self.notes.configuration
                 {
                     peer.heard();
                 }

@@ -128,7 +128,7 @@ pub(super) fn answer(
         send_segment(&mut way, segment, time_limit, &mut sent)?;
     }
     way.finish()?;
-    tracing::info!(%remote, request = ?message.id(), decree = message.header().decree.0, size = sent, "learn request served");
+    tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
     // The end of the stream is the end of the answer. A close_notify before it would make a legacy client drop the last
     // bytes [TLS-26].
     stream.shutdown(Shutdown::Write)

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{Reader, put_ballot};
-use super::{DecodeError, EncodeError, Message, checksum};
+use super::{DecodeError, EncodeError, Message, checksum, parcel};
 use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, SetId, SetProposal};
 
 /// The first bytes of the trailer.
@@ -97,7 +97,7 @@ impl Announcement {
         }
     }
 
-    /// Whether a message can carry an announcement. A question of nobody announces nobody.
+    /// Whether a message can carry an announcement. Anonymous queries carry none.
     #[must_use]
     pub fn fits(message: &Message) -> bool {
         message.traits().has_announcement && !message.header().member.is_empty()
@@ -190,11 +190,14 @@ impl Announcement {
 }
 
 impl Message {
-    /// Encodes the message like [`encode`](Message::encode), and adds the trailer if the message can carry one.
+    /// Encodes the message as the payload of a packet, with the trailer if the message can carry one.
     ///
     /// # Errors
     /// Those of [`encode`](Message::encode).
     pub fn encode_announcing(&self, announcement: Option<&Announcement>) -> Result<Bytes, EncodeError> {
+        if let Some(carrier) = parcel::with_own_id(self) {
+            return parcel::encode_with_own_id(carrier);
+        }
         let bytes = self.encode()?;
         let Some(announcement) = announcement.filter(|_| Announcement::fits(self)) else { return Ok(bytes) };
         let trailer = announcement.encode();

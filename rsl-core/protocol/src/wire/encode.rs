@@ -8,7 +8,7 @@ use super::codec::{
 use super::header::{CHECKSUM_FIELD, CHECKSUM_FROM, RawHeader, put_header, read_header};
 use super::{
     Bootstrap, DecodeError, EncodeError, Header, Join, LogRange, Message, MessageId, Prepare,
-    PrepareAccepted, StatusResponse, Vote, checksum,
+    PrepareAccepted, StatusResponse, Vote, checksum, parcel,
 };
 use crate::types::{Decree, Position};
 
@@ -60,16 +60,18 @@ impl Message {
         })
     }
 
-    /// Decodes the payload of a packet. Requests to the learn port are unknown there [WIRE-12].
+    /// Decodes the payload of a packet. Requests to the learn port are unknown there, and the id of parcels is known
+    /// [WIRE-12] [V7-31].
     ///
     /// # Errors
     /// Those of [`Message::decode`], and for ids 8 and 9.
     pub fn decode_packet_payload(bytes: &Bytes) -> Result<Message, DecodeError> {
-        match Message::decode(bytes)? {
-            message @ (Message::FetchVotes(_) | Message::FetchCheckpoint(_)) => {
+        match Message::decode(bytes) {
+            Ok(message @ (Message::FetchVotes(_) | Message::FetchCheckpoint(_))) => {
                 Err(DecodeError::UnknownId(message.id() as u16))
             }
-            message => Ok(message),
+            Err(DecodeError::UnknownId(parcel::OWN_ID)) => parcel::decode_with_own_id(bytes),
+            decoded => decoded,
         }
     }
 

@@ -12,6 +12,8 @@ pub const MAGIC: u32 = 0xF00D_FACE;
 pub const CHECKSUM_FROM: usize = 14;
 /// The position of the checksum field.
 pub(super) const CHECKSUM_FIELD: std::ops::Range<usize> = 6..14;
+/// The position of the message id.
+pub(super) const ID_FIELD: std::ops::Range<usize> = 18..20;
 /// The size of the first two fields, version and length.
 pub const PREFIX_SIZE: usize = 6;
 /// The version field of a vote with a [`Link`](super::Link) [V7-11]. The checksum does not cover this field, so the number

@@ -101,6 +101,20 @@ impl Header {
     pub const fn position(&self) -> Position {
         Position::new(self.decree, self.ballot)
     }
+
+    /// In a Prepare or a status: the ballot of the sender's newest vote, if that vote is linked. It travels in the payload, as the
+    /// ballot's number and the index of its owner among the members in the order of their ids.
+    #[must_use]
+    pub fn linked_ballot(&self) -> Option<(u32, usize)> {
+        let owner = usize::try_from(self.payload & u64::from(u32::MAX)).ok()?.checked_sub(1)?;
+        Some((u32::try_from(self.payload >> 32).ok()?, owner))
+    }
+
+    /// The same header with a [`linked_ballot`](Self::linked_ballot). `owner` is `None` if it is no member.
+    #[must_use]
+    pub fn with_linked_ballot(self, number: u32, owner: Option<usize>) -> Header {
+        Header { payload: (u64::from(number) << 32) | owner.map_or(0, |index| index as u64 + 1), ..self }
+    }
 }
 
 /// The application's bytes about a primary. The primary attaches them to its Prepare and its votes from version
@@ -166,6 +180,20 @@ pub struct Join {
     pub log: LogRange,
 }
 
+impl Join {
+    /// The run of the invited member that the sender knew before the change, or 0. It travels in place of the checksum [V7-29].
+    #[must_use]
+    pub const fn known_run(&self) -> u64 {
+        self.header.checksum
+    }
+
+    /// The same invitation with a [`known_run`](Self::known_run).
+    #[must_use]
+    pub const fn with_known_run(self, run: u64) -> Join {
+        Join { header: Header { checksum: run, ..self.header }, ..self }
+    }
+}
+
 /// Proposes the first member set to a replica without one [WIRE-98].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
@@ -175,7 +203,7 @@ pub struct Bootstrap {
     pub members: MemberSet,
 }
 
-/// A decoded message.
+/// A decoded message as legacy replicas see it: the envelope of a [`Named`](super::Named).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// Id 1.

@@ -2,14 +2,16 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `message.rs` | the messages as values |
-//! | `traits.rs` | what holds for each kind of message; how to add one |
+//! | `named.rs` | every message under its own name; how to add a message or a field |
+//! | `message.rs` | the fourteen legacy messages, which are also the envelopes of ours |
+//! | `traits.rs` | what holds for each kind of message |
 //! | `vote.rs` | the Vote message, which keeps its encoded bytes |
 //! | `header.rs` | the header of every message |
 //! | `announcement.rs` | the trailer in which a replica describes itself |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
 //! | `numbered.rs` | status queries with a number, and what their answers add |
-//! | `signal.rs` | status queries that ask for patience or for a change of the primary |
+//! | `parcel.rs`, `bodies.rs` | messages with a body of our own: their bytes, and their fields |
+//! | `earlier.rs` | the names that earlier releases had for parcels |
 //! | [`admin`] | the requests of operators' tools |
 //! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |
 //! | [`codec`] | integers, ids, ballots, cookies, member sets; also used by files |
@@ -23,14 +25,17 @@
 
 pub mod admin;
 mod announcement;
+mod bodies;
 mod checksum;
 pub mod codec;
+mod earlier;
 mod encode;
 mod error;
 mod header;
 mod lane_trailer;
 pub mod learn;
 mod message;
+mod named;
 mod numbered;
 pub mod packet;
 mod parcel;
@@ -40,8 +45,10 @@ mod vote;
 
 pub use announcement::{Announcement, LaneAddress};
 pub(crate) use announcement::{put_claim, read_claim};
+pub use bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement};
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
+pub use earlier::{Follows, Parcel, Pulse};
 pub use encode::message_checksum;
 pub use error::{DecodeError, EncodeError};
 pub use header::{CHECKSUM_FROM, MAGIC, PREFIX_SIZE, RawHeader};
@@ -52,9 +59,10 @@ pub use message::{
     Bootstrap, Header, Join, LogRange, Message, MessageId, Prepare, PrepareAccepted, PrimaryCookie,
     StatusResponse,
 };
-pub(crate) use numbered::{Doubt, Numbered};
+pub use named::{Kind, Named};
+pub(crate) use numbered::Numbered;
+pub use numbered::{Doubt, InquiryResponse, ReadIndexResponse};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
-pub use parcel::{BatchId, Follows, Parcel, Pulse};
 pub(crate) use signal::Signal;
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};

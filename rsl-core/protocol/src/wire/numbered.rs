@@ -4,7 +4,7 @@
 //! like any other. Only this library asks it, so the answer may say more than a StatusResponse otherwise does. It does so
 //! in its own fields, because everything in a message has to come from one moment.
 
-use super::{Header, StatusResponse};
+use super::{Header, Kind, Message, Named, StatusResponse};
 use crate::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
 
 /// The first number of each kind. No decree is as high.
@@ -15,6 +15,8 @@ const CHOSEN: i64 = i64::MIN;
 /// The states of a directory that may have lost something. The roles end at 4.
 const WITHOUT_HISTORY: u32 = 16;
 const WITH_HISTORY: u32 = 17;
+/// The role that such a directory is taken to have.
+const INITIALIZING: u32 = 4;
 
 /// A numbered question. The numbers are below 2^61.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,23 +38,127 @@ impl Numbered {
         }
     }
 
-    /// The header of the StatusQuery.
-    pub(crate) const fn query(self, version: ProtocolVersion) -> Header {
+    const fn position(self) -> Position {
         let decree = match self {
             Numbered::Read(number) => READS + number,
             Numbered::Inquiry(number) => INQUIRIES + number,
         };
-        Header::new(version, MemberId::EMPTY, Decree(decree), 0, Ballot::EMPTY)
+        Position::new(Decree(decree), Ballot::EMPTY)
+    }
+
+    pub(crate) const fn query(self, version: ProtocolVersion) -> Header {
+        Header { decree: self.position().decree, ..Header::anonymous(version) }
+    }
+
+    pub(super) const fn pack(self, header: Header) -> Message {
+        let Position { decree, ballot } = self.position();
+        Message::StatusQuery(Header { decree, ballot, ..header })
+    }
+}
+
+impl Header {
+    /// The header of a read index query or an inquiry. It names no member and no configuration.
+    #[must_use]
+    pub const fn anonymous(version: ProtocolVersion) -> Header {
+        Header::new(version, MemberId::EMPTY, Decree::ZERO, 0, Ballot::EMPTY)
+    }
+}
+
+impl Message {
+    /// An anonymous [`Named::Inquiry`] in its envelope, for constant functions.
+    #[must_use]
+    pub const fn inquiry(version: ProtocolVersion, number: u64) -> Message {
+        Numbered::Inquiry(number).pack(Header::anonymous(version))
+    }
+}
+
+/// The kinds of the question with this decree and ballot and of its response, if it is a numbered one.
+pub(super) fn kinds(query: Position) -> Option<(Kind, Kind)> {
+    Numbered::of(query).map(|numbered| match numbered {
+        Numbered::Read(_) => (Kind::ReadIndexQuery, Kind::ReadIndexResponse),
+        Numbered::Inquiry(_) => (Kind::Inquiry, Kind::InquiryResponse),
+    })
+}
+
+pub(super) fn open_query(query: Header) -> Named {
+    let header = Header { decree: Decree::ZERO, ..query };
+    match Numbered::of(query.position()) {
+        Some(Numbered::Read(number)) => Named::ReadIndexQuery(header, number),
+        Some(Numbered::Inquiry(number)) => Named::Inquiry(header, number),
+        None => Named::StatusQuery(query),
+    }
+}
+
+pub(super) fn open_response(packed: StatusResponse) -> Named {
+    let mut status = StatusResponse { query: Position::default(), ..packed };
+    match Numbered::of(packed.query) {
+        Some(Numbered::Read(number)) => {
+            let is_chosen = packed.is_chosen();
+            if is_chosen {
+                status.last_received_ago = 0;
+            }
+            Named::ReadIndexResponse(ReadIndexResponse { number, status, is_chosen })
+        }
+        Some(Numbered::Inquiry(number)) => {
+            let doubt = packed.doubt();
+            if doubt.is_some() {
+                (status.state, status.last_received_ago) = (INITIALIZING, 0);
+            }
+            Named::InquiryResponse(InquiryResponse { number, status, doubt })
+        }
+        None => Named::StatusResponse(packed),
+    }
+}
+
+/// The answer to a read index query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadIndexResponse {
+    /// The number of the query.
+    pub number: u64,
+    /// The sender's status. Its `query` does not travel, nor does the age of a chosen vote.
+    pub status: StatusResponse,
+    /// The sender has proposed its newest vote, and a majority has accepted it.
+    pub is_chosen: bool,
+}
+
+impl ReadIndexResponse {
+    pub(super) const fn pack(mut self) -> Message {
+        self.status.query = Numbered::Read(self.number).position();
+        if self.is_chosen {
+            self.status.set_chosen();
+        }
+        Message::StatusResponse(self.status)
+    }
+}
+
+/// The answer to an inquiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InquiryResponse {
+    /// The number of the inquiry.
+    pub number: u64,
+    /// The sender's status. Its `query` does not travel. With a doubt, role and age arrive as Initializing and 0.
+    pub status: StatusResponse,
+    /// `None` if the sender knows of no loss. A legacy replica never does.
+    pub doubt: Option<Doubt>,
+}
+
+impl InquiryResponse {
+    pub(super) const fn pack(mut self) -> Message {
+        self.status.query = Numbered::Inquiry(self.number).position();
+        if let Some(doubt) = self.doubt {
+            self.status.set_doubt(doubt);
+        }
+        Message::StatusResponse(self.status)
     }
 }
 
 /// What a member says in answer to an inquiry, if its directory may have lost votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Doubt {
+pub struct Doubt {
     /// The random number of its run. The loss happened before that run began.
-    pub(crate) run: u64,
+    pub run: u64,
     /// Its files prove that it has had a history in this configuration, so the set is not new.
-    pub(crate) has_history: bool,
+    pub has_history: bool,
 }
 
 impl StatusResponse {

@@ -1,19 +1,8 @@
-//! What holds for each kind of message: one table for network, engine and tests.
-//!
-//! # How to add a message
-//!
-//! 1. `message.rs`: an id, a value, and a line in `MessageId::from_number`. Without that line every receiver drops it.
-//! 2. `encode.rs`: its bytes. This file: its properties. `engine/receive.rs`: its handler.
-//! 3. The compiler names the other places: the learn port, `rsl decode`, the checks of the simulator, tests.
-//! 4. Say it in the tables of `engine/mod.rs` and `docs/PROTOCOL.md`. A test expects that the first free id is unknown.
-//!
-//! Legacy replicas, and earlier versions of this library, drop a message with an unknown id and keep the connection open
-//! [WIRE-12] [WIRE-18]. So send it only to a peer that says in its [`Announcement`](super::Announcement) that it knows it:
-//! define a bit of `features` for that.
+//! What holds for each kind of message, for network, engine and tests. `named.rs` says how to add a message.
 
 use super::{Message, MessageId};
 
-/// What holds for every message with one id.
+/// What holds for every message of one kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessageTraits {
     /// The message answers another one. Only answers may arrive on a connection that the receiver opened; a legacy replica
@@ -42,9 +31,17 @@ const NONE: MessageTraits = MessageTraits {
 /// An answer that tells what a member has accepted or promised.
 const VOTER_ANSWER: MessageTraits =
     MessageTraits { is_answer: true, is_from_member: true, waits_for_log: true, ..NONE };
+/// A query that tells nothing that a restart could forget.
+pub(super) const PROMPT_QUERY: MessageTraits =
+    MessageTraits { waits_for_log: false, ..MessageId::StatusQuery.traits() };
+/// On a packet connection it also names what is not durable yet [V7-29].
+pub(super) const INQUIRY_RESPONSE: MessageTraits =
+    MessageTraits { waits_for_log: true, ..MessageId::StatusResponse.traits() };
+/// A parcel that leaves at once, on the sender's own connection.
+pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, ..NONE };
 
 impl MessageId {
-    /// What holds for messages with this id.
+    /// What holds for the legacy message with this id.
     #[must_use]
     pub const fn traits(self) -> MessageTraits {
         match self {
@@ -73,7 +70,7 @@ impl MessageId {
 }
 
 impl Message {
-    /// What holds for messages of this kind.
+    /// What holds for the envelope. [`Kind::traits`](super::Kind::traits) knows the message inside.
     #[must_use]
     pub const fn traits(&self) -> MessageTraits {
         self.id().traits()

@@ -3,6 +3,7 @@
 mod announcements;
 mod codec;
 mod messages;
+mod named;
 mod packets;
 mod properties;
 mod vectors;

@@ -1,0 +1,71 @@
+//! The bodies of parcels. Fields travel in the order in which they are declared; a new one is an `Option` at the end [V7-31].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::parcel::bodies;
+use crate::types::{Decree, Instant};
+
+bodies! {
+    /// What a primary tells a subscribed secondary several times in each election delay.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Heartbeat {
+        /// The primary's clock. Later heartbeats have later times.
+        pub at: Instant,
+        /// Its newest vote.
+        pub accepted: Decree,
+        /// Its last chosen vote, or 0 before its first.
+        pub chosen: Decree,
+        /// No proposal of an earlier primary is chosen after this decree. 0 before its first chosen vote.
+        pub fence: Decree,
+        /// It asks for a lease. Otherwise it has given up all earlier ones.
+        pub asks_for_lease: bool,
+        /// It is the receiver's turn to save a checkpoint.
+        pub may_save: bool,
+    }
+
+    /// A secondary's answer to a heartbeat.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct HeartbeatResponse {
+        /// The time in the heartbeat.
+        pub at: Instant,
+        /// The newest vote of the heartbeat, if the secondary has it on disk and needs no further one. Otherwise 0.
+        pub durable_decree: Decree,
+        /// For this time it helps to elect nobody.
+        pub lease: Duration,
+        /// It saves a checkpoint, or waits for its turn.
+        pub wants_to_save: bool,
+        /// The application's number, as in an acknowledgement.
+        pub payload: u64,
+    }
+
+    /// Names a batch of forwarded requests. It stands inside other bodies, so it cannot grow.
+    #[derive(Copy)]
+    pub struct BatchId {
+        /// The run of the sender.
+        pub run: u64,
+        /// Counts from 1 for each primary.
+        pub number: u64,
+    }
+
+    /// A batch of requests for the primary.
+    #[non_exhaustive]
+    pub struct Forward {
+        /// The name of the batch.
+        pub id: BatchId,
+        /// The requests. None is empty.
+        pub requests: Vec<Bytes>,
+    }
+
+    /// Where the primary has put forwarded batches.
+    #[non_exhaustive]
+    pub struct Placement {
+        /// The decree of the vote.
+        pub decree: Decree,
+        /// Each batch, with the index of its first request in that vote.
+        pub batches: Vec<(BatchId, u32)>,
+    }
+}

@@ -1,0 +1,115 @@
+//! The names that earlier releases had for parcels, as adapters over [`Named`].
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{BatchId, DecodeError, Header, Heartbeat, HeartbeatResponse, Named, Prepare, parcel};
+use crate::types::{Decree, Instant, ProtocolVersion};
+
+/// The contents of a parcel. [`Named`] has these and all other messages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Parcel {
+    /// The primary lives.
+    Pulse(Pulse),
+    /// The answer to a pulse.
+    Follows(Follows),
+    /// The primary's votes up to this decree are chosen.
+    Chosen(Decree),
+    /// Requests for the primary.
+    Writes(BatchId, Vec<Bytes>),
+    /// The vote of this decree has these batches, each from the request with this index on.
+    Placed(Decree, Vec<(BatchId, u32)>),
+    /// The primary has seen the batches up to this one before.
+    Repeated(BatchId),
+    /// The primary has no room for this batch, and will never propose it.
+    Refused(BatchId),
+}
+
+/// A sign of life of the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pulse {
+    /// Its clock. Later pulses have later times.
+    pub at: Instant,
+    /// Its newest vote.
+    pub accepted: Decree,
+    /// Its last chosen vote, or 0 before its first.
+    pub chosen: Decree,
+    /// No proposal of an earlier primary is chosen after this decree. 0 before its first chosen vote.
+    pub fence: Decree,
+    /// It asks for a lease. Otherwise it has given up all earlier ones.
+    pub asks_for_lease: bool,
+    /// It is the receiver's turn to save a checkpoint.
+    pub may_save: bool,
+}
+
+/// A secondary's answer to a pulse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Follows {
+    /// The time in the pulse.
+    pub at: Instant,
+    /// The newest vote of the pulse, if the secondary has it on disk and needs no further one. Otherwise 0.
+    pub rests_at: Decree,
+    /// For this time it helps to elect nobody.
+    pub lease: Duration,
+    /// It saves a checkpoint, or waits for its turn.
+    pub wants_to_save: bool,
+    /// The application's number, as in an acknowledgement.
+    pub payload: u64,
+}
+
+impl Parcel {
+    /// Whether this Prepare is none, but carries a parcel.
+    #[must_use]
+    pub fn is_in(prepare: &Prepare) -> bool {
+        parcel::is_in(prepare)
+    }
+
+    pub(crate) fn message(&self, sender: &Header) -> super::Message {
+        let header = *sender;
+        super::Message::from(match self.clone() {
+            Parcel::Pulse(Pulse { at, accepted, chosen, fence, asks_for_lease, may_save }) => {
+                Named::Heartbeat(header, Heartbeat { at, accepted, chosen, fence, asks_for_lease, may_save })
+            }
+            Parcel::Follows(Follows { at, rests_at, lease, wants_to_save, payload }) => {
+                Named::HeartbeatResponse(
+                    header,
+                    HeartbeatResponse { at, durable_decree: rests_at, lease, wants_to_save, payload },
+                )
+            }
+            Parcel::Chosen(decree) => Named::Chosen(header, decree),
+            Parcel::Writes(id, requests) => Named::Forward(header, super::Forward { id, requests }),
+            Parcel::Placed(decree, batches) => {
+                Named::ForwardPlaced(header, super::Placement { decree, batches })
+            }
+            Parcel::Repeated(id) => Named::ForwardRepeated(header, id),
+            Parcel::Refused(id) => Named::ForwardRefused(header, id),
+        })
+    }
+
+    /// The number of the primary's ballot, and the parcel. Fields of later releases at the end are ignored.
+    ///
+    /// # Errors
+    /// If it is malformed, or of a kind that this enum lacks.
+    pub fn decode(cookie: &Bytes) -> Result<(u32, Parcel), DecodeError> {
+        let carrier = Prepare { header: Header::anonymous(ProtocolVersion::V6), cookie: cookie.clone() };
+        let named = Named::from_parcel(&carrier)?;
+        let ballot = named.header().ballot.id;
+        let parcel = match named {
+            Named::Heartbeat(_, Heartbeat { at, accepted, chosen, fence, asks_for_lease, may_save, .. }) => {
+                Parcel::Pulse(Pulse { at, accepted, chosen, fence, asks_for_lease, may_save })
+            }
+            Named::HeartbeatResponse(_, response) => {
+                let HeartbeatResponse { at, durable_decree, lease, wants_to_save, payload, .. } = response;
+                Parcel::Follows(Follows { at, rests_at: durable_decree, lease, wants_to_save, payload })
+            }
+            Named::Chosen(_, decree) => Parcel::Chosen(decree),
+            Named::Forward(_, batch) => Parcel::Writes(batch.id, batch.requests),
+            Named::ForwardPlaced(_, placement) => Parcel::Placed(placement.decree, placement.batches),
+            Named::ForwardRepeated(_, id) => Parcel::Repeated(id),
+            Named::ForwardRefused(_, id) => Parcel::Refused(id),
+            _ => return Err(DecodeError::UnknownId(parcel::number(&carrier).unwrap_or(0).into())),
+        };
+        Ok((ballot, parcel))
+    }
+}

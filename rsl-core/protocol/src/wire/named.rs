@@ -1,0 +1,274 @@
+//! Every message under its own name.
+//!
+//! [`Message`] is the envelope: it has the fourteen ids that legacy replicas know, and our own messages travel inside some of them.
+//! `Named::from` opens it, and `Message::from` packs it. Only this module knows how.
+//!
+//! # How to add a message
+//!
+//! 1. Add a row to `parcels` below: the next free number, a name, a body and the properties. A number is never used twice.
+//! 2. If the body is a new struct, declare it in `bodies.rs`.
+//! 3. Handle it where the compiler asks, and add it to `wire/tests/named.rs` and to the table in `docs/PROTOCOL.md`.
+//!
+//! Any member may send it to any other, in every protocol version and configuration; with `is_answer` also on the connection of the
+//! question. Its handler checks the sender. It leaves under a message id that legacy replicas and earlier releases drop, keeping
+//! the connection, so the sender must cope with silence. They log the drop: send a frequent message only to members whose
+//! [`Announcement`](super::Announcement) has a feature bit for it [V7-31].
+//!
+//! # How to add a field
+//!
+//! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they send. The other
+//! messages have a fixed layout: send a parcel beside them.
+
+use super::bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement};
+use super::numbered::{self, InquiryResponse, ReadIndexResponse};
+use super::traits::{INQUIRY_RESPONSE, PARCEL, PROMPT_QUERY};
+use super::{
+    Bootstrap, DecodeError, Header, Join, Message, MessageId, MessageTraits, Prepare, PrepareAccepted,
+    StatusResponse, Vote, parcel,
+};
+use crate::types::{Ballot, Decree};
+
+/// Makes [`Named`], [`Kind`] and the conversions from the table below.
+macro_rules! messages {
+    (
+        legacy { $($legacy:ident($value:ty),)* }
+        signals { $($(#[$signal_doc:meta])* $marker:literal => $signal:ident,)* }
+        parcels { $($(#[$parcel_doc:meta])* $number:literal => $parcel:ident($body:ty): $parcel_traits:expr,)* }
+        others { $($(#[$other_doc:meta])* $other:ident($($part:ty),*): $other_traits:expr,)* }
+    ) => {
+        /// A message as what it means.
+        ///
+        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`ForwardRefused`](Named::ForwardRefused)), the decree and
+        /// the ballot's member do not travel. Its receiver compares `ballot.id`.
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Named {
+            $(#[doc = concat!("See [`MessageId::", stringify!($legacy), "`].")] $legacy($value),)*
+            $($(#[$signal_doc])* $signal(Header),)*
+            $($(#[$parcel_doc])* $parcel(Header, $body),)*
+            $($(#[$other_doc])* $other($($part),*),)*
+        }
+
+        /// Which message it is, without its contents. It prints as its name.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum Kind {
+            $(#[doc = concat!("See [`MessageId::", stringify!($legacy), "`].")] $legacy,)*
+            $($(#[$signal_doc])* $signal,)*
+            $($(#[$parcel_doc])* $parcel,)*
+            $($(#[$other_doc])* $other,)*
+        }
+
+        impl Kind {
+            /// Every kind.
+            pub const ALL: &[Kind] = &[$(Kind::$legacy,)* $(Kind::$signal,)* $(Kind::$parcel,)* $(Kind::$other,)*];
+
+            /// What holds for messages of this kind.
+            #[must_use]
+            #[inline]
+            pub const fn traits(self) -> MessageTraits {
+                match self {
+                    $(Kind::$legacy => MessageId::$legacy.traits(),)*
+                    $(Kind::$signal => PROMPT_QUERY,)*
+                    $(Kind::$parcel => $parcel_traits,)*
+                    $(Kind::$other => $other_traits,)*
+                }
+            }
+        }
+
+        impl Message {
+            /// Which message this envelope holds. No body is read, so a malformed one may still open as [`Named::Unknown`].
+            #[must_use]
+            #[inline]
+            pub fn kind(&self) -> Kind {
+                let inner = match self {
+                    Message::VoteAccepted(header) if header.ballot == Ballot::EMPTY => Some(Kind::VoteLearned),
+                    Message::StatusQuery(query) => match &query.checksum.to_le_bytes() {
+                        $($marker => Some(Kind::$signal),)*
+                        _ => numbered::kinds(query.position()).map(|(query, _)| query),
+                    },
+                    Message::StatusResponse(status) => numbered::kinds(status.query).map(|(_, response)| response),
+                    Message::Prepare(carrier) if parcel::is_in(carrier) => Some(match parcel::number(carrier) {
+                        $(Some($number) => Kind::$parcel,)*
+                        _ => Kind::Unknown,
+                    }),
+                    _ => None,
+                };
+                inner.unwrap_or(match self {
+                    $(Message::$legacy(_) => Kind::$legacy,)*
+                })
+            }
+        }
+
+        impl Named {
+            /// Which message this is.
+            #[must_use]
+            #[inline]
+            pub const fn kind(&self) -> Kind {
+                match self {
+                    $(Named::$legacy(..) => Kind::$legacy,)*
+                    $(Named::$signal(..) => Kind::$signal,)*
+                    $(Named::$parcel(..) => Kind::$parcel,)*
+                    $(Named::$other(..) => Kind::$other,)*
+                }
+            }
+
+            /// The header values.
+            #[must_use]
+            #[inline]
+            pub fn header(&self) -> &Header {
+                match self {
+                    Named::Vote(vote) => vote.header(),
+                    Named::ReadIndexResponse(ReadIndexResponse { status, .. })
+                    | Named::InquiryResponse(InquiryResponse { status, .. })
+                    | Named::StatusResponse(status) => &status.header,
+                    $(Named::$signal(header) |)*
+                    $(Named::$parcel(header, _) |)*
+                    Named::VoteAccepted(header)
+                    | Named::VoteLearned(header)
+                    | Named::Prepare(Prepare { header, .. })
+                    | Named::PrepareAccepted(PrepareAccepted { header, .. })
+                    | Named::NotAccepted(header)
+                    | Named::StatusQuery(header)
+                    | Named::ReadIndexQuery(header, _)
+                    | Named::Inquiry(header, _)
+                    | Named::FetchVotes(header)
+                    | Named::FetchCheckpoint(header)
+                    | Named::ReconfigurationDecision(header)
+                    | Named::DefunctConfiguration(header)
+                    | Named::Join(Join { header, .. })
+                    | Named::JoinRequest(header)
+                    | Named::Bootstrap(Bootstrap { header, .. })
+                    | Named::Unknown(Prepare { header, .. }) => header,
+                }
+            }
+
+            pub(super) fn from_parcel(carrier: &Prepare) -> Result<Named, DecodeError> {
+                let (header, number, mut body) = parcel::open(carrier)?;
+                match number {
+                    $($number => Ok(Named::$parcel(header, parcel::Field::read(&mut body)?)),)*
+                    other => Err(DecodeError::UnknownId(other.into())),
+                }
+            }
+        }
+
+        impl From<Message> for Named {
+            #[inline]
+            fn from(message: Message) -> Named {
+                let kind = message.kind();
+                match message {
+                    Message::VoteAccepted(header) if kind == Kind::VoteLearned => Named::VoteLearned(header),
+                    $(Message::StatusQuery(header) if kind == Kind::$signal => {
+                        Named::$signal(Header { checksum: 0, ..header })
+                    })*
+                    Message::StatusQuery(query) if kind != Kind::StatusQuery => numbered::open_query(query),
+                    Message::StatusResponse(status) if kind != Kind::StatusResponse => numbered::open_response(status),
+                    Message::Prepare(carrier) if kind != Kind::Prepare => {
+                        Named::from_parcel(&carrier).unwrap_or(Named::Unknown(carrier))
+                    }
+                    $(Message::$legacy(value) => Named::$legacy(value),)*
+                }
+            }
+        }
+
+        impl From<Named> for Message {
+            #[inline]
+            fn from(named: Named) -> Message {
+                match named {
+                    $(Named::$legacy(value) => Message::$legacy(value),)*
+                    $(Named::$signal(header) => {
+                        Message::StatusQuery(Header { checksum: u64::from_le_bytes(*$marker), ..header })
+                    })*
+                    $(Named::$parcel(header, body) => parcel::pack(&header, $number, &body),)*
+                    // Without a ballot it counts for nothing, even at a primary that does not know learners.
+                    Named::VoteLearned(header) => Message::VoteAccepted(Header { ballot: Ballot::EMPTY, ..header }),
+                    Named::ReadIndexQuery(header, number) => numbered::Numbered::Read(number).pack(header),
+                    Named::Inquiry(header, number) => numbered::Numbered::Inquiry(number).pack(header),
+                    Named::ReadIndexResponse(response) => response.pack(),
+                    Named::InquiryResponse(response) => response.pack(),
+                    Named::Unknown(carrier) => Message::Prepare(carrier),
+                }
+            }
+        }
+    };
+}
+
+messages! {
+    legacy {
+        Vote(Vote),
+        VoteAccepted(Header),
+        Prepare(Prepare),
+        PrepareAccepted(PrepareAccepted),
+        NotAccepted(Header),
+        StatusQuery(Header),
+        StatusResponse(StatusResponse),
+        FetchVotes(Header),
+        FetchCheckpoint(Header),
+        ReconfigurationDecision(Header),
+        DefunctConfiguration(Header),
+        Join(Join),
+        JoinRequest(Header),
+        Bootstrap(Bootstrap),
+    }
+    // Status queries under the promised ballot, with a marker in place of the checksum. Nobody verifies that field, so a legacy
+    // replica answers them like any other query [WIRE-81] [V7-30].
+    signals {
+        /// The owner of the ballot waits for a long message that is on its way, and asks the others to postpone elections.
+        b"RSLbusy " => Busy,
+        /// The primary asks the receiver to start an election (Raft's TimeoutNow).
+        b"RSLtake " => TakeOver,
+        /// The sender asks for leadership, because an operator has named it.
+        b"RSLnamed" => TransferRequest,
+        /// The sender asks for leadership, because its settings prefer it as primary.
+        b"RSLprefd" => PreferredTransferRequest,
+        /// The sender asks its primary for heartbeats.
+        b"RSLsubs " => Subscribe,
+    }
+    // Messages with a body of our own; `parcel.rs` has their bytes.
+    parcels {
+        /// The primary is alive. Unlike an empty vote, this needs no disk.
+        1 => Heartbeat(Heartbeat): PARCEL,
+        /// A secondary follows the primary, and may grant it a lease.
+        2 => HeartbeatResponse(HeartbeatResponse): PARCEL,
+        /// The primary's votes up to this decree are chosen.
+        3 => Chosen(Decree): PARCEL,
+        /// A secondary forwards requests to the primary.
+        4 => Forward(Forward): PARCEL,
+        /// The primary has put forwarded requests into a vote.
+        5 => ForwardPlaced(Placement): PARCEL,
+        /// The primary has seen the batches up to this one before.
+        6 => ForwardRepeated(BatchId): PARCEL,
+        /// The primary has no room for this batch, and will never propose it.
+        7 => ForwardRefused(BatchId): PARCEL,
+    }
+    others {
+        /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot
+        /// does not travel.
+        VoteLearned(Header): MessageId::VoteAccepted.traits(),
+        /// Asks which decree a consistent read must wait for. The response repeats the number.
+        ReadIndexQuery(Header, u64): PROMPT_QUERY,
+        /// The sender's newest durable vote, for a consistent read.
+        ReadIndexResponse(ReadIndexResponse): MessageId::StatusResponse.traits(),
+        /// Asks what a member holds, and whether it may have lost something. The response repeats the number.
+        Inquiry(Header, u64): PROMPT_QUERY,
+        /// The sender's newest vote and promise, and whether it may have lost something.
+        InquiryResponse(InquiryResponse): INQUIRY_RESPONSE,
+        /// A parcel that is malformed, or of a later release, still in its envelope. The receiver drops it.
+        Unknown(Prepare): PARCEL,
+    }
+}
+
+impl Named {
+    /// What holds for messages of this kind.
+    #[must_use]
+    #[inline]
+    pub const fn traits(&self) -> MessageTraits {
+        self.kind().traits()
+    }
+}
+
+impl std::fmt::Display for Kind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Debug::fmt(self, f)
+    }
+}

@@ -1,0 +1,196 @@
+//! Every message has its own name, and keeps the bytes that earlier releases expect.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{ballot, extended, header, patched, requests, smallest_messages};
+use crate::types::ProtocolVersion::{V1, V3, V6};
+use crate::types::{Ballot, Decree, Instant, MemberId, Position};
+use crate::wire::parcel::{self, Field, bodies};
+use crate::wire::{
+    BatchId, DecodeError, Doubt, Follows, Forward, Header, Heartbeat, HeartbeatResponse, InquiryResponse,
+    Kind, LogRange, Message, Named, Parcel, Placement, Prepare, Pulse, ReadIndexResponse, StatusResponse,
+};
+
+/// The header that the receiver of a parcel sees.
+fn sender() -> Header {
+    Header { decree: Decree::ZERO, ballot: Ballot::new(7, MemberId::EMPTY), ..header(V6) }
+}
+
+/// The envelope of a parcel, written without the code under test.
+fn carrier(kind: u8, numbers: &[u64], tail: &[u8]) -> Prepare {
+    let numbers: Vec<u8> = numbers.iter().flat_map(|number| number.to_le_bytes()).collect();
+    let cookie = [b"RSL+\x07\0\0\0", &[kind][..], &numbers, tail].concat().into();
+    Prepare { header: Header { ballot: Ballot::EMPTY, ..sender() }, cookie }
+}
+
+/// Each parcel, its envelope, and its earlier name.
+fn parcels() -> Vec<(Named, Prepare, Parcel)> {
+    let (from, id, at) = (sender(), BatchId { run: 5, number: 6 }, Instant(9));
+    let (accepted, chosen, fence, lease) = (Decree(4), Decree(3), Decree(2), Duration::from_millis(1));
+    let heartbeat = Heartbeat { at, accepted, chosen, fence, asks_for_lease: true, may_save: false };
+    let response = HeartbeatResponse { at, durable_decree: chosen, lease, wants_to_save: true, payload: 8 };
+    vec![
+        (
+            Named::Heartbeat(from, heartbeat),
+            carrier(1, &[9, 4, 3, 2, 1, 0], b""),
+            Parcel::Pulse(Pulse { at, accepted, chosen, fence, asks_for_lease: true, may_save: false }),
+        ),
+        (
+            Named::HeartbeatResponse(from, response),
+            carrier(2, &[9, 3, 1000, 1, 8], b""),
+            Parcel::Follows(Follows { at, rests_at: chosen, lease, wants_to_save: true, payload: 8 }),
+        ),
+        (Named::Chosen(from, chosen), carrier(3, &[3], b""), Parcel::Chosen(chosen)),
+        (
+            Named::Forward(from, Forward { id, requests: requests(&["a", "bc"]) }),
+            carrier(4, &[5, 6, 2, 1], b"a\x02\0\0\0\0\0\0\0bc"),
+            Parcel::Writes(id, requests(&["a", "bc"])),
+        ),
+        (
+            Named::ForwardPlaced(from, Placement { decree: chosen, batches: vec![(id, 4)] }),
+            carrier(5, &[3, 1, 5, 6, 4], b""),
+            Parcel::Placed(chosen, vec![(id, 4)]),
+        ),
+        (Named::ForwardRepeated(from, id), carrier(6, &[5, 6], b""), Parcel::Repeated(id)),
+        (Named::ForwardRefused(from, id), carrier(7, &[5, 6], b""), Parcel::Refused(id)),
+    ]
+}
+
+/// Each of our own messages, and its envelope.
+fn own_messages() -> Vec<(Named, Message)> {
+    let (from, nobody) = (header(V6), Header::new(V6, MemberId::EMPTY, Decree::ZERO, 0, Ballot::EMPTY));
+    let signal =
+        |marker: &[u8; 8]| Message::StatusQuery(Header { checksum: u64::from_le_bytes(*marker), ..from });
+    let (read, inquiry) = (Decree(0x4000_0000_0000_0005), Decree(0x6000_0000_0000_0005));
+    let (query, log, max_ballot) = (Position::default(), LogRange::default(), ballot(8, "3"));
+    let status = StatusResponse { header: from, query, last_received_ago: 0, log, max_ballot, state: 4 };
+    let response = |decree, last_received_ago, state| {
+        let query = Position::new(decree, Ballot::EMPTY);
+        Message::StatusResponse(StatusResponse { query, last_received_ago, state, ..status })
+    };
+    let read_index = |is_chosen| Named::ReadIndexResponse(ReadIndexResponse { number: 5, status, is_chosen });
+    let holds = |doubt| Named::InquiryResponse(InquiryResponse { number: 5, status, doubt });
+    let learner = Header { ballot: Ballot::EMPTY, ..from };
+    let mut all = vec![
+        (Named::Busy(from), signal(b"RSLbusy ")),
+        (Named::TakeOver(from), signal(b"RSLtake ")),
+        (Named::TransferRequest(from), signal(b"RSLnamed")),
+        (Named::PreferredTransferRequest(from), signal(b"RSLprefd")),
+        (Named::Subscribe(from), signal(b"RSLsubs ")),
+        (Named::VoteLearned(learner), Message::VoteAccepted(learner)),
+        (
+            Named::ReadIndexQuery(Header::anonymous(V6), 5),
+            Message::StatusQuery(Header { decree: read, ..nobody }),
+        ),
+        (
+            Named::Inquiry(Header::anonymous(V6), 5),
+            Message::StatusQuery(Header { decree: inquiry, ..nobody }),
+        ),
+        (read_index(false), response(read, 0, 4)),
+        (read_index(true), response(read, i64::MIN, 4)),
+        (holds(None), response(inquiry, 0, 4)),
+        (holds(Some(Doubt { run: 9, has_history: false })), response(inquiry, 9, 16)),
+        (holds(Some(Doubt { run: 9, has_history: true })), response(inquiry, 9, 17)),
+        (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
+    ];
+    all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));
+    all
+}
+
+/// [V7-29] [V7-30] [V7-31]
+#[test]
+fn every_kind_has_its_name_and_keeps_its_bytes() {
+    let mut all = own_messages();
+    for message in smallest_messages(V6) {
+        assert_eq!(message.kind().to_string(), format!("{:?}", message.id()));
+        all.push((message.clone().into(), message));
+    }
+    for (named, envelope) in &all {
+        assert_eq!(Message::from(named.clone()).encode_announcing(None), envelope.encode(), "{named:?}");
+        assert_eq!(&Named::from(envelope.clone()), named);
+        assert_eq!(envelope.kind(), named.kind());
+        // Earlier releases judge a connection by the envelope.
+        assert_eq!(named.traits().is_answer, envelope.traits().is_answer, "{named:?}");
+    }
+    let seen: BTreeSet<Kind> = all.iter().map(|(named, _)| named.kind()).collect();
+    assert_eq!(Vec::from_iter(seen), Kind::ALL);
+}
+
+#[test]
+fn a_legacy_message_that_resembles_ours_keeps_its_name() {
+    let prepare = Prepare { header: header(V6), ..carrier(3, &[3], b"") };
+    assert_eq!(Named::from(Message::Prepare(prepare.clone())), Named::Prepare(prepare));
+    let query = Header { decree: Decree(1 << 62), ..header(V6) };
+    assert_eq!(Named::from(Message::StatusQuery(query)), Named::StatusQuery(query));
+}
+
+#[test]
+fn a_learner_never_sends_a_ballot() {
+    assert_eq!(Message::from(Named::VoteLearned(header(V6))).header().ballot, Ballot::EMPTY);
+}
+
+#[test]
+fn a_parcel_arrives_whole_or_not_at_all() {
+    let mut malformed = vec![carrier(4, &[5, 6, 1, 0], b""), carrier(5, &[3, u64::MAX], b"")];
+    for (_, whole, earlier) in parcels() {
+        assert!(Parcel::is_in(&whole));
+        assert_eq!(Parcel::decode(&whole.cookie), Ok((7, earlier)));
+        malformed.extend(
+            (4..whole.cookie.len()).map(|end| Prepare { cookie: whole.cookie.slice(..end), ..whole }),
+        );
+    }
+    for carrier in malformed {
+        assert!(Parcel::decode(&carrier.cookie).is_err());
+        assert_eq!(Named::from(Message::Prepare(carrier.clone())), Named::Unknown(carrier));
+    }
+}
+
+bodies! {
+    /// A placement as a later release might declare it.
+    struct Later {
+        decree: Decree,
+        batches: Vec<(BatchId, u32)>,
+        executed: Option<Decree>,
+        address: Option<Bytes>,
+    }
+}
+
+fn later() -> Later {
+    Later { decree: Decree(3), batches: Vec::new(), executed: None, address: Some("here".into()) }
+}
+
+fn read_as_later(message: &Message) -> Later {
+    let Message::Prepare(carrier) = message else { panic!("{message:?}") };
+    Later::read(&mut parcel::open(carrier).unwrap().2).unwrap()
+}
+
+/// [V7-31]
+#[test]
+fn an_added_field_is_ignored_by_earlier_releases_and_absent_in_their_messages() {
+    let present = Named::ForwardPlaced(sender(), Placement { decree: Decree(3), batches: Vec::new() });
+    let sent = parcel::pack(&header(V6), 5, &later());
+    assert_eq!(read_as_later(&sent), later());
+    assert_eq!(Named::from(sent), present);
+    assert_eq!(read_as_later(&present.into()), Later { address: None, ..later() });
+}
+
+/// [V7-31] [WIRE-12]
+#[test]
+fn an_added_message_reaches_only_those_that_know_its_id() {
+    for (version, number) in [(V1, 8), (V3, 100), (V6, 255)] {
+        let sent = parcel::pack(&header(version), number, &later());
+        assert!(!sent.has_legacy_id());
+        let bytes = sent.encode_announcing(None).unwrap();
+        // This decoder knows the ids of legacy replicas and earlier releases.
+        assert_eq!(Message::decode(&bytes), Err(DecodeError::UnknownId(256)));
+        let received = Message::decode_packet_payload(&extended(&bytes, b"surplus")).unwrap();
+        assert_eq!((&received, read_as_later(&received)), (&sent, later()));
+        assert!((0..bytes.len()).all(|end| Message::decode_packet_payload(&bytes.slice(..end)).is_err()));
+        let no_parcel = patched(&bytes, version.base_size(), b"RSL-");
+        assert_eq!(Message::decode_packet_payload(&no_parcel), Err(DecodeError::UnknownId(256)));
+    }
+    assert_eq!(Named::from(parcel::pack(&header(V6), 255, &later())).kind(), Kind::Unknown);
+}
