@@ -1,38 +1,29 @@
-//! Brings the log to the time that the application has asked for: the leader submits a request with that time and nothing else.
+//! The thread that polls the alarm of the application, and submits its requests.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::request::{Kind, Time, bare};
+use super::request::wall_time;
+use crate::node::replicated::Alarm;
 use crate::replica::{Cookie, Grouping, Replica};
-
-/// The longest sleep, because the clock may be set meanwhile.
-const LONGEST: Duration = Duration::from_secs(1);
-/// The pause before the next request, unless the application names another time.
-const AGAIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 struct Setting {
-    /// When the application wants a batch, and the time of its last one.
-    at: Option<Time>,
-    reached: Time,
+    alarm: Alarm,
     has_ended: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Alarm {
+pub(super) struct AlarmTimer {
     setting: Mutex<Setting>,
     changed: Condvar,
 }
 
-impl Alarm {
-    pub(super) fn set(&self, at: Option<Time>, reached: Time) {
-        let mut setting = self.setting.lock();
-        setting.reached = reached;
-        if std::mem::replace(&mut setting.at, at) != at {
+impl AlarmTimer {
+    pub(super) fn set(&self, alarm: Alarm) {
+        if self.setting.lock().alarm.update(alarm) {
             self.changed.notify_one();
         }
     }
@@ -57,16 +48,11 @@ impl Alarm {
     fn run(&self, replica: &Replica) {
         let mut setting = self.setting.lock();
         while !setting.has_ended {
-            let now = Time::now();
-            let sleep = match setting.at.filter(|_| replica.is_primary()) {
-                Some(at) if at <= now.max(setting.reached) => {
-                    // Whatever refuses it now, the next try follows.
-                    let _ = replica.replicate(bare(Kind::Alarm, Some(now)), Cookie::NONE, Grouping::Batched);
-                    AGAIN
-                }
-                Some(at) => LONGEST.min(Duration::from_micros(at.0 - now.0)),
-                None => LONGEST,
-            };
+            let (request, sleep) = setting.alarm.poll(wall_time(), replica.is_primary());
+            if let Some(request) = request {
+                // Whatever refuses it, the next try follows.
+                let _ = replica.replicate(request, Cookie::NONE, Grouping::Batched);
+            }
             self.changed.wait_for(&mut setting, sleep);
         }
     }

@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-
 use super::handle::answer_of;
 use super::machine::cookie_of;
-use super::request::Kind;
 use super::{Replicable, Replicated, RequestId, WriteError};
+use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::Refused;
 
 impl<A: Replicable> Replicated<A> {
@@ -23,7 +21,7 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        self.forward(self.request(Kind::Command, command)?, timeout).await
+        self.forward(None, command, timeout).await
     }
 
     /// Like [`write_once`](Self::write_once), at any member. It repeats the request by itself while the outcome is unknown, so the
@@ -37,44 +35,44 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let (request, begun, mut is_open) =
-            (self.request(Kind::Checked(id), command)?, Instant::now(), false);
-        {
-            let clients = self.0.machine.clients.read();
-            // The members need not agree on those that were forgotten before the first such request.
-            let forgotten = clients.forgotten_up_to(id.client).filter(|up_to| id.number <= *up_to);
-            if let Some(up_to) = forgotten {
-                return Err(WriteError::Forgotten { up_to });
-            }
-        }
-        loop {
-            match self.forward(request.clone(), timeout.saturating_sub(begun.elapsed())).await {
-                Err(WriteError::Unknown(_)) if begun.elapsed() < timeout => is_open = true,
-                Err(error) if is_open && error.is_not_executed() => {
-                    return Err(WriteError::Unknown(self.leader()));
-                }
-                result => return result,
-            }
-        }
+        self.forward(Some(id), command, timeout).await
     }
 
-    async fn forward(&self, request: Bytes, timeout: Duration) -> Result<A::Answer, WriteError> {
-        let (begun, machine) = (Instant::now(), &self.0.machine);
+    async fn forward(
+        &self,
+        id: Option<RequestId>,
+        command: &A::Command,
+        timeout: Duration,
+    ) -> Result<A::Answer, WriteError> {
+        let machine = &self.0.machine;
+        let (request, begun) = (self.request(Kind::forwarded(id), command)?, Instant::now());
+        let mut retries = machine.core.begin_forwarding(id, timeout).map_err(WriteError::unanswered)?;
         loop {
             let (call, run) = (machine.calls.begin(), machine.progress.borrow().run);
-            let left = timeout.saturating_sub(begun.elapsed());
-            let Err(refused) = self.0.replica.forward(request.clone(), cookie_of(call.number()), left) else {
-                match answer_of(call.await) {
-                    // The replica restarts in place.
-                    Err(WriteError::NotTaken) if begun.elapsed() < timeout => continue,
+            let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
+            let (failure, error) = match self.0.replica.forward(request.clone(), cookie, left) {
+                Ok(()) => match answer_of(call.await) {
+                    Err(error @ WriteError::NotTaken) => (Failure::NotTaken, error),
+                    Err(error @ WriteError::Unknown(_)) => (Failure::Unknown, error),
+                    Err(error) if error.is_not_executed() => (Failure::Refused, error),
                     result => return result,
+                },
+                // The replica restarts in place.
+                Err(Refused::ShuttingDown) if !self.has_ended() => {
+                    call.withdraw();
+                    let _ = self.watch().wait_for(|progress| progress.has_ended || progress.run != run).await;
+                    continue;
+                }
+                Err(refused) => {
+                    call.withdraw();
+                    (Failure::Refused, self.refusal(refused))
                 }
             };
-            call.withdraw();
-            if refused != Refused::ShuttingDown || self.has_ended() {
-                return Err(self.refusal(refused));
+            match retries.failed(failure, begun.elapsed()) {
+                Next::Retry => {}
+                Next::Fail => return Err(error),
+                Next::FailAsUnknown => return Err(WriteError::Unknown(self.leader())),
             }
-            let _ = self.watch().wait_for(|progress| progress.has_ended || progress.run != run).await;
         }
     }
 }

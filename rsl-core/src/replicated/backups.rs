@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::handle::blocking;
 use super::machine::{Reply, cookie_of};
-use super::request::{Kind, bare};
 use super::settings::member_set;
 use super::{Member, Replicable, Replicated, WriteError};
+use crate::node::replicated::Kind;
 use crate::replica::{BackupError, Replica, WholeState, restore_directory, write_backup, write_state_backup};
 use crate::storage::data_directory;
 use crate::types::{Decree, MemberId};
@@ -25,7 +25,7 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write).
     pub async fn checkpoint(&self) -> Result<PathBuf, WriteError> {
-        let Reply::Checkpoint(decree, term) = self.submit(bare(Kind::Checkpoint, None), cookie_of)?.await?
+        let Reply::Checkpoint(decree, term) = self.submit(Kind::Checkpoint.bare(None), cookie_of)?.await?
         else {
             unreachable!("only commands have an answer")
         };

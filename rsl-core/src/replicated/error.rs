@@ -3,6 +3,7 @@
 use std::io;
 
 use super::Leader;
+use crate::node::replicated::NoAnswer;
 
 /// Why a write has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +51,14 @@ pub enum WriteError {
 }
 
 impl WriteError {
+    pub(super) const fn unanswered(why: NoAnswer) -> WriteError {
+        match why {
+            NoAnswer::Outdated => WriteError::Outdated,
+            NoAnswer::Lost => WriteError::AnswerLost,
+            NoAnswer::Forgotten { up_to } => WriteError::Forgotten { up_to },
+        }
+    }
+
     /// Whether the command was certainly not executed, so that it can be written again without harm.
     #[must_use]
     pub const fn is_not_executed(&self) -> bool {

@@ -8,18 +8,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::batch::repeated;
 use super::calls::Answer;
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
-use super::request::{Kind, Time, encode};
+use super::request::{encode, wall_time};
 use super::settings::members_of;
-use super::state::State;
+use super::state::{State, Typed};
 use super::{
-    Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, Settings,
+    Application, DiskApplication, Member, OnDisk, ReadError, ReplicaControl, Replicable, RequestId, Settings,
     StartFailure, WriteError,
 };
 use crate::net::tls::Tls;
+use crate::node::replicated::{Admission, Kind};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::types::{Decree, MemberId, MemberSet};
 
@@ -33,17 +33,6 @@ pub struct Leader {
     pub id: MemberId,
     /// Where clients reach it; see [`Member::with_client_address`]. Empty if nobody has said it.
     pub client_address: String,
-}
-
-/// A request that can be repeated without being executed twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestId {
-    /// The client. Each client chooses another number, for instance a random one.
-    pub client: u64,
-    /// The number of the request, higher than that of the client's last one. Only the last answer is remembered. Where a set sees
-    /// more than a million clients in its life, each should begin at the present time in microseconds; see
-    /// [`write_once`](Replicated::write_once).
-    pub number: u64,
 }
 
 /// What this member does.
@@ -135,7 +124,7 @@ impl<A: Application> Replicated<A> {
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
-        let machine = Machine::new(create(), Some(Box::new(create)), settings.stream_memory);
+        let machine = Machine::new(create(), Some(Box::new(move || Typed(create()))), settings.stream_memory);
         Replicated::launch(settings, machine).await
     }
 }
@@ -175,7 +164,7 @@ impl<A: Replicable> Replicated<A> {
     }
 
     pub(super) fn request(&self, kind: Kind, command: &A::Command) -> Result<Bytes, WriteError> {
-        encode(kind, self.0.machine.alarm.as_ref().map(|_| Time::now()), command).map_err(WriteError::Invalid)
+        encode(kind, self.0.machine.core.timestamp(wall_time), command).map_err(WriteError::Invalid)
     }
 
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then.
@@ -204,41 +193,28 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let request = self.request(Kind::Numbered(id), command)?;
+        let mut request = self.request(Kind::Numbered(id), command)?;
         let Inner { replica, machine, .. } = &*self.0;
-        // Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
-        // copy is either executed here, and `clients` shows it, or it is a request of this leader that has a slot. The slots are too
-        // few for its client to be forgotten before the repeat is executed.
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
                 Ok(slot) => slot,
                 Err(_) => machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?,
             };
-            let term = machine.term();
-            // While the execution is still in an earlier term, `is_recovered` is about that one.
-            if !replica.is_primary_as_told() {
-                return Err(self.refusal(Refused::NotPrimary));
-            }
-            {
-                // The lock keeps the execution from passing between the check and the request.
-                let clients = machine.clients.read();
-                if machine.is_recovered() {
-                    if let Some(answer) = repeated(clients.find(id.client, id.number)) {
-                        return answer;
-                    }
-                    if let Some(up_to) =
-                        clients.forgotten_up_to(id.client).filter(|up_to| id.number <= *up_to)
-                    {
-                        return Err(WriteError::Forgotten { up_to });
-                    }
-                    let call = self.submit(request, cookie_with_slot)?;
+            let term = machine.core.term();
+            let submit = || self.submit(std::mem::take(&mut request), cookie_with_slot);
+            match machine.core.submit_numbered(id, replica.is_primary_as_told(), submit) {
+                Admission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
+                Admission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
+                Admission::Submitted(call) => {
+                    let call = call?;
                     slot.forget();
                     break call;
                 }
+                Admission::Recovering => drop(slot),
             }
-            drop(slot);
-            let has_changed =
-                |progress: &Progress| machine.is_recovered() || machine.term() != term || progress.has_ended;
+            let has_changed = |progress: &Progress| {
+                machine.core.is_recovered() || machine.core.term() != term || progress.has_ended
+            };
             if self.watch().wait_for(has_changed).await.is_ok_and(|progress| progress.has_ended) {
                 return Err(WriteError::Stopped);
             }
@@ -276,22 +252,22 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// When there is no majority for too long, or the replica has ended.
     pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
-        self.read_state(|state| read(&state.application)).await
+        self.read_state(|state| read(&state.application().0)).await
     }
 
     pub(super) async fn read_state<R>(&self, read: impl FnOnce(&State<A>) -> R) -> Result<R, ReadError> {
         loop {
             let run = self.catch_up().await?;
             // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
-            if let Some(state) = self.0.machine.state_of(run) {
-                return if state.is_torn { Err(ReadError::Stopped) } else { Ok(read(&state)) };
+            if let Some(state) = self.0.machine.core.state_of(run) {
+                return if state.is_torn() { Err(ReadError::Stopped) } else { Ok(read(&state)) };
             }
         }
     }
 
     /// Reads the state of this member at once. It may be old, and while the replica restarts in place older than before.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
-        self.0.machine.read(read)
+        read(&self.0.machine.core.state().application().0)
     }
 
     /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the
@@ -383,10 +359,10 @@ impl<A: Replicable> Replicated<A> {
     /// The member keeps its state and continues to answer reads.
     pub async fn transfer_leadership(&self) {
         let Inner { replica, machine, .. } = &*self.0;
-        let term = machine.term();
+        let term = machine.core.term();
         if replica.is_primary() && self.has_other_voters() {
             replica.relinquish_primary();
-            let _ = self.watch().wait_for(|progress| machine.term() != term || progress.has_ended).await;
+            let _ = self.watch().wait_for(|progress| machine.core.term() != term || progress.has_ended).await;
         }
     }
 

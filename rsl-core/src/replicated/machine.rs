@@ -1,27 +1,23 @@
-//! The application behind the callbacks of a replica.
+//! Connects the core to the callbacks of a replica, and to the calls that wait.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::Mutex;
 use slab::Slab;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
 
-use super::alarm::Alarm;
-use super::batch::Done;
+use super::alarm::AlarmTimer;
 use super::calls::Calls;
-use super::clients::{Clients, MAX_CLIENTS};
-use super::request::Time;
-use super::state::State;
-use super::stream::Recent;
+use super::state::Typed;
 use super::{ChangeError, Progress, Replicable, WriteError};
+use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Host, NUMBERED_SLOTS, Term};
 use crate::replica::{
     Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
 };
-use crate::types::Decree;
+use crate::types::{Decree, Instant, SetId};
 use crate::wire::Vote;
 
 /// Marks the cookie of a request that has one of [`Machine::numbered_slots`].
@@ -33,10 +29,6 @@ pub(super) enum Reply<T> {
     /// The checkpoint of this decree is being taken, for the leader of this term.
     Checkpoint(Decree, Term),
 }
-
-/// One leadership of this member. A call that is polled late can find the member leading again, so it compares terms, not roles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Term(u64);
 
 pub(super) type Outcome<T> = Result<Reply<T>, WriteError>;
 
@@ -50,18 +42,13 @@ pub(super) struct Change {
     pub(super) _turn: OwnedMutexGuard<()>,
 }
 
-/// Makes an application without any state.
-pub(super) type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
-
 pub(super) struct Machine<A: Replicable> {
-    /// A state on disk has none, and is loaded in place.
-    create: Option<Create<A>>,
-    state: RwLock<State<A>>,
+    /// The watchers of `progress` wake when its term ends, and when it has recovered.
+    pub(super) core: Core<Typed<A>>,
     /// For an application that keeps time.
-    pub(super) alarm: Option<Arc<Alarm>>,
-    pub(super) recent: Recent,
-    /// It has a lock of its own, so that a write does not wait for the application.
-    pub(super) clients: RwLock<Clients>,
+    pub(super) alarm: Option<Arc<AlarmTimer>>,
+    /// The zero of the core's clock.
+    created: std::time::Instant,
     /// One for each numbered request of this leader that is neither executed nor aborted.
     pub(super) numbered_slots: Semaphore,
     replica: OnceLock<Replica>,
@@ -69,45 +56,27 @@ pub(super) struct Machine<A: Replicable> {
     /// Ends the calls of a decree. Without it the execution thread does.
     ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     changes: Mutex<Slab<Change>>,
-    /// This member leads, and has executed the requests of all earlier leaders.
-    is_recovered: AtomicBool,
-    /// How often this member has stopped leading.
-    ended_terms: AtomicU64,
     pub(super) progress: watch::Sender<Progress>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
 }
 
-/// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
-const ANSWERS: usize = 128;
 impl<A: Replicable> Machine<A> {
-    pub(super) fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Machine<A> {
+    pub(super) fn new(application: A, create: Option<Create<Typed<A>>>, stream_memory: usize) -> Machine<A> {
         let calls = Arc::new(Calls::default());
+        let core = Core::new(Typed(application), create, stream_memory);
         Machine {
-            create,
-            alarm: application.keeps_time().then(Arc::default),
-            state: RwLock::new(State::new(application)),
-            recent: Recent::new(stream_memory),
-            clients: RwLock::default(),
-            numbered_slots: Semaphore::new(MAX_CLIENTS),
+            alarm: core.keeps_time().then(Arc::default),
+            core,
+            created: std::time::Instant::now(),
+            numbered_slots: Semaphore::new(NUMBERED_SLOTS),
             replica: OnceLock::new(),
             ends_calls: end_calls(&calls),
             calls,
             changes: Mutex::default(),
-            is_recovered: AtomicBool::new(false),
-            ended_terms: AtomicU64::new(0),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
         }
-    }
-
-    pub(super) fn read<R>(&self, read: impl FnOnce(&A) -> R) -> R {
-        read(&self.state.read().application)
-    }
-
-    /// The state, unless it was loaded anew since `run`. The lock keeps it in that run.
-    pub(super) fn state_of(&self, run: u64) -> Option<RwLockReadGuard<'_, State<A>>> {
-        Some(self.state.read()).filter(|state| state.run == run)
     }
 
     pub(super) fn expect_change(&self, change: Change) -> Cookie {
@@ -121,25 +90,15 @@ impl<A: Replicable> Machine<A> {
         change.map(|change| change.sender.send(outcome)).is_some()
     }
 
-    /// The present leadership of this member, or its next one. The watchers of `progress` wake when it ends.
-    pub(super) fn term(&self) -> Term {
-        Term(self.ended_terms.load(Ordering::Acquire))
-    }
-
     /// Waits for a checkpoint of this decree or a later one. `None` if `term` has ended before: only a leader gets the checkpoints
     /// of others.
     pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
         let has_ended = |newest: &Option<(Decree, PathBuf)>| {
-            newest.as_ref().is_some_and(|(at, _)| *at >= decree) || self.term() != term
+            newest.as_ref().is_some_and(|(at, _)| *at >= decree) || self.core.term() != term
         };
         let newest = checkpoint.wait_for(has_ended).await.ok()?.clone();
         newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
-    }
-
-    /// Whether this member leads, and has executed the requests of all earlier leaders. The watchers of `progress` wake when it has.
-    pub(super) fn is_recovered(&self) -> bool {
-        self.is_recovered.load(Ordering::Acquire)
     }
 
     /// The call of a request that has ended. Frees its slot.
@@ -151,8 +110,7 @@ impl<A: Replicable> Machine<A> {
     }
 
     fn end_term(&self) {
-        self.is_recovered.store(false, Ordering::Release);
-        self.ended_terms.fetch_add(1, Ordering::Release);
+        self.core.end_term();
         // Those that wait for a checkpoint look again.
         self.checkpoint.send_modify(|_| ());
     }
@@ -169,84 +127,57 @@ impl<A: Replicable> Machine<A> {
         unsent.into_iter().for_each(|answers| self.calls.end(answers));
     }
 
-    fn apply(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> io::Result<()> {
-        let (decree, replica) = (vote.decree(), self.replica.get());
-        let (mut answers, mut repeats, mut count) = (Vec::new(), Vec::new(), 0);
-        let mut done = |done| {
-            let outcome = match done {
-                Done::Applied(answer) => Ok(Reply::Answer(answer)),
-                Done::Repeated(answer) => {
-                    repeats.push(count);
-                    answer.map(Reply::Answer)
-                }
-                Done::Checkpoint => {
-                    replica.into_iter().for_each(|replica| replica.want_checkpoint(decree));
-                    Ok(Reply::Checkpoint(decree, self.term()))
-                }
-                Done::Alarm => Err(WriteError::Stopped),
-            };
-            count += 1;
-            answers.extend(self.end_request(cookies()).map(|call| (call, outcome)));
-            // A transaction on disk may still fail.
-            if answers.len() >= ANSWERS && self.create.is_some() {
-                self.end_calls(std::mem::take(&mut answers));
-            }
-        };
-        let mut state = self.state.write();
-        state.is_torn = true;
-        state.apply((vote, || replica?.set_identity()), &self.clients, &mut done)?;
-        if count != vote.request_count() {
-            return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands"));
-        }
-        state.is_torn = false;
-        self.recent.add(vote, state.time, repeats);
-        self.set_alarm(&mut state)?;
-        drop(state);
-        self.end_calls(answers);
-        if self.progress.receiver_count() > 0 {
-            self.progress.send_modify(|progress| progress.applied = decree);
-        }
-        if self.create.is_some() { Ok(()) } else { self.state.write().sync_if_due() }
-    }
-
-    fn set_alarm(&self, state: &mut State<A>) -> io::Result<()> {
-        if let Some(alarm) = &self.alarm {
-            alarm.set(state.application.next_alarm()?.map(Time::reaching), state.time);
-        }
-        Ok(())
-    }
-
-    /// Everything of a checkpoint that precedes the application's state.
-    fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
-        let mut head = Vec::new();
-        self.clients.read().save(state.time, &mut head).map(|()| head)
-    }
-
-    fn load(&self, mut from: Option<&mut dyn StateReader>, run: u64) -> io::Result<()> {
-        let set = self.replica.get().and_then(Replica::set_identity);
-        let position =
-            StoredPosition { set, decree: from.as_ref().map_or(Decree::ZERO, |from| from.decree()) };
-        let from = from.as_mut().map(|from| from as &mut dyn Read);
-        // In memory the last state stays readable meanwhile.
-        let (clients, mut state) = match &self.create {
-            Some(create) => {
-                let mut loaded = State::new(create());
-                let (clients, mut state) = (loaded.load(from, position)?, self.state.write());
-                *state = loaded;
-                (clients, state)
-            }
-            None => {
-                let mut state = self.state.write();
-                (state.load(from, position)?, state)
-            }
-        };
-        (*self.clients.write(), state.run) = (clients, run);
-        self.recent.restart(state.decree);
-        self.set_alarm(&mut state)
-    }
-
     fn fail(&self, error: &io::Error) {
         self.replica.get().into_iter().for_each(|replica| replica.fail(error.to_string()));
+    }
+}
+
+impl<A: Replicable> Host for Machine<A> {
+    fn now(&self) -> Instant {
+        Instant(0) + self.created.elapsed()
+    }
+
+    fn set_identity(&self) -> Option<SetId> {
+        self.replica.get()?.set_identity()
+    }
+
+    fn set_alarm(&self, alarm: Alarm) {
+        self.alarm.iter().for_each(|timer| timer.set(alarm));
+    }
+}
+
+/// The calls that wait for the requests of one decree.
+struct Waiting<'a, A: Replicable> {
+    machine: &'a Machine<A>,
+    decree: Decree,
+    cookies: &'a mut dyn FnMut() -> Cookie,
+    held: Answers<A::Answer>,
+}
+
+impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
+    #[inline]
+    fn hold(&mut self, done: Done<Typed<A::Answer>>) {
+        let machine = self.machine;
+        let outcome = match done {
+            Done::Applied(answer) | Done::Repeated(Ok(answer)) => Ok(Reply::Answer(answer.0)),
+            Done::Repeated(Err(why)) => Err(WriteError::unanswered(why)),
+            Done::Checkpoint => {
+                machine.replica.get().into_iter().for_each(|replica| replica.want_checkpoint(self.decree));
+                Ok(Reply::Checkpoint(self.decree, machine.core.term()))
+            }
+            Done::Alarm => Err(WriteError::Stopped),
+        };
+        self.held.extend(machine.end_request((self.cookies)()).map(|call| (call, outcome)));
+    }
+
+    fn release(&mut self) {
+        self.machine.end_calls(std::mem::take(&mut self.held));
+    }
+
+    fn applied(&mut self, decree: Decree) {
+        if self.machine.progress.receiver_count() > 0 {
+            self.machine.progress.send_modify(|progress| progress.applied = decree);
+        }
     }
 }
 
@@ -300,10 +231,11 @@ impl<A: Replicable> StateMachine for Machine<A> {
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
         let (run, has_checkpoint) = (self.progress.borrow().run + 1, checkpoint.is_some());
-        let loaded = self.load(checkpoint, run);
+        let decree = checkpoint.as_ref().map(|from| from.decree());
+        let loaded = self.core.load(checkpoint.map(|from| from as &mut dyn Read).zip(decree), run, self);
         if let Err(error) = &loaded {
             tracing::error!(%error, "the application cannot load its state");
-            if self.create.is_none() && !has_checkpoint {
+            if self.core.failed_load_is_fatal(has_checkpoint) {
                 self.fail(error);
             }
         }
@@ -318,19 +250,17 @@ impl<A: Replicable> StateMachine for Machine<A> {
     }
 
     fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie, _: &dyn Fn() -> bool) -> bool {
-        self.apply(vote, cookies).unwrap_or_else(|error| self.fail(&error));
+        let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
+        self.core.execute(vote, self, &mut waiting).unwrap_or_else(|error| self.fail(&error));
         false
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
-        if self.create.is_some() { Ok(None) } else { self.state.write().stored_position() }
+        self.core.stored_position(self)
     }
 
     fn snapshot(&self) -> io::Result<Option<Snapshot>> {
-        let state = self.state.read();
-        let Some(snapshot) = state.application.take_snapshot()? else { return Ok(None) };
-        let head = self.head(&state)?;
-        Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| snapshot(into)))))
+        self.core.snapshot()
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
@@ -352,9 +282,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
     }
 
     fn save_state(&self, writer: &mut dyn Write) -> SaveAnswer {
-        let state = self.state.read();
-        let head = self.head(&state).and_then(|head| writer.write_all(&head));
-        let Err(error) = head.and_then(|()| state.application.write_state(writer)) else {
+        let Err(error) = self.core.save(writer) else {
             return SaveAnswer::Saved;
         };
         tracing::error!(%error, "the application cannot save its state");
@@ -381,7 +309,7 @@ impl<A: Replicable> StateMachine for Machine<A> {
     }
 
     fn notify_primary_recovered(&self) {
-        self.is_recovered.store(true, Ordering::Release);
+        self.core.recovered();
         self.progress.send_modify(|_| ());
     }
 

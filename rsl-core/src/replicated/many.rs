@@ -3,8 +3,8 @@
 use super::calls::Answer;
 use super::handle::answer_of;
 use super::machine::cookie_of;
-use super::request::Kind;
 use super::{Replicable, Replicated, WriteError};
+use crate::node::replicated::Kind;
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write) for each command, at less cost. They are applied in this order, and their answers have it too.

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::ops::Deref;
 use std::time::SystemTime;
 
-use super::state::{Replicable, Store};
-use super::{Batch, Codec, Notes, Snapshot};
+use super::{Batch, Codec, Notes, Replicable, Snapshot};
+use crate::node::replicated::Store;
 
 /// Any error of an application's store. It ends this member alone, which loses nothing by it.
 pub type StoreResult<T> = Result<T, Box<dyn Error + Send + Sync>>;

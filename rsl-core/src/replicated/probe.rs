@@ -12,7 +12,7 @@ impl<A: Replicable> Replicated<A> {
         &self,
         read: impl FnOnce(&A) -> R,
     ) -> Result<(Decree, R), ReadError> {
-        self.read_state(|state| (state.decree, read(&state.application))).await
+        self.read_state(|state| (state.decree(), read(&state.application().0))).await
     }
 
     /// What `view` shows of the present state, and of `empty` after that has loaded what the present one saves.

@@ -1,18 +1,13 @@
-//! The stream of applied commands. Each member keeps its newest decrees in memory for it, so a reader holds up nobody.
+//! The stream of applied commands.
 
 use std::collections::VecDeque;
 use std::time::SystemTime;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::request::{Kind, Request, Time};
+use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
-use crate::types::Decree;
-use crate::wire::Vote;
-
-/// What a decree counts against the limit beside its bytes.
-const OVERHEAD: usize = 512;
+use crate::node::replicated::AppliedDecree;
 
 /// A command that was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,67 +36,6 @@ pub enum StreamError {
     Stopped,
 }
 
-#[derive(Clone, Debug)]
-struct Entry {
-    vote: Vote,
-    time: Time,
-    /// The places of the repeats among its requests, in order.
-    repeats: Vec<u32>,
-}
-
-#[derive(Debug)]
-struct Kept {
-    entries: VecDeque<Entry>,
-    bytes: usize,
-    /// All commands from here on are among the entries, or still to come.
-    oldest: Position,
-}
-
-/// The newest applied decrees.
-#[derive(Debug)]
-pub(super) struct Recent {
-    kept: Mutex<Kept>,
-    limit: usize,
-}
-
-impl Recent {
-    pub(super) fn new(limit: usize) -> Recent {
-        Recent {
-            kept: Mutex::new(Kept { entries: VecDeque::new(), bytes: 0, oldest: Position::default() }),
-            limit,
-        }
-    }
-
-    /// The application has loaded a state that has no command after this decree.
-    pub(super) fn restart(&self, decree: Decree) {
-        let oldest = if decree == Decree::ZERO { Position::default() } else { Position::after(decree) };
-        *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
-    }
-
-    pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>) {
-        let size = |vote: &Vote| vote.encoded().len() + OVERHEAD;
-        let kept = &mut *self.kept.lock();
-        kept.bytes += size(vote);
-        kept.entries.push_back(Entry { vote: vote.clone(), time, repeats });
-        while kept.bytes > self.limit
-            && kept.entries.len() > 1
-            && let Some(oldest) = kept.entries.pop_front()
-        {
-            kept.bytes -= size(&oldest.vote);
-            kept.oldest = Position::after(oldest.vote.decree());
-        }
-    }
-
-    /// The first decree that may have a command at `from` or later.
-    fn find(&self, from: Position) -> Result<Option<Entry>, StreamError> {
-        let kept = self.kept.lock();
-        if from < kept.oldest {
-            return Err(StreamError::FellBehind { oldest: kept.oldest });
-        }
-        Ok(kept.entries.get(kept.entries.partition_point(|entry| entry.vote.decree() < from.decree)).cloned())
-    }
-}
-
 /// The commands that a member applies, in order and each once.
 pub struct Stream<A: Replicable> {
     replicated: Replicated<A>,
@@ -128,7 +62,8 @@ impl<A: Replicable> Stream<A> {
                 return Ok(applied);
             }
             let has_ended = self.progress.borrow_and_update().has_ended;
-            match self.replicated.0.machine.recent.find(self.next)? {
+            let found = self.replicated.0.machine.core.recent().find(self.next);
+            match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
                 Some(entry) => self.take(&entry),
                 None if has_ended => return Err(StreamError::Stopped),
                 None => self.progress.changed().await.map_err(|_| StreamError::Stopped)?,
@@ -136,18 +71,12 @@ impl<A: Replicable> Stream<A> {
         }
     }
 
-    fn take(&mut self, Entry { vote, time, repeats }: &Entry) {
-        for (index, request) in (0..).zip(vote.request_slices().map(Request::read)) {
-            let position = Position { decree: vote.decree(), index };
-            if position >= self.next
-                && request.kind != Kind::Checkpoint
-                && repeats.binary_search(&index).is_err()
-            {
-                let command = (request.kind != Kind::Alarm).then(|| request.command());
-                self.ready.push_back(Applied { position, time: time.system(), command });
-            }
+    fn take(&mut self, decree: &AppliedDecree) {
+        let time = decree.time().system();
+        for (position, command) in decree.commands(self.next) {
+            self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
-        self.next = Position::after(vote.decree());
+        self.next = decree.next_position();
     }
 }
 
@@ -164,6 +93,6 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`read`](Self::read).
     pub async fn follow<R>(&self, read: impl FnOnce(&A) -> R) -> Result<(R, Stream<A>), ReadError> {
-        self.read_state(|state| (read(&state.application), self.stream(Position::after(state.decree)))).await
+        self.read_state(|state| (read(&state.application().0), self.stream(state.next_position()))).await
     }
 }

@@ -104,7 +104,7 @@ async fn a_checkpoint_is_not_awaited_in_a_later_term() {
     use crate::replica::StateMachine as _;
     let machine = machine::Machine::new(Texts::default(), None, 0);
     machine.notify_status(true);
-    let mut checkpoint = pin!(machine.checkpoint_of(crate::types::Decree(5), machine.term()));
+    let mut checkpoint = pin!(machine.checkpoint_of(crate::types::Decree(5), machine.core.term()));
     begin(checkpoint.as_mut());
     machine.notify_status(false);
     machine.notify_status(true);

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::node::replicated::Kind;
 use crate::testing::TestSet;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -364,10 +365,9 @@ impl Application for Troubled {
 /// A command that no replica could read is refused where it is written.
 #[test]
 fn unreadable_commands_are_not_replicated() {
-    super::request::encode(super::request::Kind::Command, None, &OneWay("command")).unwrap_err();
+    super::request::encode(Kind::Command, None, &OneWay("command")).unwrap_err();
     let id = RequestId { client: 1, number: 1 };
-    let request =
-        super::request::encode(super::request::Kind::Numbered(id), None, &"command".to_owned()).unwrap();
+    let request = super::request::encode(Kind::Numbered(id), None, &"command".to_owned()).unwrap();
     assert!(request.ends_with(b"command"));
 }
 

@@ -1,13 +1,14 @@
 //! Repeated requests of clients that the set has forgotten.
 
-use super::super::clients::MAX_CLIENTS;
 use super::super::machine::cookie_of;
-use super::super::request::{Kind, encode};
+use super::super::request::encode;
 use super::late::begin;
 use super::*;
 use crate::net::tls::fixture::Place;
+use crate::node::replicated::Kind;
 
-const MANY: u64 = MAX_CLIENTS as u64;
+/// The clients that every release remembers.
+const MANY: u64 = 10_000;
 
 /// Counts commands.
 #[derive(Default)]

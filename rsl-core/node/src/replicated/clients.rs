@@ -42,9 +42,9 @@ impl Client {
     }
 }
 
-/// A part of the replicated state.
+/// The clients of `write_once`, which are a part of the replicated state.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Clients {
+pub struct Clients {
     clients: BTreeMap<u64, Client>,
     /// The clients by the time of their last request.
     by_use: BTreeMap<u64, u64>,
@@ -184,7 +184,7 @@ impl Clients {
     }
 
     /// Writes the beginning of a checkpoint.
-    pub(super) fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
+    pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
         if time != Time::default() || self.earlier.is_some() {
             into.write_all(MAGIC_TIME)?;
             into.write_u64::<LE>(time.0)?;
@@ -201,7 +201,8 @@ impl Clients {
         if has_forgotten { self.forgotten.save(into) } else { Ok(()) }
     }
 
-    pub(super) fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
+    /// Reads the beginning of a checkpoint. The state of the application follows.
+    pub fn load(from: &mut dyn Read) -> io::Result<(Clients, Time)> {
         let (mut magic, mut clients, mut time) = ([0; 8], Clients::default(), Time::default());
         from.read_exact(&mut magic)?;
         if magic == *MAGIC_TIME {

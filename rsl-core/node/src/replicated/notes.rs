@@ -1,4 +1,4 @@
-//! What the library keeps in the store of a [`DiskApplication`](super::DiskApplication), so that it is as new as the state.
+//! What the library keeps in the store of an application on disk, so that it is as new as the state.
 //!
 //! | key | value |
 //! |---|---|
@@ -9,11 +9,11 @@
 use std::io::{self, Read};
 
 use byteorder::{LE, ReadBytesExt as _};
+use rsl_core_storage::StoredPosition;
 
 use super::RequestId;
 use super::clients::{Clients, read_answer, write_answer};
 use super::request::Time;
-use crate::replica::StoredPosition;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// The clients are written anew when the answers since then are so many batches, or longer than the clients by so many bytes.
@@ -35,11 +35,11 @@ impl IntoIterator for Notes {
 }
 
 /// Reads a note from the application's store.
-pub(super) type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
+pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 
 /// Knows which notes the store has.
 #[derive(Debug, Default)]
-pub(super) struct Notebook {
+pub struct Notebook {
     /// The highest key that counts.
     last: u32,
     /// The lengths of note 1, and of all later ones.
@@ -51,7 +51,7 @@ pub(super) struct Notebook {
 }
 
 /// The fields of note 0.
-pub(super) fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
+pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
     let Some(head) = note(0)? else { return Ok(Default::default()) };
     let mut head = head
         .strip_prefix(MAGIC)
@@ -60,7 +60,8 @@ pub(super) fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time,
 }
 
 impl Notebook {
-    pub(super) fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Clients)> {
+    /// Reads all notes of a store.
+    pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Clients)> {
         let (_, time, last) = read_head(note)?;
         let (mut notebook, mut clients) = (Notebook { last, ..Notebook::default() }, Clients::default());
         for key in 1..=last {
@@ -115,7 +116,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::types::Decree;
+    use rsl_core_protocol::types::Decree;
 
     #[test]
     fn the_notes_give_the_clients_back_and_stay_small() {

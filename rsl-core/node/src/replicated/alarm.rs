@@ -1,0 +1,54 @@
+//! Brings the log to the time that the application has asked for: the leader submits a request with that time and nothing else.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Kind, Time};
+
+/// The longest sleep, because the clock may be set meanwhile.
+const LONGEST: Duration = Duration::from_secs(1);
+/// The pause before the next request, unless the application names another time.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// When the application wants a batch, and the time of its last one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Alarm {
+    pub(super) at: Option<Time>,
+    pub(super) reached: Time,
+}
+
+impl Alarm {
+    /// Takes a newer alarm. Returns whether the next [`poll`](Self::poll) is due at once.
+    #[must_use]
+    pub fn update(&mut self, newer: Alarm) -> bool {
+        std::mem::replace(self, newer).at != newer.at
+    }
+
+    /// The request to submit, if any, and the pause before the next poll. A member that becomes the leader polls at once. If the
+    /// request is refused or lost, a later poll gives another one.
+    pub fn poll(&self, now: Time, is_leader: bool) -> (Option<Bytes>, Duration) {
+        match self.at.filter(|_| is_leader) {
+            Some(at) if at <= now.max(self.reached) => (Some(Kind::Alarm.bare(Some(now))), AGAIN),
+            Some(at) => (None, LONGEST.min(Duration::from_micros(at.0 - now.0))),
+            None => (None, LONGEST),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_leader_submits_when_its_clock_or_the_log_has_reached_the_alarm() {
+        let mut alarm = Alarm::default();
+        let due = |now| (Some(Kind::Alarm.bare(Some(Time(now)))), AGAIN);
+        assert!(alarm.update(Alarm { at: Some(Time(10)), reached: Time(1) }));
+        assert_eq!(alarm.poll(Time(7), true), (None, Duration::from_micros(3)));
+        assert_eq!(alarm.poll(Time(10), true), due(10));
+        assert_eq!(alarm.poll(Time(10), false), (None, LONGEST));
+        assert!(!alarm.update(Alarm { reached: Time(10), ..alarm }));
+        assert_eq!(alarm.poll(Time(7), true), due(7));
+    }
+}

@@ -1,0 +1,146 @@
+//! The commands of one decree, on their way through the application.
+
+use parking_lot::RwLock;
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::StoredPosition;
+
+use super::clients::{Clients, Known};
+use super::notes::{Notebook, Notes};
+use super::request::{Kind, Request, Time};
+use super::{Answer, RequestId};
+
+/// The place of a command in the history of a set. It is the same at every member, and later commands have greater ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position {
+    /// The decree of its batch.
+    pub decree: Decree,
+    /// Its place in there.
+    pub index: u32,
+}
+
+impl Position {
+    /// The first position after this one.
+    #[must_use]
+    pub const fn next(self) -> Position {
+        Position { index: self.index.saturating_add(1), ..self }
+    }
+
+    /// The first position after a decree.
+    pub(super) const fn after(decree: Decree) -> Position {
+        Position { decree: decree.next(), index: 0 }
+    }
+}
+
+/// What has become of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Done<Answer> {
+    /// The application has applied its command.
+    Applied(Answer),
+    /// A numbered one is not applied.
+    Repeated(Result<Answer, NoAnswer>),
+    /// It wants a checkpoint after its decree.
+    Checkpoint,
+    /// It has only brought its time.
+    Alarm,
+}
+
+/// Why a numbered request is neither applied nor answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// A later request of its client was executed.
+    Outdated,
+    /// It was executed before, and its answer cannot be repeated.
+    Lost,
+    /// It may have been executed before its client was forgotten.
+    Forgotten {
+        /// The highest number that the client may have used.
+        up_to: u64,
+    },
+}
+
+/// Commands that are applied together, at the same time and in the same batches at every member. There are none if the batch only
+/// brings its time.
+pub struct Batch<'a, Answer> {
+    pub(super) vote: &'a Vote,
+    pub(super) time: Time,
+    pub(super) clients: &'a RwLock<Clients>,
+    /// Of a state on disk, with its position after this batch.
+    pub(super) notebook: Option<(&'a mut Notebook, StoredPosition)>,
+    /// Takes the result of each request, in order.
+    pub(super) done: &'a mut dyn FnMut(Done<Answer>),
+}
+
+impl<T> Batch<'_, T> {
+    /// The decree of its commands.
+    pub fn decree(&self) -> Decree {
+        self.vote.decree()
+    }
+
+    /// The time that all members agree on. It never goes back.
+    pub const fn time(&self) -> Time {
+        self.time
+    }
+}
+
+impl<T: Answer> Batch<'_, T> {
+    /// Calls `apply` for each command. Returns what has to be stored in the same transaction.
+    ///
+    /// # Errors
+    /// The first one of `apply`.
+    pub fn run<E>(mut self, mut apply: impl FnMut(&[u8], Position) -> Result<T, E>) -> Result<Notes, E> {
+        for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
+            let at = Position { decree: self.vote.decree(), index };
+            let done = match request.kind {
+                Kind::Command => Done::Applied(apply(request.command, at)?),
+                Kind::Numbered(id) | Kind::Checked(id) => match self.repeat(id, request.kind) {
+                    Some(answer) => Done::Repeated(answer),
+                    None => {
+                        Done::Applied(apply(request.command, at).inspect(|answer| self.remember(id, answer))?)
+                    }
+                },
+                Kind::Checkpoint => Done::Checkpoint,
+                Kind::Alarm => Done::Alarm,
+            };
+            (self.done)(done);
+        }
+        let notes = self.notebook.map(|(notebook, at)| notebook.notes(at, self.time, &self.clients.read()));
+        Ok(notes.unwrap_or_default())
+    }
+
+    /// The answer to a request that must not be applied.
+    fn repeat(&mut self, id: RequestId, kind: Kind) -> Option<Result<T, NoAnswer>> {
+        let mut clients = self.clients.write();
+        if matches!(kind, Kind::Checked(_)) && clients.begin_checking() {
+            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+        }
+        repeated(clients.find(id.client, id.number))
+            .or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
+    }
+
+    fn remember(&mut self, id: RequestId, answer: &T) {
+        let encoded = answer.encode();
+        if let Err(error) = &encoded {
+            tracing::warn!(%error, "an answer cannot be encoded, so it cannot be repeated");
+        }
+        let answer = encoded.ok();
+        self.notebook.iter_mut().for_each(|(notebook, _)| notebook.answered(id, answer.as_deref()));
+        self.clients.write().answered(id.client, id.number, answer);
+    }
+}
+
+/// The answer to a request that is not new.
+pub(super) fn repeated<T: Answer>(known: Known<'_>) -> Option<Result<T, NoAnswer>> {
+    match known {
+        Known::New => None,
+        Known::Answered(answer) => {
+            Some(answer.and_then(|answer| T::decode(answer).ok()).ok_or(NoAnswer::Lost))
+        }
+        Known::Outdated => Some(Err(NoAnswer::Outdated)),
+    }
+}
+
+/// Refuses a request whose client is forgotten, and may have used the numbers up to this one.
+pub(super) fn forgotten(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
+    up_to.filter(|up_to| id.number <= *up_to).map(|up_to| NoAnswer::Forgotten { up_to })
+}

@@ -1,0 +1,36 @@
+//! The core of `Replicated`, over bytes. The typed async interface and the simulator both run it.
+//!
+//! | file | job |
+//! |---|---|
+//! | `application` | what the core needs of an application, and of the code that runs it |
+//! | `machine` | [`Core`]: executes, loads and saves, and releases answers; start reading there |
+//! | `state` | the application with its time and position; when a store is synced |
+//! | `batch` | which requests of a decree reach the application |
+//! | `request` | the envelope of a command in the log |
+//! | `clients` | the last request and answer of each client of `write_once` |
+//! | `notes` | position, time and clients in the store of a state on disk |
+//! | `submit` | which writes are submitted, answered at once, or retried |
+//! | `alarm` | when the leader submits a request that only brings its time |
+//! | `recent` | the newest decrees, for streams |
+
+mod alarm;
+mod application;
+mod batch;
+mod clients;
+mod machine;
+mod notes;
+mod recent;
+mod request;
+mod state;
+mod submit;
+
+pub use alarm::Alarm;
+pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
+pub use batch::{Batch, Done, NoAnswer, Position};
+pub use clients::Clients;
+pub use machine::{Core, Create};
+pub use notes::{Notebook, Notes, ReadNote, read_head};
+pub use recent::{AppliedDecree, Recent};
+pub use request::{BadRequest, Kind, Request, RequestId, Time};
+pub use state::State;
+pub use submit::{Admission, Failure, NUMBERED_SLOTS, Next, Retries, Term};

@@ -1,0 +1,96 @@
+//! Each member keeps its newest decrees in memory for the stream of applied commands, so a reader holds up nobody.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::Vote;
+
+use super::{Kind, Position, Request, Time};
+
+/// What a decree counts against the limit beside its bytes.
+const OVERHEAD: usize = 512;
+
+/// A decree as a stream sees it.
+#[derive(Clone, Debug)]
+pub struct AppliedDecree {
+    vote: Vote,
+    time: Time,
+    /// The places of the repeats among its requests, in order.
+    repeats: Vec<u32>,
+}
+
+impl AppliedDecree {
+    /// The time of its batch.
+    pub const fn time(&self) -> Time {
+        self.time
+    }
+
+    /// The first position after it.
+    pub fn next_position(&self) -> Position {
+        Position::after(self.vote.decree())
+    }
+
+    /// The commands that the application got at `from` and later. An alarm has none.
+    pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
+        (0..).zip(self.vote.request_slices().map(Request::read)).filter_map(move |(index, request)| {
+            let position = Position { decree: self.vote.decree(), index };
+            let is_applied = request.kind != Kind::Checkpoint && self.repeats.binary_search(&index).is_err();
+            let command = (request.kind != Kind::Alarm).then_some(request.command);
+            (position >= from && is_applied).then_some((position, command))
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Kept {
+    entries: VecDeque<AppliedDecree>,
+    bytes: usize,
+    /// All commands from here on are among the entries, or still to come.
+    oldest: Position,
+}
+
+/// The newest applied decrees.
+#[derive(Debug)]
+pub struct Recent {
+    kept: Mutex<Kept>,
+    limit: usize,
+}
+
+impl Recent {
+    pub(super) fn new(limit: usize) -> Recent {
+        Recent {
+            kept: Mutex::new(Kept { entries: VecDeque::new(), bytes: 0, oldest: Position::default() }),
+            limit,
+        }
+    }
+
+    /// The application has loaded a state that has no command after this decree.
+    pub(super) fn restart(&self, decree: Decree) {
+        let oldest = if decree == Decree::ZERO { Position::default() } else { Position::after(decree) };
+        *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
+    }
+
+    pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>) {
+        let size = |vote: &Vote| vote.encoded().len() + OVERHEAD;
+        let kept = &mut *self.kept.lock();
+        kept.bytes += size(vote);
+        kept.entries.push_back(AppliedDecree { vote: vote.clone(), time, repeats });
+        while kept.bytes > self.limit
+            && kept.entries.len() > 1
+            && let Some(oldest) = kept.entries.pop_front()
+        {
+            kept.bytes -= size(&oldest.vote);
+            kept.oldest = Position::after(oldest.vote.decree());
+        }
+    }
+
+    /// The first decree that may have a command at `from` or later. If that is gone, the error is the oldest position.
+    pub fn find(&self, from: Position) -> Result<Option<AppliedDecree>, Position> {
+        let kept = self.kept.lock();
+        if from < kept.oldest {
+            return Err(kept.oldest);
+        }
+        Ok(kept.entries.get(kept.entries.partition_point(|entry| entry.vote.decree() < from.decree)).cloned())
+    }
+}

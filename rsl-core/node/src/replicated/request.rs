@@ -1,0 +1,161 @@
+//! The requests of a `Replicated` in the log: a kind, a time if the kind says so, a client and a number for the
+//! numbered kinds, and the command.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+
+const COMMAND: u8 = 0;
+const NUMBERED: u8 = 1;
+const CHECKPOINT: u8 = 2;
+const ALARM: u8 = 3;
+const CHECKED: u8 = 4;
+/// Added to the kind of a request with a time.
+const TIMED: u8 = 0x80;
+
+/// A request that can be repeated without being executed twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestId {
+    /// The client. Each client chooses another number, for instance a random one.
+    pub client: u64,
+    /// The number of the request, higher than that of the client's last one. Only the last answer is remembered. Where a set sees
+    /// more than a million clients in its life, each should begin at the present time in microseconds; see
+    /// `Replicated::write_once`.
+    pub number: u64,
+}
+
+/// A time of the log, in microseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Time(pub u64);
+
+impl Time {
+    /// The first one that is not before `time`.
+    pub fn reaching(time: SystemTime) -> Time {
+        let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        Time(u64::try_from(nanos.div_ceil(1000)).unwrap_or(u64::MAX))
+    }
+
+    /// The same time as the standard library has it.
+    pub fn system(self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(self.0)
+    }
+}
+
+/// What a request wants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A command that is applied as often as it is in the log.
+    Command,
+    /// A command that is applied once. Its leader has kept it out of the log if the client was forgotten.
+    Numbered(RequestId),
+    /// The same from any member. Whether the client was forgotten is decided when it is executed.
+    Checked(RequestId),
+    /// Every member takes a checkpoint after its decree.
+    Checkpoint,
+    /// It only brings its time.
+    Alarm,
+}
+
+impl Kind {
+    /// Writes all of a request that precedes its command.
+    #[inline]
+    pub fn write_head(self, time: Option<Time>, into: &mut BytesMut) {
+        let (byte, id) = match self {
+            Kind::Command => (COMMAND, None),
+            Kind::Numbered(id) => (NUMBERED, Some(id)),
+            Kind::Checked(id) => (CHECKED, Some(id)),
+            Kind::Checkpoint => (CHECKPOINT, None),
+            Kind::Alarm => (ALARM, None),
+        };
+        into.put_u8(if time.is_some() { byte | TIMED } else { byte });
+        let numbers =
+            time.map(|time| time.0).into_iter().chain(id.into_iter().flat_map(|id| [id.client, id.number]));
+        numbers.for_each(|number| into.put_u64_le(number));
+    }
+
+    /// A request without a command.
+    pub fn bare(self, time: Option<Time>) -> Bytes {
+        let mut request = BytesMut::new();
+        self.write_head(time, &mut request);
+        request.freeze()
+    }
+}
+
+/// Why bytes are no request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadRequest {
+    /// It ends before its command.
+    #[error("a request is too short for its kind")]
+    Short,
+    /// Its kind is unknown.
+    #[error("a request of kind {0} needs a later version of this library")]
+    Kind(u8),
+}
+
+/// A request as it is read.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Request<'a> {
+    /// What it wants.
+    pub kind: Kind,
+    /// When it was submitted, by the clock of that member.
+    pub time: Option<Time>,
+    /// The bytes for the application.
+    pub command: &'a [u8],
+}
+
+impl Request<'_> {
+    /// Reads any bytes.
+    #[inline]
+    pub fn parse(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
+        let (kind, mut rest) = bytes.split_first().ok_or(BadRequest::Short)?;
+        let mut number = || {
+            let number;
+            (number, rest) = rest.split_first_chunk().ok_or(BadRequest::Short)?;
+            Ok(u64::from_le_bytes(*number))
+        };
+        let time = if kind & TIMED == 0 { None } else { Some(Time(number()?)) };
+        let kind = match kind & !TIMED {
+            COMMAND => Kind::Command,
+            NUMBERED => Kind::Numbered(RequestId { client: number()?, number: number()? }),
+            CHECKED => Kind::Checked(RequestId { client: number()?, number: number()? }),
+            CHECKPOINT => Kind::Checkpoint,
+            ALARM => Kind::Alarm,
+            kind => return Err(BadRequest::Kind(kind)),
+        };
+        Ok(Request { kind, time, command: rest })
+    }
+
+    /// All replicas have to apply the same commands, so one that cannot read a chosen request ends.
+    #[inline]
+    pub(super) fn read(bytes: &[u8]) -> Request<'_> {
+        Request::parse(bytes).unwrap_or_else(|error| panic!("{error}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Logs of every release hold these bytes.
+    #[test]
+    fn requests_keep_their_bytes() {
+        let id = RequestId { client: 1, number: 2 };
+        for (kind, time, bytes) in [
+            (Kind::Command, None, &b"\x00x"[..]),
+            (Kind::Numbered(id), None, b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0x"),
+            (Kind::Checkpoint, None, b"\x02x"),
+            (Kind::Alarm, Some(Time(3)), b"\x83\x03\0\0\0\0\0\0\0x"),
+            (
+                Kind::Checked(id),
+                Some(Time(3)),
+                b"\x84\x03\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0x",
+            ),
+        ] {
+            assert_eq!([&kind.bare(time)[..], b"x"].concat(), bytes);
+            for length in 0..bytes.len() - 1 {
+                assert_eq!(Request::parse(&bytes[..length]), Err(BadRequest::Short));
+            }
+            assert_eq!(Request::read(bytes), Request { kind, time, command: b"x" });
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The rules of the submitting side: which writes enter the log, which are answered at once, and which are retried.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::batch::{forgotten, repeated};
+use super::clients::MAX_CLIENTS;
+use super::{Application, Core, Kind, NoAnswer, RequestId, Time};
+
+/// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
+pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
+
+/// One leadership of this member. A call that is polled late can find the member leading again, so it compares terms, not roles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Term(u64);
+
+/// The role of this member, in the order of execution.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    is_recovered: AtomicBool,
+    /// How often this member has stopped leading.
+    ended_terms: AtomicU64,
+}
+
+/// What becomes of a numbered request that is given to a member.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Admission<Answer, Call> {
+    /// The member does not lead.
+    NotLeader,
+    /// It has yet to execute the requests of earlier leaders. Try again when it has, or when its term has ended.
+    Recovering,
+    /// The request is not new, and stays out of the log.
+    Known(Result<Answer, NoAnswer>),
+    /// The request was submitted, with this result.
+    Submitted(Call),
+}
+
+impl<A: Application> Core<A> {
+    /// The present leadership of this member, or its next one.
+    pub fn term(&self) -> Term {
+        Term(self.leadership.ended_terms.load(Ordering::Acquire))
+    }
+
+    /// Whether this member leads, and has executed the requests of all earlier leaders.
+    pub fn is_recovered(&self) -> bool {
+        self.leadership.is_recovered.load(Ordering::Acquire)
+    }
+
+    /// This leader has executed the requests of all earlier ones.
+    pub fn recovered(&self) {
+        self.leadership.is_recovered.store(true, Ordering::Release);
+    }
+
+    /// This member has stopped leading.
+    pub fn end_term(&self) {
+        self.leadership.is_recovered.store(false, Ordering::Release);
+        self.leadership.ended_terms.fetch_add(1, Ordering::Release);
+    }
+
+    /// The time that a new command carries.
+    pub fn timestamp(&self, now: impl FnOnce() -> Time) -> Option<Time> {
+        self.keeps_time().then(now)
+    }
+
+    /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. The caller holds one of the [`NUMBERED_SLOTS`].
+    /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending: until then the core is in an earlier term.
+    ///
+    /// Once in the log, the repeat of a forgotten client is executed, as by every release. So the leader keeps it out. The first
+    /// copy is either executed here, and `clients` shows it, or it is a request of this leader that has a slot. The slots are too
+    /// few for its client to be forgotten before the repeat is executed.
+    pub fn submit_numbered<Call>(
+        &self,
+        id: RequestId,
+        is_leader: bool,
+        submit: impl FnOnce() -> Call,
+    ) -> Admission<A::Answer, Call> {
+        if !is_leader {
+            return Admission::NotLeader;
+        }
+        // The lock keeps the execution from passing between the check and the request.
+        let clients = self.clients();
+        if !self.is_recovered() {
+            return Admission::Recovering;
+        }
+        repeated(clients.find(id.client, id.number))
+            .or_else(|| forgotten(id, clients.forgotten_up_to(id.client)).map(Err))
+            .map_or_else(|| Admission::Submitted(submit()), Admission::Known)
+    }
+
+    /// Begins a write at any member, which may take `timeout`.
+    ///
+    /// # Errors
+    /// When its client is forgotten. Execution alone cannot decide that, because the members need not agree on the clients that
+    /// were forgotten before the first request of [`Kind::Checked`].
+    pub fn begin_forwarding(&self, id: Option<RequestId>, timeout: Duration) -> Result<Retries, NoAnswer> {
+        let refusal = id.and_then(|id| forgotten(id, self.clients().forgotten_up_to(id.client)));
+        refusal.map_or(Ok(Retries { id, timeout, may_be_executed: false }), Err)
+    }
+}
+
+impl Kind {
+    /// The kind of a write at any member.
+    pub fn forwarded(id: Option<RequestId>) -> Kind {
+        id.map_or(Kind::Command, Kind::Checked)
+    }
+}
+
+/// Why one attempt of a write at any member has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The replica has given it back before a leader took it, for instance to restart in place.
+    NotTaken,
+    /// It is never executed, for any other reason.
+    Refused,
+    /// It may be executed.
+    Unknown,
+}
+
+/// What follows a [`Failure`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// The same request is forwarded again.
+    Retry,
+    /// The caller gets that failure.
+    Fail,
+    /// The caller learns that the outcome is unknown, because an earlier attempt may be executed.
+    FailAsUnknown,
+}
+
+/// The attempts of one write at any member.
+#[derive(Clone, Debug)]
+pub struct Retries {
+    id: Option<RequestId>,
+    timeout: Duration,
+    may_be_executed: bool,
+}
+
+impl Retries {
+    /// The time limit of an attempt that begins `elapsed` after the write.
+    pub const fn time_left(&self, elapsed: Duration) -> Duration {
+        self.timeout.saturating_sub(elapsed)
+    }
+
+    /// An attempt has failed, `elapsed` after the write began.
+    pub fn failed(&mut self, failure: Failure, elapsed: Duration) -> Next {
+        let has_time = elapsed < self.timeout;
+        match failure {
+            Failure::NotTaken if has_time => Next::Retry,
+            Failure::Unknown if has_time && self.id.is_some() => {
+                self.may_be_executed = true;
+                Next::Retry
+            }
+            Failure::NotTaken | Failure::Refused if self.may_be_executed => Next::FailAsUnknown,
+            Failure::NotTaken | Failure::Refused | Failure::Unknown => Next::Fail,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_numbered_write_is_retried_when_it_may_be_executed() {
+        let (early, timeout) = (Duration::ZERO, Duration::from_secs(1));
+        let mut plain = Retries { id: None, timeout, may_be_executed: false };
+        let mut numbered = Retries { id: Some(RequestId { client: 1, number: 1 }), ..plain };
+        for (failure, elapsed, next) in [
+            (Failure::NotTaken, early, [Next::Retry, Next::Retry]),
+            (Failure::NotTaken, timeout, [Next::Fail, Next::Fail]),
+            (Failure::Refused, early, [Next::Fail, Next::Fail]),
+            (Failure::Unknown, timeout, [Next::Fail, Next::Fail]),
+            (Failure::Unknown, early, [Next::Fail, Next::Retry]),
+            (Failure::Refused, early, [Next::Fail, Next::FailAsUnknown]),
+            (Failure::NotTaken, timeout, [Next::Fail, Next::FailAsUnknown]),
+        ] {
+            assert_eq!([plain.failed(failure, elapsed), numbered.failed(failure, elapsed)], next);
+        }
+    }
+}
