@@ -79,6 +79,7 @@ mod perform;
 mod plan;
 mod process;
 mod rng;
+mod service;
 mod soundness;
 mod store;
 mod trace;

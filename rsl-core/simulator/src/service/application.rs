@@ -1,0 +1,126 @@
+//! The simulator's `App` with a clock and an alarm, as an application of the core.
+
+use std::io::{self, Read, Write};
+
+use rsl_core_node::replicated::{self, Application, Batch, Notes, Position, Snapshot, Time};
+
+use super::Store;
+use crate::app::App;
+
+/// One of so many commands sets the alarm, for at most so many microseconds.
+const ALARM_EVERY: u64 = 8;
+const LONGEST_ALARM: u64 = 1_000_000;
+
+/// The state of the application.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Data {
+    pub(super) app: App,
+    /// The time of the last batch.
+    pub(super) time: Time,
+    pub(super) alarm: Option<Time>,
+    /// The sum of the times at which alarms have rung.
+    rung: u64,
+    /// The transactions that an unfinished load still lacks. Only the digest shows it: the application continues regardless.
+    missing: u64,
+}
+
+impl Data {
+    /// Everything but `app`.
+    pub(super) fn numbers(&self) -> [u64; 4] {
+        [self.time.0, self.alarm.unwrap_or_default().0, self.rung, self.missing]
+    }
+
+    fn advance(&mut self, time: Time) {
+        self.time = time;
+        if self.alarm.take_if(|at| *at <= time).is_some() {
+            self.rung = self.rung.wrapping_add(time.0);
+        }
+    }
+
+    /// The answer depends on the whole history, so a second execution gives another one.
+    fn execute(&mut self, command: &[u8], at: Position, is_timed: bool) -> Vec<u8> {
+        self.app.execute(at.decree, command);
+        if is_timed && self.app.count.is_multiple_of(ALARM_EVERY) {
+            self.alarm.get_or_insert(Time(self.time.0 + 1 + self.app.hash % LONGEST_ALARM));
+        }
+        self.app.hash.to_le_bytes().to_vec()
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
+        self.app.save(into)
+    }
+
+    pub(super) fn load(from: &mut dyn Read) -> io::Result<Data> {
+        let mut numbers = [[0; 8]; 4];
+        from.read_exact(numbers.as_flattened_mut())?;
+        let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
+        let app = App::load(from).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Data { app, time: Time(time), alarm: (alarm > 0).then_some(Time(alarm)), rung, missing })
+    }
+}
+
+/// The application in one process.
+pub(super) struct Model {
+    /// On disk, the state after the last transaction.
+    pub(super) data: Data,
+    pub(super) store: Option<Store>,
+    pub(super) has_snapshots: bool,
+    pub(super) is_timed: bool,
+}
+
+impl Model {
+    fn commit(&mut self, data: Data, notes: Notes) -> io::Result<()> {
+        self.store.as_ref().map_or(Ok(()), |store| store.commit(data.clone(), notes))?;
+        self.data = data;
+        Ok(())
+    }
+
+    fn read(&self) -> io::Result<&Data> {
+        self.store.iter().try_for_each(Store::check).map(|()| &self.data)
+    }
+}
+
+impl Application for Model {
+    type Answer = Vec<u8>;
+
+    fn keeps_time(&mut self) -> bool {
+        self.is_timed
+    }
+
+    fn apply(&mut self, batch: Batch<'_, Vec<u8>>) -> io::Result<()> {
+        let mut data = self.read()?.clone();
+        data.advance(batch.time());
+        let notes = batch.run(|command, at| io::Result::Ok(data.execute(command, at, self.is_timed)))?;
+        self.commit(data, notes)
+    }
+
+    fn alarm(&mut self) -> io::Result<Option<Time>> {
+        Ok(self.read()?.alarm)
+    }
+
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        if !self.has_snapshots {
+            return Ok(None);
+        }
+        let data = self.read()?.clone();
+        Ok(Some(Box::new(move |into| data.save(into))))
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.read()?.save(into)
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        self.store.iter().for_each(Store::begin_load);
+        // The old state is gone before the new one proves readable.
+        self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
+        let whole = Data::load(from)?;
+        self.commit(Data { app: whole.app.clone(), missing: 1, ..Data::default() }, Notes::default())?;
+        self.commit(whole, Notes::default())
+    }
+
+    fn as_store(&mut self) -> Option<&mut dyn replicated::Store> {
+        Some(self.store.as_mut()?)
+    }
+}

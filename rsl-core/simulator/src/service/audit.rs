@@ -1,0 +1,93 @@
+//! Checks the promises of `write_once` and of the set's time against the whole history, without the core's table of clients.
+
+use std::collections::BTreeMap;
+
+use rsl_core_node::replicated::{Done, Kind, NoAnswer, Position, Request, RequestId, Time};
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::Vote;
+
+use super::Executed;
+use crate::checker::Violation;
+
+pub(super) type Check = Result<(), Violation>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Audit {
+    /// Where each numbered request was applied, and its answer, by client and number.
+    applied: BTreeMap<(u64, u64), (Position, Vec<u8>)>,
+    times: BTreeMap<Decree, Time>,
+}
+
+impl Audit {
+    pub(super) fn is_applied(&self, id: RequestId) -> bool {
+        self.applied.contains_key(&(id.client, id.number))
+    }
+
+    pub(super) fn forget_after(&mut self, decree: Decree) {
+        self.applied.retain(|_, (at, _)| at.decree <= decree);
+        self.times.retain(|at, _| *at <= decree);
+    }
+
+    pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
+        let Executed { outcomes, commands, time, .. } = executed;
+        if executed.error.is_some() && outcomes.is_empty() {
+            return Ok(());
+        }
+        let decree = vote.decree();
+        let applied = outcomes.iter().filter(|done| matches!(done, Done::Applied(_))).count() as u64;
+        if outcomes.len() != vote.request_count() as usize || applied != *commands {
+            let text = format!("decree {decree} applies {commands} commands, with the outcomes {outcomes:?}");
+            return Err(Violation::new("outcomes", text));
+        }
+        let mut latest = self.times.range(..decree).next_back().map(|(_, time)| *time);
+        for ((index, request), done) in (0..).zip(vote.request_slices()).zip(outcomes) {
+            let request =
+                Request::parse(request).map_err(|error| Violation::new("simulator", error.to_string()))?;
+            latest = latest.max(request.time);
+            self.outcome(request.kind, Position { decree, index }, done)?;
+        }
+        if *time != latest.unwrap_or_default() {
+            let text = format!("decree {decree} has {time:?}, and the latest in the log is {latest:?}");
+            return Err(Violation::new("time never goes back", text));
+        }
+        self.times.insert(decree, *time);
+        Ok(())
+    }
+
+    fn outcome(&mut self, kind: Kind, at: Position, done: &Done<Vec<u8>>) -> Check {
+        match (kind, done) {
+            (Kind::Numbered(id) | Kind::Checked(id), Done::Applied(answer)) => {
+                if self.due_to_repeat(id, at).is_some() {
+                    let text =
+                        format!("{id:?} is applied at {at:?}, after itself or a later request of its client");
+                    return Err(Violation::new("at most once", text));
+                }
+                self.applied.entry((id.client, id.number)).or_insert_with(|| (at, answer.clone()));
+                Ok(())
+            }
+            (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => self.repeated(id, at, answer),
+            (Kind::Command, Done::Applied(_))
+            | (Kind::Checkpoint, Done::Checkpoint)
+            | (Kind::Alarm, Done::Alarm) => Ok(()),
+            (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),
+        }
+    }
+
+    /// What a request at this position must get, unless it is new. The clients are too few for the set to forget any.
+    fn due_to_repeat(&self, id: RequestId, at: Position) -> Option<Result<Vec<u8>, NoAnswer>> {
+        let not_lower = self.applied.range((id.client, id.number)..=(id.client, u64::MAX));
+        let ((_, number), (_, answer)) = not_lower.take_while(|(_, (first, _))| *first < at).last()?;
+        Some(if *number == id.number { Ok(answer.clone()) } else { Err(NoAnswer::Outdated) })
+    }
+
+    pub(super) fn repeated(&self, id: RequestId, at: Position, answer: &Result<Vec<u8>, NoAnswer>) -> Check {
+        let due = self.due_to_repeat(id, at);
+        if due.as_ref() == Some(answer) {
+            return Ok(());
+        }
+        Err(Violation::new(
+            "a repeat gets the first answer",
+            format!("{id:?} gets {answer:?} at {at:?}, not {due:?}"),
+        ))
+    }
+}

@@ -1,0 +1,203 @@
+//! The application on the core of `Replicated`, in memory or on disk, with its clients.
+
+#![allow(dead_code, unused_imports, reason = "the world does not run a service yet")]
+
+mod application;
+mod audit;
+mod population;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rsl_core_node::replicated::{Alarm, Callers, Clients, Core, Create, Done, Host, Snapshot, Time};
+use rsl_core_protocol::types::{Decree, Instant, SetId};
+use rsl_core_protocol::wire::{Vote, checksum};
+use rsl_core_storage::StoredPosition;
+
+use application::{Data, Model};
+pub(crate) use population::{Population, Submission, payload_of, with_payload};
+pub(crate) use store::Store;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What a decree has done at one member.
+#[derive(Debug, Default)]
+pub(crate) struct Executed {
+    /// Those that the callers may get, in the order of the requests. All of them, unless there is an error.
+    pub(crate) outcomes: Vec<Done<Vec<u8>>>,
+    pub(crate) wants_checkpoint: bool,
+    /// The store has failed, and the member must end.
+    pub(crate) error: Option<io::Error>,
+    held: Vec<Done<Vec<u8>>>,
+    /// What the application itself has seen: the number of commands, and their time.
+    commands: u64,
+    time: Time,
+}
+
+impl Callers<Vec<u8>> for Executed {
+    fn hold(&mut self, done: Done<Vec<u8>>) {
+        self.wants_checkpoint |= done == Done::Checkpoint;
+        self.held.push(done);
+    }
+
+    fn release(&mut self) {
+        self.outcomes.append(&mut self.held);
+    }
+
+    fn applied(&mut self, _: Decree) {}
+}
+
+#[derive(Default)]
+struct AlarmTimer {
+    alarm: Alarm,
+    has_changed: bool,
+}
+
+/// The member during one call of the core.
+struct Member<'a> {
+    set: Option<SetId>,
+    now: Instant,
+    timer: &'a Mutex<AlarmTimer>,
+}
+
+impl Host for Member<'_> {
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn set_identity(&self) -> Option<SetId> {
+        self.set
+    }
+
+    fn set_alarm(&self, alarm: Alarm) {
+        let timer = &mut *lock(self.timer);
+        timer.has_changed |= timer.alarm.update(alarm);
+    }
+}
+
+/// The service in one process. Its methods mirror the callbacks of a state machine.
+pub(crate) struct Service {
+    core: Core<Model>,
+    timer: Mutex<AlarmTimer>,
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Service").field(&self.digest()).finish()
+    }
+}
+
+impl Service {
+    pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool) -> Service {
+        let create: Create<Model> =
+            Box::new(move || Model { data: Data::default(), store: None, has_snapshots, is_timed });
+        Service { core: Core::new(create(), Some(create), 0), timer: Mutex::default() }
+    }
+
+    pub(crate) fn on_disk(store: &Store) -> Service {
+        let model =
+            Model { data: store.data(), store: Some(store.clone()), has_snapshots: true, is_timed: true };
+        Service { core: Core::new(model, None, 0), timer: Mutex::default() }
+    }
+
+    const fn member(&self, set: Option<SetId>, now: Instant) -> Member<'_> {
+        Member { set, now, timer: &self.timer }
+    }
+
+    pub(crate) fn load(
+        &self,
+        saved: Option<(&mut dyn Read, Decree)>,
+        set: Option<SetId>,
+        now: Instant,
+    ) -> io::Result<()> {
+        self.core.load(saved, 0, &self.member(set, now))
+    }
+
+    pub(crate) const fn failed_load_is_fatal(&self, had_saved_state: bool) -> bool {
+        self.core.failed_load_is_fatal(had_saved_state)
+    }
+
+    pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
+        assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
+        let (mut executed, before) = (Executed::default(), self.core.state().application().data.app.count);
+        let error = self.core.execute(vote, &self.member(set, now), &mut executed).err();
+        let state = self.core.state();
+        let data = &state.application().data;
+        Executed { error, commands: data.app.count - before, time: data.time, ..executed }
+    }
+
+    pub(crate) fn stored_position(&self, now: Instant) -> io::Result<Option<StoredPosition>> {
+        let position = self.core.stored_position(&self.member(None, now))?;
+        let is_durable = self.core.state().application().store.as_ref().is_none_or(Store::is_synced);
+        assert!(is_durable, "a crash can take back the reported position {position:?}");
+        Ok(position)
+    }
+
+    pub(crate) fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.core.save(into)
+    }
+
+    pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        self.core.snapshot()
+    }
+
+    pub(crate) fn notify_status(&self, is_primary: bool) {
+        if is_primary {
+            lock(&self.timer).has_changed |= self.core.keeps_time();
+        } else {
+            self.core.end_term();
+        }
+    }
+
+    pub(crate) fn notify_primary_recovered(&self) {
+        self.core.recovered();
+    }
+
+    /// The request that is due at this time of the member's wall clock, and the pause before the next poll.
+    pub(crate) fn poll_alarm(&self, wall: Time, is_leader: bool) -> (Option<Bytes>, Duration) {
+        let mut timer = lock(&self.timer);
+        timer.has_changed = false;
+        timer.alarm.poll(wall, is_leader)
+    }
+
+    /// Whether the next poll is due before its pause is over.
+    pub(crate) fn alarm_has_changed(&self) -> bool {
+        lock(&self.timer).has_changed
+    }
+
+    /// Whether the application waits for its alarm.
+    pub(crate) fn has_alarm(&self) -> bool {
+        self.core.state().application().data.alarm.is_some()
+    }
+
+    /// Covers the application, the time and the clients. An empty service has that of an empty `App`.
+    pub(crate) fn digest(&self) -> [u64; 4] {
+        let state = self.core.state();
+        digest(&state.application().data, state.time(), &self.core.clients())
+    }
+}
+
+/// The digest of the service that has saved these bytes. `None` when any of them is wrong.
+pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
+    let (clients, time) = Clients::load(from).ok()?;
+    Some(digest(&Data::load(from).ok()?, time, &clients))
+}
+
+fn digest(data: &Data, time: Time, clients: &Clients) -> [u64; 4] {
+    let mut digest = data.app.digest();
+    if data.numbers() != [0; 4] || time != Time::default() || *clients != Clients::default() {
+        let mut rest = Vec::with_capacity(512);
+        rest.extend(data.numbers().map(u64::to_le_bytes).as_flattened());
+        clients.save(time, &mut rest).expect("memory takes it");
+        digest[3] ^= checksum(&rest);
+    }
+    digest
+}
