@@ -6,4 +6,6 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+pub mod files;
 pub mod replicated;
+pub mod start;

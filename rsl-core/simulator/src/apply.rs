@@ -1,5 +1,6 @@
 //! The application's side of a replica: what it answers, executes and saves.
 
+use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,13 +11,14 @@ use super::execution::{Job, Step};
 use super::network::End;
 use super::process::Process;
 use super::world::{Check, Event, World};
+use rsl_core_node::files::Saved;
 use rsl_core_protocol::engine::{
     Answer, Input, Notice, Question, QuestionId, RequestToken, SaveOutcome, SaveRequest,
 };
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::{CheckpointReader, CheckpointWriter, NewCheckpoint, PublishError, StoredPosition};
+use rsl_core_storage::{CheckpointReader, PublishError, SaveAnswer, StoredPosition};
 
 impl World<'_> {
     pub(super) fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
@@ -188,8 +190,8 @@ impl World<'_> {
     pub(super) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
         let node = end.node;
         let Some(process) = self.process(end) else { return Ok(()) };
-        let path = process.directory.file(FileName::Checkpoint(decree));
-        let mut reader = CheckpointReader::open(&**process.directory.disk(), &path)
+        let path = process.files.directory().file(FileName::Checkpoint(decree));
+        let mut reader = CheckpointReader::open(&**process.files.directory().disk(), &path)
             .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
         if matches!(StoredPosition::pointer_in(&mut reader), Ok(Some(_))) {
             return Ok(());
@@ -216,20 +218,15 @@ pub(super) fn save_state(
     let Some(next_vote) = next_vote.filter(|vote| vote.decree().follows(executed)) else {
         return Err(other(format!("the vote behind {executed} is not known")));
     };
-    let new = NewCheckpoint::from_request(request, &next_vote, process.member);
-    let mut writer = CheckpointWriter::new(&process.directory, new)?;
-    match process.stored() {
-        Some(stored) => stored.position().write_pointer(request.at, &mut writer)?,
-        None => snapshot.unwrap_or(&process.execution.app).save(&mut writer)?,
+    let mut write = |mut into: &mut dyn Write| {
+        let written = match process.stored() {
+            Some(stored) => stored.position().write_pointer(request.at, into),
+            None => snapshot.unwrap_or(&process.execution.app).save(&mut into),
+        };
+        written.map_or(SaveAnswer::Failed, |()| SaveAnswer::Saved)
+    };
+    match process.files.save(request, &next_vote, &mut write) {
+        Saved::Done { size } => Ok(SaveOutcome::Done { decree: request.at, size }),
+        Saved::Refused | Saved::Failed => Err(other("the checkpoint could not be saved".to_owned())),
     }
-    let info = writer.finish()?;
-    Ok(SaveOutcome::Done { decree: info.decree, size: info.size })
-}
-
-/// Writes the checkpoint of a first member set [STOR-52].
-pub(super) fn persist_members(process: &Process, request: &SaveRequest) -> bool {
-    let Some(next_vote) = &request.next_vote else { return false };
-    let mut new = NewCheckpoint::from_request(request, next_vote, process.member);
-    new.state_saved = false;
-    CheckpointWriter::new(&process.directory, new).and_then(CheckpointWriter::finish).is_ok()
 }

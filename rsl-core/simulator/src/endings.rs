@@ -72,7 +72,7 @@ impl World<'_> {
         self.checker.ended(node)?;
         if let Some(process) = self.process(end) {
             // On a broken disk the restart does it.
-            let _ = process.log.close(&process.directory);
+            let _ = process.log.close(process.files.directory());
         }
         let pause = self.rng.millis(10, 1_000);
         self.crash(node, Crash::Kill, pause);

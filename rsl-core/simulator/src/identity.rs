@@ -5,14 +5,14 @@ use std::path::Path;
 
 use super::checker::Violation;
 use super::network::End;
-use super::plan::{Plan, address, member};
+use super::plan::member;
 use super::process::{DIRECTORY, Process};
 use super::world::{Check, Phase, World};
 use rsl_core_protocol::engine::{Destination, Origin, SetIdentity, Step, View};
 use rsl_core_protocol::format::Identity;
-use rsl_core_protocol::types::{Ballot, Decree, DirectoryId, Instant};
+use rsl_core_protocol::types::{Ballot, Decree, Instant};
 use rsl_core_protocol::wire::{Announcement, Header, Message};
-use rsl_core_storage::{Directory, read_identity};
+use rsl_core_storage::read_identity;
 
 /// A replica's identity file and the state machine that keeps it.
 pub(super) struct Keeper {
@@ -21,23 +21,11 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// Reads the identity file; one that is missing or damaged is written anew.
-    pub(super) fn open(node: usize, plan: &Plan, directory: &Directory, random: u64) -> Keeper {
-        let known = read_identity(&**directory.disk(), directory.path()).ok().flatten();
-        let number = u128::from(random) << 8 | 1;
-        let id = DirectoryId::from_bytes(number.to_le_bytes()).expect("not zero");
-        let members = plan.members();
-        let port = members.get(member(node)).map_or(20_000, |known| known.rsl_port);
-        let (ip, learn_port) = (*address(node).ip(), address(node).port());
-        let file = known.unwrap_or_else(|| {
-            let file = Identity::new(id, member(node), ip, port, learn_port);
-            // On a failing disk it is written with the first claim.
-            let _ = directory.write_identity(&file);
-            file
-        });
-        let mut announcement = Announcement::new(random, file.directory, ip, port, learn_port);
+    pub(super) fn new(file: Identity, random: u64) -> Keeper {
+        let mut announcement =
+            Announcement::new(random, file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
-        Keeper { machine: SetIdentity::new(member(node), announcement, random), file }
+        Keeper { machine: SetIdentity::new(file.member, announcement, random), file }
     }
 }
 
@@ -104,7 +92,7 @@ impl World<'_> {
                 Some(Step::Store(claim)) => {
                     let mut file = identity.file;
                     file.claim = claim;
-                    if process.directory.write_identity(&file).is_err() {
+                    if process.files.directory().write_identity(&file).is_err() {
                         identity.machine.not_stored(local);
                         return Ok(());
                     }

@@ -81,6 +81,7 @@ mod process;
 mod rng;
 mod service;
 mod soundness;
+mod start;
 mod store;
 mod trace;
 mod transfer;

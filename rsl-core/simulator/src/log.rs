@@ -1,41 +1,31 @@
 //! The log of a simulated replica: written directly, or made durable by a journal.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rsl_core_protocol::format::{JournalKey, Record};
+use parking_lot::Mutex;
+use rsl_core_node::files::{Releaser, open_journal, rotate_journal};
+use rsl_core_node::start::StartJournal;
+use rsl_core_protocol::format::{JournalKey, JournalMark, Record};
 use rsl_core_protocol::types::Decree;
-use rsl_core_storage::{Directory, FullJournal, Journal, LogIndex, LogWriteError, LogWriter};
+use rsl_core_storage::{
+    Directory, Disk, EarlierRuns, FullJournal, Journal, LockError, LogIndex, LogWriteError, LogWriter,
+    SpareJournal,
+};
 
-use super::rng::Rng;
+use super::plan::Plan;
+use super::process::JOURNAL;
 
 /// The log of a process.
 pub(super) struct SimLog {
     log: LogWriter,
-    journal: Option<SimJournal>,
-}
-
-struct SimJournal {
-    journal: Journal,
-    key: JournalKey,
-    /// The file before the present one. Its logs are synced when the present one is full.
-    full: Option<FullJournal>,
+    journal: Option<(Arc<SimJournal>, JournalKey)>,
 }
 
 impl SimLog {
-    pub(super) fn new(
-        mut log: LogWriter,
-        journal: Option<Journal>,
-        directory: &Directory,
-        rng: &mut Rng,
-    ) -> io::Result<SimLog> {
-        let Some(journal) = journal else { return Ok(SimLog { log, journal: None }) };
-        let mut key = JournalKey([0; 16]);
-        key.0[..8].copy_from_slice(&rng.bits().to_le_bytes());
-        directory.use_journal(&journal.mark(key, directory.path()))?;
-        log.without_zeroes();
-        Ok(SimLog { log, journal: Some(SimJournal { journal, key, full: None }) })
+    pub(super) const fn new(log: LogWriter, journal: Option<(Arc<SimJournal>, JournalKey)>) -> SimLog {
+        SimLog { log, journal }
     }
 
     pub(super) const fn index(&self) -> &Arc<LogIndex> {
@@ -48,8 +38,8 @@ impl SimLog {
 
     /// Makes the appended records durable.
     pub(super) fn flush(&mut self) -> Result<(), LogWriteError> {
-        let Some(used) = &mut self.journal else { return self.log.flush() };
-        self.log.flush_into(&mut used.journal, used.key)?;
+        let Some((used, key)) = &self.journal else { return self.log.flush() };
+        self.log.flush_into(&mut used.journal.lock(), *key)?;
         used.commit().map_err(|error| LogWriteError { path: PathBuf::new(), reason: error.to_string() })?;
         self.log.journaled();
         Ok(())
@@ -58,21 +48,73 @@ impl SimLog {
     /// Ends the log in order.
     pub(super) fn close(&mut self, directory: &Directory) -> io::Result<()> {
         self.log.close()?;
-        let Some(SimJournal { journal, key, .. }) = &mut self.journal else { return Ok(()) };
+        let Some((used, key)) = &self.journal else { return Ok(()) };
         directory.leave_journal()?;
-        journal.leave(*key);
-        journal.commit()
+        used.end_run(*key);
+        Ok(())
     }
 }
 
+/// The journal of a process.
+pub(super) struct SimJournal {
+    journal: Mutex<Journal>,
+    earlier: Mutex<EarlierRuns>,
+    releaser: Mutex<LateReleaser>,
+}
+
 impl SimJournal {
-    fn commit(&mut self) -> io::Result<()> {
-        self.journal.commit()?;
-        if self.journal.is_full() {
-            let spare =
-                self.full.take().map(|full| full.release().map_err(|(_, error)| error)).transpose()?;
-            self.full = Some(self.journal.switch(spare)?);
-        }
-        Ok(())
+    pub(super) fn open(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        plan: &Plan,
+        random: u64,
+    ) -> Result<Arc<SimJournal>, LockError> {
+        let size = plan.journal.expect("only a plan with a journal opens one");
+        let (journal, earlier) = open_journal(disk, path, size, plan.repairs, random)?;
+        Ok(Arc::new(SimJournal {
+            journal: journal.into(),
+            earlier: earlier.into(),
+            releaser: Mutex::default(),
+        }))
+    }
+
+    fn commit(&self) -> io::Result<()> {
+        let (mut journal, mut releaser) = (self.journal.lock(), self.releaser.lock());
+        journal.commit()?;
+        rotate_journal(&mut journal, Path::new(JOURNAL), &mut *releaser);
+        releaser.failure.take().map_or(Ok(()), Err)
+    }
+}
+
+impl StartJournal for SimJournal {
+    fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T {
+        read(&mut self.earlier.lock())
+    }
+
+    fn end_run(&self, key: JournalKey) {
+        self.journal.lock().leave(key);
+        // After a failure the next commit fails too, and that stops the replica.
+        let _ = self.commit();
+    }
+
+    fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark> {
+        Ok(self.journal.lock().mark(key, directory))
+    }
+}
+
+/// Syncs the logs of a full file as late as possible: when the next one is full.
+#[derive(Default)]
+struct LateReleaser {
+    full: Option<FullJournal>,
+    failure: Option<io::Error>,
+}
+
+impl Releaser for LateReleaser {
+    fn begin(&mut self, full: FullJournal) {
+        self.full = Some(full);
+    }
+
+    fn finish(&mut self) -> Option<SpareJournal> {
+        self.full.take()?.release().map_err(|(_, error)| self.failure = Some(error)).ok()
     }
 }

@@ -54,7 +54,7 @@ impl Process {
 
     /// Before a turn: tells the engine if the operator has vouched.
     pub(super) fn look_for_vouch(&mut self) {
-        if self.must_relearn() && !self.is_vouched && self.directory.is_vouched() {
+        if self.must_relearn() && !self.is_vouched && self.files.directory().is_vouched() {
             self.is_vouched = true;
             self.core.notice(Notice::Vouched);
         }
@@ -64,16 +64,16 @@ impl Process {
     pub(super) fn keep_marks(&mut self) -> io::Result<()> {
         let mark = self.core.return_mark();
         let has_ended = mark.is_none() && self.return_mark.is_some();
-        if (self.is_vouched && !self.must_relearn()) || (has_ended && self.directory.is_vouched()) {
-            self.directory.forget_vouch()?;
+        if (self.is_vouched && !self.must_relearn()) || (has_ended && self.files.directory().is_vouched()) {
+            self.files.directory().forget_vouch()?;
             self.is_vouched = false;
         }
         if mark != self.return_mark {
-            self.directory.keep_return_mark(mark)?;
+            self.files.directory().keep_return_mark(mark)?;
             self.return_mark = mark;
         }
         if !self.has_relearned && !self.must_relearn() {
-            self.directory.finish_relearning()?;
+            self.files.directory().finish_relearning()?;
             self.has_relearned = true;
         }
         Ok(())

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::apply::persist_members;
 use super::checker::Violation;
 use super::disk::Crash;
 use super::marks::Written;
@@ -184,7 +183,6 @@ impl World<'_> {
             .collect();
         let mut stop = None;
         let appends = effects.iter().any(|effect| matches!(effect, Effect::Append { .. }));
-        let retention = self.plan.retention;
         for effect in effects {
             if self.burns(end) {
                 self.burn_down(end);
@@ -228,13 +226,12 @@ impl World<'_> {
                 Effect::CleanUp { serve_from } => {
                     process.log.index().trim(serve_from);
                     check_served(node, process)?;
-                    // What cannot be deleted stays.
-                    drop(process.directory.retain_from(retention, serve_from));
+                    process.files.clean_up();
                 }
                 Effect::PersistDefunct { through, after } => process.defunct.push((through, after)),
                 Effect::Voted { .. } => {}
                 Effect::PersistMembers(request) => {
-                    let written = persist_members(process, &request);
+                    let written = process.files.persist_members(&request);
                     process
                         .inbox
                         .push(Input::MembersPersisted { members: request.configuration.members, written });
@@ -370,7 +367,8 @@ impl World<'_> {
         let written = |(_, after): &mut (u32, Option<AppendSeq>)| after.is_none_or(|after| after <= through);
         let defunct: Vec<_> = process.defunct.extract_if(.., written).collect();
         let (progress, turn) = std::mem::take(&mut process.progress);
-        let is_noted = progress.is_none_or(|progress| process.directory.keep_progress(&progress).is_ok());
+        let is_noted =
+            progress.is_none_or(|progress| process.files.directory().keep_progress(&progress).is_ok());
         self.nodes[end.node].durable_log = process.log.index().files().last().map(|log| log.name);
         let known = &mut self.nodes[end.node].written;
         match turn {
@@ -397,8 +395,7 @@ impl World<'_> {
         }
         for (number, _) in defunct {
             if let Some(process) = self.process(end) {
-                // A hint only; a failing disk is noticed with the next append.
-                let _ = process.directory.write_defunct(number);
+                process.files.write_defunct(number);
             }
         }
         self.write_log(end)?;

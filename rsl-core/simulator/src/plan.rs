@@ -347,7 +347,7 @@ fn ip(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, u8::try_from(node + 1).unwrap_or(u8::MAX))
 }
 
-fn node(node: usize) -> Node {
+pub(super) fn node(node: usize) -> Node {
     Node {
         id: member(node),
         ip: ip(node),

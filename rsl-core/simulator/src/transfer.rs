@@ -12,10 +12,8 @@ use rsl_core_protocol::engine::{CheckpointInfo, Command, Effect, FetchId, FetchK
 use rsl_core_protocol::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
 use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
 use rsl_core_protocol::wire::{Header, Message};
-use rsl_core_storage::{CopyRequest, Directory, DiskFile, OpenMode, PublishError, copy_checkpoint};
+use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 
-/// Longest checkpoint header that is copied.
-const MAX_HEADER: u64 = 100 << 20;
 /// The transfer that the application has asked for; the core never numbers its own that high.
 const FOR_APPLICATION: FetchId = FetchId(u64::MAX);
 /// Longest record of a stream.
@@ -82,7 +80,7 @@ pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
         Message::FetchVotes(header) => votes(process, header.decree),
         Message::FetchCheckpoint(header) => {
             let current = process.core.status().log_range.checkpointed_decree;
-            if current == header.decree { checkpoint(&process.directory, current) } else { Vec::new() }
+            if current == header.decree { checkpoint(process.files.directory(), current) } else { Vec::new() }
         }
         _ => Vec::new(),
     }
@@ -334,7 +332,6 @@ fn copy(process: &mut Process, transfer: &Transfer) -> Result<Decree, PublishErr
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let request = CopyRequest { decree, size, promised, max_header: MAX_HEADER };
-    let info = copy_checkpoint(&process.directory, request, &mut &transfer.received[..])?;
+    let info = process.files.copy(decree, size, promised, &mut &transfer.received[..])?;
     Ok(info.decree)
 }

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 
 use super::random;
 use crate::format::{JournalKey, JournalMark};
+use crate::node::files::{Releaser, open_journal, rotate_journal};
+use crate::node::start::StartJournal;
 use crate::storage::{
-    Disk, EarlierRuns, JOURNAL_SIZE, Journal, LockError, SpareJournal, journal_path_from,
-    set_damaged_journal_aside,
+    Disk, EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, LockError, SpareJournal, journal_path_from,
 };
 use crate::threads::{Task, Workers, wake_together};
 
@@ -62,7 +63,7 @@ struct JournalFiles {
 }
 
 impl OpenJournal {
-    /// Opens a journal. A new one gets a random id. With `repairs`, a new one takes the place of a damaged one.
+    /// Opens a journal; see [`open_journal`].
     ///
     /// # Errors
     /// When somebody else uses the directory, or the disk fails.
@@ -74,11 +75,7 @@ impl OpenJournal {
         releasers: &Arc<Workers>,
     ) -> Result<Arc<OpenJournal>, LockError> {
         let directory = std::path::absolute(directory)?;
-        if repairs && let Some(damage) = set_damaged_journal_aside(&**disk, &directory)? {
-            tracing::error!(alert = true, "the journal is set aside: {damage}");
-        }
-        let id = (random() >> 33) as u32;
-        let (journal, earlier) = Journal::open_with_id(Arc::clone(disk), &directory, JOURNAL_SIZE, id)?;
+        let (journal, earlier) = open_journal(disk, &directory, JOURNAL_SIZE, repairs, random())?;
         Ok(Arc::new_cyclic(|this: &Weak<OpenJournal>| {
             let this = this.clone();
             let commit = move || this.upgrade().inspect(|journal| while journal.commit_round() {}).is_none();
@@ -112,23 +109,6 @@ impl OpenJournal {
     /// Whether it commits on a thread of its own.
     pub(crate) const fn is_shared(&self) -> bool {
         self.writer.is_some()
-    }
-
-    /// Lets `open` complete a data directory from the runs of earlier processes. The journal then forgets these runs.
-    pub(crate) fn recover<T, E>(&self, open: impl FnOnce(&mut EarlierRuns) -> Result<T, E>) -> Result<T, E> {
-        let mut earlier = self.earlier.lock();
-        let opened = open(&mut earlier)?;
-        let recovered = earlier.take_recovered();
-        drop(earlier);
-        recovered.into_iter().for_each(|key| self.leave(key));
-        Ok(opened)
-    }
-
-    /// The mark for the data directory of a new run. It must be durable there before the first record is.
-    pub(crate) fn mark(&self, directory: &Path) -> io::Result<JournalMark> {
-        let key = JournalKey((u128::from(random()) << 64 | u128::from(random())).to_le_bytes());
-        let (since, directory) = (self.number.load(Ordering::Acquire), std::path::absolute(directory)?);
-        Ok(JournalMark { key, since, journal: journal_path_from(&directory, &self.directory) })
     }
 
     /// Adds the log of a run.
@@ -195,8 +175,8 @@ impl OpenJournal {
             let members = std::mem::take(&mut self.queue.lock().members);
             members.values().filter_map(Weak::upgrade).for_each(|member| member.failed(error));
         }
-        if let Some(files) = files.as_mut().filter(|files| self.is_shared() && files.journal.is_full()) {
-            self.switch(files);
+        if let Some(files) = files.as_mut().filter(|_| self.is_shared()) {
+            self.rotate(files);
         }
         true
     }
@@ -211,31 +191,52 @@ impl OpenJournal {
         left.into_iter().for_each(|key| files.journal.leave(key));
         files.journal.commit()?;
         // This may be the loop's thread, which the other thread replaces only while the write lasts.
-        if !self.is_shared() && files.journal.is_full() {
-            self.switch(files);
+        if !self.is_shared() {
+            self.rotate(files);
         }
         Ok(())
     }
 
-    /// Continues with another file while the logs with records in the full one are synced. The file before that is used again. If a
-    /// log cannot be synced, the full file stays: the next start of that replica needs it.
-    fn switch(&self, files: &mut JournalFiles) {
-        let spare = files.releasing.take().and_then(|releasing| releasing.recv().ok());
-        let full = match files.journal.switch(spare) {
-            Ok(full) => full,
-            Err(error) => {
-                tracing::warn!(%error, journal = %self.directory.display(), "no other journal file: this one grows");
-                return files.journal.grow();
-            }
-        };
-        self.number.store(files.journal.number(), Ordering::Release);
-        let ((sender, receiver), members) = (mpsc::channel(), self.queue.lock().members.clone());
+    fn rotate(&self, JournalFiles { journal, releasing }: &mut JournalFiles) {
+        rotate_journal(journal, &self.directory, &mut OnWorker { journal: self, releasing });
+        self.number.store(journal.number(), Ordering::Release);
+    }
+}
+
+impl StartJournal for OpenJournal {
+    fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T {
+        read(&mut self.earlier.lock())
+    }
+
+    fn end_run(&self, key: JournalKey) {
+        self.leave(key);
+    }
+
+    fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark> {
+        let (since, directory) = (self.number.load(Ordering::Acquire), std::path::absolute(directory)?);
+        Ok(JournalMark { key, since, journal: journal_path_from(&directory, &self.directory) })
+    }
+}
+
+/// Releases a full file on a worker thread.
+struct OnWorker<'a> {
+    journal: &'a OpenJournal,
+    releasing: &'a mut Option<Receiver<SpareJournal>>,
+}
+
+impl Releaser for OnWorker<'_> {
+    fn begin(&mut self, full: FullJournal) {
+        let ((sender, receiver), members) = (mpsc::channel(), self.journal.queue.lock().members.clone());
         let release = move || match full.release() {
             Ok(spare) => drop(sender.send(spare)),
             Err((key, error)) => {
                 members.get(&key).and_then(Weak::upgrade).iter().for_each(|member| member.failed(&error))
             }
         };
-        files.releasing = self.releasers.run(Box::new(release)).is_ok().then_some(receiver);
+        *self.releasing = self.journal.releasers.run(Box::new(release)).is_ok().then_some(receiver);
+    }
+
+    fn finish(&mut self) -> Option<SpareJournal> {
+        self.releasing.take()?.recv().ok()
     }
 }

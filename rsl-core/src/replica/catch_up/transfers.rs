@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::engine::{FetchId, FetchKind, FetchOutcome, Input, StopReason};
+use crate::engine::{FetchId, FetchKind, FetchOutcome, Input, Notice, StopReason};
 use crate::format::RecordStream;
 use crate::limits;
 use crate::net::lane::Lanes;
 use crate::net::learn::{self, LearnCanceller, LearnError, LearnStream};
 use crate::replica::files::Files;
-use crate::replica::shared::Shared;
+use crate::replica::shared::{LoopMessage, Shared};
 use crate::runtime::{Priority, ThreadGroup, ThreadSpawner};
 use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::Message;
@@ -132,7 +132,12 @@ impl Transfers {
     /// Reads all files of the replica on a thread of its own.
     pub(crate) fn scrub(&self) {
         let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
-        if let Err(error) = self.native("scrub", move || files.scrub(&shared)) {
+        let scrub = move || {
+            if files.scrub(&|| shared.is_running()) {
+                shared.mailbox.post(LoopMessage::Notice(Notice::FilesDamaged));
+            }
+        };
+        if let Err(error) = self.native("scrub", scrub) {
             tracing::warn!(%error, "cannot create a thread to check the files");
         }
     }

@@ -1,15 +1,11 @@
-//! The files of a running replica, apart from the log that it appends to.
+//! The files of a replica on the operating system: backups, and the timer that paces checkpoints.
 
 mod backup;
-mod directory;
-mod rate_limit;
-mod room;
-mod scrub;
-mod state_stream;
+mod timer;
 
+pub use crate::node::files::receive_state;
+pub(crate) use crate::node::files::{
+    FileSettings, Files, Saved, Schedule, reserve_for, send_state, write_identity,
+};
 pub use backup::{BackupError, restore_directory, write_backup, write_state_backup};
-pub(crate) use directory::{FileSettings, Files, Saved, write_identity};
-pub(crate) use room::reserve_for;
-pub(crate) use scrub::Schedule;
-pub use state_stream::receive_state;
-pub(crate) use state_stream::send_state;
+pub(crate) use timer::SystemTimer;

@@ -23,7 +23,7 @@ pub use health::PeerHealth;
 pub(crate) use histogram::Histogram;
 pub(crate) use mailbox::{Ending, LoopMessage, Mailbox, Written};
 pub(crate) use progress::Progress;
-pub(crate) use reading::{Checkpoints, LoopReading, Reading, Replicas};
+pub(crate) use reading::{LoopReading, Reading, Replicas};
 pub(crate) use reads::Answer;
 pub use result::{Cookie, Refused};
 pub(crate) use run::{Life, Shared, Watcher};

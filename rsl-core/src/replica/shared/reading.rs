@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -11,9 +11,10 @@ use super::health::PeerHealth;
 use super::mailbox::LoopMessage;
 use super::run::{Life, Shared};
 use super::stats::Totals;
-use crate::engine::{CheckpointInfo, Role, Status, StopReason};
+use crate::engine::{Role, Status, StopReason};
 use crate::net::NetStats;
 use crate::net::tls::Tls;
+use crate::node::files::Checkpoints;
 use crate::storage::{Disk as _, OsDisk};
 use crate::types::{Decree, Node, SetId};
 
@@ -72,29 +73,6 @@ pub(crate) struct LoopReading {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) tls: Tls,
     pub(crate) directory: std::path::PathBuf,
-}
-
-/// The checkpoints of a replica: the newest one, and what was done since the start.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Checkpoints {
-    /// Decree, size in bytes, and time of the newest.
-    pub(crate) newest: Option<(Decree, u64, SystemTime)>,
-    pub(crate) saved: u64,
-    pub(crate) refused: u64,
-    pub(crate) failed: u64,
-    pub(crate) copied: u64,
-    /// Damaged logs and checkpoints.
-    pub(crate) damaged_files: u64,
-    /// The time for saving and copying them.
-    pub(crate) time: Duration,
-}
-
-impl Checkpoints {
-    /// Adds a checkpoint that was saved or copied.
-    pub(crate) fn made(&mut self, info: &CheckpointInfo, took: Duration) {
-        self.time += took;
-        self.newest = Some((info.decree, info.size, SystemTime::now()));
-    }
 }
 
 impl Replicas {

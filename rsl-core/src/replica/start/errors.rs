@@ -2,9 +2,11 @@
 
 use std::io;
 
+use crate::node::start;
+pub use crate::node::start::OtherMember;
 use crate::settings::{ConfigError, Setup};
-use crate::storage::{DirectoryError, LockError, RestoreError, SaveReplayError};
-use crate::types::{MemberId, MemberSetError, ProtocolVersion};
+use crate::storage::{DirectoryError, LockError, RestoreError, RestoreReason, SaveReplayError};
+use crate::types::{MemberSetError, ProtocolVersion};
 
 impl Setup {
     /// Checks the arguments, as far as that is possible without the disk [API-23] [API-46].
@@ -112,20 +114,17 @@ impl StartError {
     }
 }
 
-/// The data directory belongs to another member.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \
-     to be its directory from now on, remove that file first",
-    path.display()
-)]
-pub struct OtherMember {
-    /// The identity file.
-    pub path: std::path::PathBuf,
-    /// The member in the file.
-    pub found: MemberId,
-    /// The member to start.
-    pub own: MemberId,
+impl From<start::StartError> for StartError {
+    fn from(error: start::StartError) -> StartError {
+        match error {
+            start::StartError::Directory(error) => StartError::Directory(error),
+            start::StartError::OtherMember(other) => StartError::OtherMember(other),
+            start::StartError::Restore(error) if matches!(*error.reason, RestoreReason::NoMembers) => {
+                StartError::NoMemberSet
+            }
+            error => StartError::Restore(error.to_string()),
+        }
+    }
 }
 
 /// Why a replay failed.

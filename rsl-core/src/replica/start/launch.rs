@@ -1,32 +1,28 @@
 //! Starts a replica: restores the state on the caller's thread, then opens the ports and starts the threads.
 
-use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::directory::{choose_device, make_room_to_start, open_directory, open_identity, open_journal};
 use super::errors::StartError;
 use super::target::Target;
 use super::threads::{Home, spawn};
 use crate::engine::{Command, Consensus, Engine, Input, Options, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
+use crate::node::start::{Start, Started};
 use crate::replica::api::{Replica, StateMachine};
 use crate::replica::apply::Reload;
 use crate::replica::catch_up::Servers;
-use crate::replica::commit::Log;
+use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::{IdentityState, Parts};
-use crate::replica::files::{FileSettings, Files, reserve_for};
+use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
 use crate::replica::shared::{Refused, Shared};
-use crate::runtime::random;
+use crate::runtime::{OpenJournal, random};
 use crate::settings::Setup;
-use crate::storage::{
-    Directory, IdentityAtStart, Note, Preallocation, Restore, RestoreReason, RestoreSettings, Restored,
-    Retention, restore_or_learn, restore_or_repair,
-};
+use crate::storage::{Preallocation, Restore, Retention};
 use crate::threads::event_loop::Place;
-use crate::types::{Configuration, MemberSet};
 
 impl Replica {
     /// Starts a replica from its directory. Blocks during the whole restore: `load_state` and the execution of the
@@ -36,8 +32,7 @@ impl Replica {
     /// # Errors
     /// When the replica cannot run. All resources are then released, and the caller may try again [HARD-542].
     pub fn start(setup: Setup, machine: Arc<dyn StateMachine>) -> Result<Replica, StartError> {
-        let restore = if setup.config.repair_damage { restore_or_repair } else { restore_or_learn };
-        Replica::start_core::<Engine>(setup, machine, restore)
+        Replica::start_with::<Engine>(setup, machine, None)
     }
 
     /// Starts a replica with another consensus core and its restart function. This is for comparisons with the old
@@ -49,6 +44,14 @@ impl Replica {
         setup: Setup,
         machine: Arc<dyn StateMachine>,
         restore: Restore,
+    ) -> Result<Replica, StartError> {
+        Replica::start_with::<C>(setup, machine, Some(restore))
+    }
+
+    fn start_with<C: Consensus + 'static>(
+        setup: Setup,
+        machine: Arc<dyn StateMachine>,
+        restore: Option<Restore>,
     ) -> Result<Replica, StartError> {
         setup.check()?;
         let _starting = setup.runtime.admit().ok_or(StartError::Closed)?;
@@ -68,7 +71,8 @@ pub(crate) struct Launcher {
     pub(crate) setup: Setup,
     pub(crate) machine: Arc<dyn StateMachine>,
     replica: Replica,
-    restore: Restore,
+    /// The restart of another consensus core.
+    restore: Option<Restore>,
     /// [`launch`] for this consensus core.
     launch: fn(&Launcher, &Arc<Shared>) -> Result<(), StartError>,
 }
@@ -118,22 +122,16 @@ impl Reload for Launcher {
 
 /// Restores, listens, and starts all threads.
 fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
-    let Launcher { setup, machine, restore, .. } = launcher;
+    let Launcher { setup, machine, .. } = launcher;
     let config = &setup.config;
     let _span = shared.span.enter();
-    make_room_to_start(setup);
-    let journal = open_journal(setup)?;
-    let directory = match &journal {
-        Some(journal) => journal.recover(|earlier| open_directory(setup, Some(earlier)))?,
-        None => open_directory(setup, None)?,
+    let Started { files, log, journal, identity, recovered, votes, progress, saving_refused, .. } =
+        restore_state(launcher, shared, C::HAS_IDENTITY)?;
+    let identity = identity.map(IdentityState::new);
+    let device: Box<dyn Device> = match journal {
+        Some((journal, key)) => Box::new(JournalDevice { journal, key }),
+        None => Box::new(FileDevice),
     };
-    let is_first =
-        matches!(IdentityAtStart::read(&**directory.disk(), directory.path()), IdentityAtStart::Absent);
-    let identity =
-        C::HAS_IDENTITY.then(|| open_identity(setup, &directory)).transpose()?.map(IdentityState::new);
-    *shared.set_identity.lock() = identity.as_ref().and_then(IdentityState::settled);
-    let mut restored = restore_state(setup, shared, &**machine, &directory, *restore, is_first)?;
-    let device = choose_device(journal, &directory, &mut restored.log)?;
     let shares_threads = if device.has_writer() {
         Some(true)
     } else if config.polling.is_some() {
@@ -152,31 +150,13 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     let mut net = listen(setup, loop_place)?;
     // The log may contain a vote above the message limit. Promises with this vote and its new proposal must still be
     // delivered [DEC-19].
-    net.raise_limit(restored.recovered.accepted.encoded().len() as u64 + 1024);
+    net.raise_limit(recovered.accepted.encoded().len() as u64 + 1024);
 
-    let checkpoint = restored.recovered.checkpoint.map(|info| info.decree);
-    let settings = FileSettings {
-        retention: retention(setup),
-        member: setup.node.id,
-        max_header: shared.transfer_limit(),
-        alert_size: config.max_checkpoint_size().as_bytes(),
-        alert_space: config.min_checkpoint_space_file_count(),
-        checkpoint_rate: config.checkpoint_rate,
-        reserve: reserve_for(config.max_log_len),
-    };
-    let files = Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, checkpoint));
-    files.make_room(0);
     let servers = Servers::start(setup, &launcher.replica, machine, &files, learn_place)
         .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
-    let failed = |error: &dyn std::fmt::Display| {
-        // Closing the servers waits for their requests, and these for a loop that will not start.
-        shared.mailbox.close();
-        StartError::Restore(error.to_string())
-    };
     let mut options = Options::default();
-    options.votes = restored.unpassed_votes().map_err(|error| failed(&error))?;
-    options.progress = files.directory().progress().map_err(|error| failed(&error))?;
+    (options.votes, options.progress) = (votes, progress);
     (options.majority_timeout, options.steps_down_in_place) =
         (config.majority_timeout, config.step_down_in_place);
     // Retention keeps as many files on the disk anyway.
@@ -185,7 +165,6 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     (options.fast_failover, options.read_lease) = (config.fast_failover, config.read_lease);
     options.saves_in_turn = config.save_in_turn;
     (options.stores_state, options.lacks_state) = (shared.stored.is_on(), shared.progress.lacks_state());
-    let Restored { recovered, log, saving_refused, .. } = restored;
     let configuration = recovered.voting_configuration.clone();
     let engine = C::start(
         config.settings(&setup.node, setup.version),
@@ -210,77 +189,57 @@ fn retention(setup: &Setup) -> Retention {
     }
 }
 
-/// Restores the state [XFER-44]. `shared` then contains the progress. `is_first`: the directory had no identity file.
+/// Opens the directory and restores the state [XFER-44]. `shared` then contains the progress.
 fn restore_state(
-    setup: &Setup,
+    launcher: &Launcher,
     shared: &Shared,
-    machine: &dyn StateMachine,
-    directory: &Directory,
-    restore: Restore,
-    is_first: bool,
-) -> Result<Restored, StartError> {
-    let settings = RestoreSettings {
-        member: setup.node.id,
+    has_identity: bool,
+) -> Result<Started<OpenJournal>, StartError> {
+    let Launcher { setup, machine, restore, .. } = launcher;
+    let (config, own_journal) = (&setup.config, setup.own_journal.as_ref());
+    let start = Start {
+        disk: setup.disk(),
+        working_dir: config.working_dir(),
+        add_member_id: config.member_id_in_working_dir(),
+        journal: own_journal.map(|(_, path)| &**path).or(config.journal.as_deref()),
+        node: &setup.node,
         version: setup.version,
-        initial_members: setup.members.clone().map(Arc::new),
-        retention: retention(setup),
-        refuse_damaged_tail: false,
-        zeroes_ahead: if setup.config.zeroed_log { Preallocation::ZEROES } else { 0 },
+        members: setup.members.as_ref(),
+        repair_damage: config.repair_damage,
+        zeroes_ahead: if config.zeroed_log { Preallocation::ZEROES } else { 0 },
+        has_identity,
+        restore: restore.as_ref().map(|restore| restore as _),
+        files: FileSettings {
+            retention: retention(setup),
+            member: setup.node.id,
+            max_header: shared.transfer_limit(),
+            alert_size: config.max_checkpoint_size().as_bytes(),
+            alert_space: config.min_checkpoint_space_file_count(),
+            checkpoint_rate: config.checkpoint_rate.as_bytes(),
+            reserve: reserve_for(config.max_log_len.as_bytes()),
+        },
+        timer: Arc::new(SystemTimer(Instant::now())),
     };
-    let mut target = Target { resumes: true, ..Target::new(shared, machine, directory.path()) };
-    let restored = restore(directory, &settings, &mut target);
-    if let Some(why) = shared.failure() {
-        return Err(StartError::Restore(format!("the application has failed: {why}")));
-    }
-    let restored = restored.map_err(|error| match *error.reason {
-        RestoreReason::NoMembers => StartError::NoMemberSet,
-        _ => StartError::Restore(error.to_string()),
-    })?;
-    if let Some(resume) = target.resume {
-        resume.check(&restored.recovered).map_err(|mismatch| StartError::Restore(mismatch.to_string()))?;
-        let members = &restored.recovered.voting_configuration.members.nodes;
-        if resume.lacks_state() && members.iter().all(|node| node.id == setup.node.id) {
-            let why = "the application's state is older than the checkpoint, and there is no other member to copy it from";
-            return Err(StartError::Restore(why.to_owned()));
+    let open_journal = |path: &Path| match own_journal {
+        Some((disk, _)) => {
+            OpenJournal::open(&disk.0, path, config.repair_damage, None, &setup.runtime.0.transfers)
         }
+        None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
+    };
+    let path = start.data_directory()?;
+    let mut target = Target { resumes: true, ..Target::new(shared, &**machine, &path) };
+    let started = start.run(open_journal, &mut target, &mut random)?;
+    if let Some(resume) = started.resume {
         shared.progress.set_lacks_state(resume.lacks_state());
     }
-    for note in &restored.notes {
-        match note {
-            // The files do not tell this from a legacy directory whose logs were deleted, so the replica is as careful.
-            Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
-                "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
-                 backup. Start all members: this one votes when all others have answered, and it has learned what they have"
-            ),
-            _ => tracing::warn!("while restoring: {note}"),
-        }
-    }
-    let recovered = &restored.recovered;
-    if let Some(given) = &setup.members {
-        warn_about_other_members(given, &recovered.voting_configuration);
-    }
+    let recovered = &started.recovered;
     shared.progress.set_executed(recovered.executed);
     shared.reads.executed(recovered.executed);
     shared.progress.set_passed(recovered.executed);
     shared.progress.set_version(setup.version);
     *shared.configuration.lock() = recovered.state_configuration.clone();
     shared.counters.start(shared.clock.now(), recovered.executed);
-    Ok(restored)
-}
-
-/// The members in the directory count. An operator who starts a replica with others may not expect that.
-fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
-    let ids =
-        |set: &MemberSet| -> BTreeSet<String> { set.nodes.iter().map(|node| node.id.to_string()).collect() };
-    let (given, members) = (ids(given), ids(&found.members));
-    if given != members {
-        tracing::warn!(
-            ?given,
-            ?members,
-            configuration = found.number,
-            "the given members are ignored: the directory holds another set"
-        );
-    }
+    Ok(started)
 }
 
 fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartError> {

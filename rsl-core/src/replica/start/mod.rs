@@ -1,6 +1,5 @@
 //! Starts a replica, for the first time or in place, and replays a directory.
 
-mod directory;
 mod errors;
 mod launch;
 mod offline_replay;

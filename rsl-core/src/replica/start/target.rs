@@ -5,11 +5,12 @@ use std::path::Path;
 
 use crate::engine::CheckpointInfo;
 use crate::format::FileName;
+use crate::node::start::StartTarget;
 use crate::replica::api::{LoadedState, StateMachine, save_state};
 use crate::replica::apply::{change_configuration, execute_requests};
 use crate::replica::shared::Shared;
 use crate::storage::{CheckpointReader, RestoreTarget, Resume, SaveAnswer, StoredPosition};
-use crate::types::{Configuration, Decree};
+use crate::types::{Configuration, Decree, SetId};
 use crate::wire::Vote;
 
 /// The application as the restart calls it.
@@ -103,5 +104,19 @@ impl RestoreTarget for Target<'_> {
         let (_guard, _inside) = self.shared.callbacks.shared();
         let path = self.directory.join(FileName::Checkpoint(checkpoint.decree).to_string());
         self.machine.state_saved(checkpoint.decree, &path);
+    }
+}
+
+impl StartTarget for Target<'_> {
+    fn identified(&mut self, set: Option<SetId>) {
+        *self.shared.set_identity.lock() = set;
+    }
+
+    fn resume(&self) -> Option<Resume> {
+        self.resume
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.shared.failure().map(str::to_owned)
     }
 }

@@ -143,9 +143,15 @@ fn empty_files() -> Arc<Files> {
         max_header: 1 << 20,
         alert_size: 0,
         alert_space: 0,
-        checkpoint_rate: ByteSize::default(),
+        checkpoint_rate: 0,
     };
-    Arc::new(Files::new(directory, Arc::clone(restored.log.index()), settings, None))
+    Arc::new(Files::new(
+        directory,
+        Arc::clone(restored.log.index()),
+        settings,
+        None,
+        Arc::new(crate::node::files::StoppedTimer),
+    ))
 }
 
 struct Fixture {

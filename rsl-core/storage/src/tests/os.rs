@@ -30,6 +30,7 @@ impl Drop for Scratch {
 #[test]
 fn files() {
     let scratch = Scratch::new();
+    assert!((1..u64::MAX).contains(&OsDisk.free_space(&scratch.0).unwrap()));
     let path = scratch.0.join("file");
     let error = |mode| OsDisk.open(&path, mode).map(|_| ()).unwrap_err().kind();
     assert_eq!(error(OpenMode::Read), ErrorKind::NotFound);

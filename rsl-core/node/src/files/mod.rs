@@ -1,55 +1,71 @@
-//! The replica's directory for threads other than the loop: saves and copies checkpoints, and deletes old files.
+//! The files of a running replica, apart from the log that it appends to: saves and copies checkpoints, and deletes old files.
+
+mod journal;
+mod rate_limit;
+mod room;
+mod scrub;
+mod state_stream;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-use super::rate_limit::RateLimited;
-use crate::engine::{CheckpointInfo, SaveRequest};
-use crate::format::{FileName, Identity};
-use crate::replica::shared::Checkpoints;
-use crate::settings::ByteSize;
-use crate::storage::{
-    CheckpointWriter, CopyRequest, Directory, LogIndex, NewCheckpoint, PublishError, Retention, SaveAnswer,
-    TemporaryCheckpoint, copy_checkpoint,
+pub use journal::{Releaser, open_journal, rotate_journal};
+pub use rate_limit::{StoppedTimer, Timer};
+pub use room::reserve_for;
+pub use scrub::Schedule;
+pub use state_stream::{receive_state, send_state};
+
+use rate_limit::RateLimited;
+use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
+use rsl_core_protocol::format::{FileName, Identity};
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{
+    CheckpointWriter, CopyRequest, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
+    SaveAnswer, TemporaryCheckpoint, copy_checkpoint,
 };
-use crate::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
-use crate::wire::{Header, Vote, VoteContent};
 
 /// There is no current checkpoint.
 const NONE: u64 = u64::MAX;
+
 /// The files of a replica. Any thread may use them.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub struct Files {
     directory: Directory,
     index: Arc<LogIndex>,
-    pub(crate) settings: FileSettings,
+    /// The settings.
+    pub settings: FileSettings,
+    timer: Arc<dyn Timer>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
     /// For the metrics.
     checkpoints: Mutex<Checkpoints>,
     /// Held while the files are checked for damage.
-    pub(crate) scrubbing: Mutex<()>,
+    scrubbing: Mutex<()>,
 }
 
 /// The settings for checkpoint files.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FileSettings {
-    pub(crate) retention: Retention,
-    pub(crate) member: MemberId,
+pub struct FileSettings {
+    /// How many files are kept.
+    pub retention: Retention,
+    /// This replica.
+    pub member: MemberId,
     /// The longest checkpoint header that is copied [HARD-38].
-    pub(crate) max_header: u64,
+    pub max_header: u64,
     /// A larger checkpoint raises an alert; 0 disables it [PROTO-188].
-    pub(crate) alert_size: u64,
+    pub alert_size: u64,
     /// An alert is raised when the free space is less than this many checkpoints; 0 disables it [PROTO-188].
-    pub(crate) alert_space: u32,
+    pub alert_space: u32,
     /// The maximum rate for writing a checkpoint, in bytes per second; 0 means no limit.
-    pub(crate) checkpoint_rate: ByteSize,
+    pub checkpoint_rate: u64,
     /// Old files go early when fewer bytes are free.
-    pub(crate) reserve: u64,
+    pub reserve: u64,
 }
 
 impl FileSettings {
@@ -60,9 +76,36 @@ impl FileSettings {
     }
 }
 
+/// The checkpoints of a replica: the newest one, and what was done since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Checkpoints {
+    /// Decree, size in bytes, and time of the newest.
+    pub newest: Option<(Decree, u64, SystemTime)>,
+    /// How many were saved.
+    pub saved: u64,
+    /// How often the application declined to save.
+    pub refused: u64,
+    /// How many saves failed.
+    pub failed: u64,
+    /// How many were copied from other members.
+    pub copied: u64,
+    /// Damaged logs and checkpoints.
+    pub damaged_files: u64,
+    /// The time for saving and copying them.
+    pub time: Duration,
+}
+
+impl Checkpoints {
+    /// Adds a checkpoint that was saved or copied since `started`.
+    fn made(&mut self, info: &CheckpointInfo, timer: &dyn Timer, started: Duration) {
+        self.time += timer.elapsed().saturating_sub(started);
+        self.newest = Some((info.decree, info.size, timer.date()));
+    }
+}
+
 /// The result of saving a checkpoint.
 #[derive(Debug)]
-pub(crate) enum Saved {
+pub enum Saved {
     /// The checkpoint is saved.
     Done {
         /// Its size in bytes.
@@ -75,80 +118,82 @@ pub(crate) enum Saved {
 }
 
 impl Files {
-    pub(crate) fn new(
+    /// The files of a restored directory, whose current checkpoint is `checkpoint`.
+    pub fn new(
         directory: Directory,
         index: Arc<LogIndex>,
         settings: FileSettings,
         checkpoint: Option<Decree>,
+        timer: Arc<dyn Timer>,
     ) -> Files {
         let newest = checkpoint.and_then(|decree| {
-            let file = std::fs::metadata(directory.file(FileName::Checkpoint(decree))).ok()?;
-            Some((decree, file.len(), file.modified().ok()?))
+            let listing = Listing::read(&**directory.disk(), directory.path()).ok()?;
+            let name = FileName::Checkpoint(decree);
+            Some((decree, listing.size(name), UNIX_EPOCH.checked_add(listing.modified(name)?)?))
         });
         let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
-        Files { directory, index, settings, checkpoint, checkpoints, scrubbing: Mutex::default() }
+        Files { directory, index, settings, timer, checkpoint, checkpoints, scrubbing: Mutex::default() }
     }
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
-    pub(crate) fn set_checkpoint(&self, decree: Decree) {
+    pub fn set_checkpoint(&self, decree: Decree) {
         let newer = |known: u64| (known == NONE || decree.0 > known).then_some(decree.0);
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
     }
 
-    pub(crate) fn current_checkpoint(&self) -> Option<Decree> {
+    /// The checkpoint that other replicas may copy.
+    pub fn current_checkpoint(&self) -> Option<Decree> {
         Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NONE).map(Decree)
     }
 
     /// Whether other replicas may copy the checkpoint of this decree.
-    pub(crate) fn is_current(&self, decree: Decree) -> bool {
+    pub fn is_current(&self, decree: Decree) -> bool {
         self.checkpoint.load(Ordering::SeqCst) == decree.0
     }
 
     /// The newest checkpoint, and what was done with checkpoints since the start.
-    pub(crate) fn checkpoints(&self) -> Checkpoints {
+    pub fn checkpoints(&self) -> Checkpoints {
         *self.checkpoints.lock()
     }
 
-    /// Notes how many damaged files the last reading of all files has found.
-    pub(crate) fn note_damaged(&self, count: u64) {
-        self.checkpoints.lock().damaged_files = count;
-    }
-
-    pub(crate) fn index(&self) -> &LogIndex {
+    /// The position of each vote in the logs.
+    pub fn index(&self) -> &LogIndex {
         &self.index
     }
 
-    pub(crate) const fn directory(&self) -> &Directory {
+    /// The data directory.
+    pub const fn directory(&self) -> &Directory {
         &self.directory
     }
 
-    pub(crate) fn checkpoint_path(&self, decree: Decree) -> PathBuf {
+    /// The path of the checkpoint of a decree.
+    pub fn checkpoint_path(&self, decree: Decree) -> PathBuf {
         self.directory.file(FileName::Checkpoint(decree))
     }
 
     /// Writes the highest defunct configuration number. The number is only a hint, so a failure is only reported.
-    pub(crate) fn write_defunct(&self, number: u32) {
+    pub fn write_defunct(&self, number: u32) {
         if let Err(error) = self.directory.write_defunct(number) {
             tracing::error!(number, %error, "cannot write the defunct configuration number");
         }
     }
 
     /// Stores or removes the mark that this replica returns without its history.
-    pub(crate) fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
+    pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
         self.directory.keep_return_mark(mark)
     }
 
     /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
     /// logs in it are still needed.
-    pub(crate) fn clean_up(&self) {
+    pub fn clean_up(&self) {
         for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
             tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
         }
     }
 
     /// Copies a checkpoint from a learn stream.
-    pub(crate) fn copy(
+    pub fn copy(
         &self,
         decree: Decree,
         size: u64,
@@ -156,19 +201,20 @@ impl Files {
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let mut source = RateLimited::new(self.making_room(source), self.settings.checkpoint_rate);
-        let started = std::time::Instant::now();
+        let mut source =
+            RateLimited::new(self.making_room(source), self.settings.checkpoint_rate, &*self.timer);
+        let started = self.timer.elapsed();
         copy_checkpoint(&self.directory, request, &mut source).inspect(|info| {
             let mut checkpoints = self.checkpoints.lock();
             checkpoints.copied += 1;
-            checkpoints.made(info, started.elapsed());
+            checkpoints.made(info, &*self.timer, started);
             drop(checkpoints);
             self.alert(info);
         })
     }
 
     /// Keeps the state of another member in a file until the application has loaded it.
-    pub(crate) fn keep_copy(
+    pub fn keep_copy(
         &self,
         executed: Decree,
         configuration: Configuration,
@@ -187,7 +233,11 @@ impl Files {
             state_saved: true,
         };
         let mut writer = CheckpointWriter::new(&self.directory, new)?;
-        write(&mut RateLimited::new(self.making_room(&mut writer), self.settings.checkpoint_rate))?;
+        write(&mut RateLimited::new(
+            self.making_room(&mut writer),
+            self.settings.checkpoint_rate,
+            &*self.timer,
+        ))?;
         writer.finish_temporary()
     }
 
@@ -210,7 +260,7 @@ impl Files {
     }
 
     /// Writes the checkpoint of a bootstrap, which has no application state. Returns false if that fails.
-    pub(crate) fn persist_members(&self, request: &SaveRequest) -> bool {
+    pub fn persist_members(&self, request: &SaveRequest) -> bool {
         let written = match &request.next_vote {
             Some(next_vote) => self.writer(request, next_vote, false).and_then(CheckpointWriter::finish),
             None => return false,
@@ -237,7 +287,7 @@ impl Files {
     }
 
     /// Saves a checkpoint with `next_vote` in its header. After a failure the previous one stays [HARD-575] [HARD-362].
-    pub(crate) fn save(
+    pub fn save(
         &self,
         request: &SaveRequest,
         next_vote: &Vote,
@@ -256,9 +306,13 @@ impl Files {
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Result<Saved, PublishError> {
-        let started = std::time::Instant::now();
+        let started = self.timer.elapsed();
         let mut writer = self.writer(request, next_vote, true)?;
-        match write(&mut RateLimited::new(self.making_room(&mut writer), self.settings.checkpoint_rate)) {
+        match write(&mut RateLimited::new(
+            self.making_room(&mut writer),
+            self.settings.checkpoint_rate,
+            &*self.timer,
+        )) {
             SaveAnswer::Saved => {}
             SaveAnswer::Refused => {
                 self.checkpoints.lock().refused += 1;
@@ -271,7 +325,7 @@ impl Files {
         let info = writer.finish()?;
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.saved += 1;
-        checkpoints.made(&info, started.elapsed());
+        checkpoints.made(&info, &*self.timer, started);
         drop(checkpoints);
         self.alert(&info);
         Ok(Saved::Done { size: info.size })
@@ -280,7 +334,7 @@ impl Files {
 
 /// Writes the identity file. The replica continues if that fails, because it has announced nothing yet that depends
 /// on the file.
-pub(crate) fn write_identity(directory: &Directory, file: &Identity) -> bool {
+pub fn write_identity(directory: &Directory, file: &Identity) -> bool {
     let written = directory.write_identity(file);
     if let Err(error) = &written {
         tracing::error!(%error, "the identity file cannot be written");
@@ -303,7 +357,7 @@ mod tests {
             max_header: 0,
             alert_size: 1000,
             alert_space: 3,
-            checkpoint_rate: ByteSize::default(),
+            checkpoint_rate: 0,
         };
         assert_eq!(settings.alerts(1000, 3000), (false, false));
         assert_eq!(settings.alerts(1001, 3003), (true, false));
@@ -313,7 +367,5 @@ mod tests {
             (false, false)
         );
         assert_eq!(settings.alerts(u64::MAX, u64::MAX), (true, false));
-        let free = crate::storage::Disk::free_space(&crate::storage::OsDisk, &std::env::temp_dir()).unwrap();
-        assert!(free > 0 && free < u64::MAX);
     }
 }

@@ -2,20 +2,19 @@
 
 use std::io::{self, Read, Write};
 
-use super::directory::Files;
-use crate::settings::ByteSize;
+use super::Files;
 
 /// The free space is looked at after so many bytes of a checkpoint.
 const STEP: usize = 1 << 20;
 
 /// The free space that a replica keeps with log files of this size.
-pub(crate) fn reserve_for(max_log_len: ByteSize) -> u64 {
-    (2 * max_log_len.as_bytes()).clamp(4 << 20, 64 << 20)
+pub fn reserve_for(max_log_len: u64) -> u64 {
+    (2 * max_log_len).clamp(4 << 20, 64 << 20)
 }
 
 impl Files {
     /// Deletes old files until `bytes` can be written beside the reserve. Returns false if that much is not to be had.
-    pub(crate) fn make_room(&self, bytes: u64) -> bool {
+    pub fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
         self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest())
     }

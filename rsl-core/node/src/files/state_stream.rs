@@ -5,13 +5,13 @@ use std::io::{self, BufWriter, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
-use crate::wire::Checksum;
+use rsl_core_protocol::wire::Checksum;
 
 /// The longest piece.
 const PIECE: usize = 256 << 10;
 
 /// Sends what `state` writes.
-pub(crate) fn send_state(
+pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {

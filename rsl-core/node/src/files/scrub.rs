@@ -5,31 +5,30 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::directory::Files;
 use super::rate_limit::RateLimited;
-use crate::engine::Notice;
-use crate::format::{FileName, LogScanner, ReadAt, Step};
-use crate::replica::shared::{LoopMessage, Shared};
-use crate::settings::ByteSize;
-use crate::storage::{CheckpointReader, DiskFile, Listing, OpenMode};
-use crate::types::{Decree, Instant};
+use super::{Files, Timer};
+use rsl_core_protocol::format::{FileName, LogScanner, ReadAt, Step};
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_storage::{CheckpointReader, DiskFile, Listing, OpenMode};
 
 /// How fast the files are read, in bytes per second.
 const RATE: u64 = 8 << 20;
 
 /// When the files are read next.
 #[derive(Debug)]
-pub(crate) struct Schedule {
+pub struct Schedule {
     interval: Duration,
     next: Instant,
 }
 
 impl Schedule {
-    pub(crate) fn new(interval: Duration, now: Instant) -> Schedule {
+    /// The first reading is due after `interval`.
+    pub fn new(interval: Duration, now: Instant) -> Schedule {
         Schedule { interval, next: now + interval }
     }
 
-    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
+    /// Whether a reading is due. If so, the next interval begins.
+    pub fn is_due(&mut self, now: Instant) -> bool {
         let is_due = self.next <= now;
         if is_due {
             self.next = now + self.interval;
@@ -39,20 +38,24 @@ impl Schedule {
 }
 
 /// A log file that is read slowly, until the replica ends.
-struct Slow<'a>(Arc<dyn DiskFile>, &'a Shared);
+struct Slow<'a> {
+    file: Arc<dyn DiskFile>,
+    timer: &'a dyn Timer,
+    is_running: &'a dyn Fn() -> bool,
+}
 
 impl ReadAt for Slow<'_> {
     fn size(&self) -> io::Result<u64> {
-        self.0.size()
+        self.file.size()
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read_at(offset, into)?;
+        let count = self.file.read_at(offset, into)?;
         let mut left = Duration::from_secs(1).mul_f64(count as f64 / RATE as f64);
-        while !left.is_zero() && self.1.is_running() {
+        while !left.is_zero() && (self.is_running)() {
             // A record can be long, and an end does not wait for it.
             let pause = left.min(Duration::from_millis(100));
-            std::thread::sleep(pause);
+            self.timer.sleep(pause);
             left -= pause;
         }
         Ok(count)
@@ -61,30 +64,30 @@ impl ReadAt for Slow<'_> {
 
 impl Files {
     /// Looks for damage in the checkpoints, and in the durable part of the logs. Ends early when the replica ends.
-    fn find_damage(&self, shared: &Shared) -> Vec<(PathBuf, String)> {
+    fn find_damage(&self, is_running: &dyn Fn() -> bool) -> Vec<(PathBuf, String)> {
         let mut damaged = Vec::new();
         let mut note =
             |path: PathBuf, found: Result<(), String>| damaged.extend(found.err().map(|text| (path, text)));
         for log in self.index().files() {
             let path = self.directory().file(FileName::Log(log.name));
-            let found = self.check_log(shared, log.name, log.len);
+            let found = self.check_log(is_running, log.name, log.len);
             note(path, found);
         }
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         for decree in listing.checkpoints {
             let path = self.checkpoint_path(decree);
-            let found = self.check_checkpoint(shared, decree);
+            let found = self.check_checkpoint(is_running, decree);
             note(path, found);
         }
         damaged
     }
 
-    fn check_log(&self, shared: &Shared, name: Decree, length: u64) -> Result<(), String> {
+    fn check_log(&self, is_running: &dyn Fn() -> bool, name: Decree, length: u64) -> Result<(), String> {
         // A file that is gone was deleted meanwhile.
         let Ok(file) = self.open_from_device(FileName::Log(name)) else { return Ok(()) };
-        let slow = Slow(file, shared);
+        let slow = Slow { file, timer: &*self.timer, is_running };
         let mut scanner = LogScanner::within(&slow, 0, length);
-        while shared.is_running() {
+        while is_running() {
             match scanner.step() {
                 Ok(Step::Record { .. }) => {}
                 Ok(Step::End(end)) if end.offset == length => break,
@@ -95,12 +98,12 @@ impl Files {
         Ok(())
     }
 
-    fn check_checkpoint(&self, shared: &Shared, decree: Decree) -> Result<(), String> {
+    fn check_checkpoint(&self, is_running: &dyn Fn() -> bool, decree: Decree) -> Result<(), String> {
         let Ok(file) = self.open_from_device(FileName::Checkpoint(decree)) else { return Ok(()) };
         let reader = CheckpointReader::new(file).map_err(|error| error.to_string())?;
-        let mut slow = RateLimited::new(reader, ByteSize::bytes(RATE));
+        let mut slow = RateLimited::new(reader, RATE, &*self.timer);
         let mut piece = vec![0; 64 << 10];
-        while shared.is_running() && slow.read(&mut piece).map_err(|error| error.to_string())? > 0 {}
+        while is_running() && slow.read(&mut piece).map_err(|error| error.to_string())? > 0 {}
         Ok(())
     }
 
@@ -110,18 +113,17 @@ impl Files {
         Ok(file)
     }
 
-    /// Reads all files. If one is damaged, the replica starts another log and takes a checkpoint, so that a restart needs none
-    /// of them.
-    pub(crate) fn scrub(&self, shared: &Shared) {
+    /// Reads all files, and returns whether one is damaged. Then tell the engine: it starts another log and takes a checkpoint, so
+    /// that a restart needs none of them.
+    #[must_use]
+    pub fn scrub(&self, is_running: &dyn Fn() -> bool) -> bool {
         // Reading very large files takes longer than a day.
-        let Some(_reading) = self.scrubbing.try_lock() else { return };
-        let damaged = self.find_damage(shared);
-        self.note_damaged(damaged.len() as u64);
+        let Some(_reading) = self.scrubbing.try_lock() else { return false };
+        let damaged = self.find_damage(is_running);
+        self.checkpoints.lock().damaged_files = damaged.len() as u64;
         for (path, reason) in &damaged {
             tracing::error!(alert = true, path = %path.display(), reason, "a file is damaged; check the disk");
         }
-        if !damaged.is_empty() {
-            shared.mailbox.post(LoopMessage::Notice(Notice::FilesDamaged));
-        }
+        !damaged.is_empty()
     }
 }

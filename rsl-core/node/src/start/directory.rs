@@ -1,0 +1,159 @@
+//! Opens the data directory of a start, with its journal and its identity.
+
+use std::io;
+use std::net::SocketAddrV4;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{OtherMember, Start, StartError, StartJournal};
+use crate::files::write_identity;
+use rsl_core_protocol::format::{IDENTITY_FILE, Identity, JournalKey};
+use rsl_core_protocol::types::{DirectoryId, Node};
+use rsl_core_storage::{
+    Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
+    give_up_damaged_journal,
+};
+
+/// Deletes old checkpoints if the disk is too full for the small files and the journal of a start.
+pub(super) fn make_room(start: &Start<'_>) {
+    if let Ok(path) = start.data_directory() {
+        let journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
+        // The same free space is taken for the same volume.
+        let is_shared = journal.is_some() && journal == start.disk.free_space(&path).ok();
+        Directory::make_room_to_start(
+            start.disk,
+            &path,
+            (1 << 20) + if is_shared { JOURNAL_SIZE } else { 0 },
+        );
+    }
+}
+
+/// Opens the journal, if the start names one.
+pub(super) fn open_journal<J>(
+    start: &Start<'_>,
+    open: impl FnOnce(&Path) -> Result<J, LockError>,
+) -> Result<Option<J>, DirectoryError> {
+    let Some(path) = start.journal else { return Ok(None) };
+    // The journal may be in there.
+    let working = start.working_dir;
+    start
+        .disk
+        .create_dir(working)
+        .map_err(|source| DirectoryError::Io { path: working.to_owned(), source })?;
+    let source = |error| match error {
+        LockError::Io(source) => source,
+        held => io::Error::new(io::ErrorKind::ResourceBusy, held),
+    };
+    open(path)
+        .map(Some)
+        .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
+}
+
+/// Opens the data directory, and completes it from the runs of earlier processes. The journal then forgets these runs.
+pub(super) fn open(
+    start: &Start<'_>,
+    journal: Option<&impl StartJournal>,
+) -> Result<Directory, DirectoryError> {
+    let Some(journal) = journal else { return open_after(start, None) };
+    let (directory, recovered) = journal.with_earlier_runs(|earlier| {
+        open_after(start, Some(earlier)).map(|directory| (directory, earlier.take_recovered()))
+    })?;
+    recovered.into_iter().for_each(|key| journal.end_run(key));
+    Ok(directory)
+}
+
+/// Opens the data directory, with the records of its journal. If that is damaged and the start allows repairs, the replica learns
+/// them from the other members instead.
+fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
+    let (disk, id) = (start.disk, start.node.id);
+    let (working, add_member_id) = (start.working_dir, start.add_member_id);
+    let mut open =
+        || Directory::open_after(Arc::clone(disk), working, id, add_member_id, earlier.as_deref_mut());
+    let error = match open() {
+        Ok(directory) => return Ok(directory),
+        Err(error) => error,
+    };
+    let is_damage = matches!(&error, DirectoryError::Io { source, .. } | DirectoryError::Journal { source, .. } if source.kind() == io::ErrorKind::InvalidData);
+    let path = start.data_directory()?;
+    if !(is_damage && start.repair_damage && give_up_damaged_journal(disk, &path, start.members)?) {
+        return Err(error);
+    }
+    tracing::error!(alert = true, %error, "the replica starts without its journal, and learns before it votes");
+    open()
+}
+
+/// Notes in the directory that the journal makes the records of this run durable. Returns the name of the run.
+pub(super) fn note_journal(
+    journal: &impl StartJournal,
+    directory: &Directory,
+    log: &mut LogWriter,
+    random: &mut dyn FnMut() -> u64,
+) -> Result<JournalKey, DirectoryError> {
+    let key = JournalKey(random_bytes(random));
+    let noted = journal.mark(key, directory.path()).and_then(|mark| directory.use_journal(&mark));
+    noted.map_err(|source| DirectoryError::Journal { path: directory.path().to_owned(), source })?;
+    log.without_zeroes();
+    Ok(key)
+}
+
+/// Checks the identity file, or creates the first one. A damaged file counts as missing: the directory gets a new
+/// identity, and the other members supply the identity of the set, because they all took part in the agreement on it.
+///
+/// # Errors
+/// When the directory belongs to another member, or cannot be examined.
+pub(super) fn open_identity(
+    node: &Node,
+    directory: &Directory,
+    found: IdentityAtStart,
+    random: &mut dyn FnMut() -> u64,
+) -> Result<Identity, StartError> {
+    let path = directory.path().join(IDENTITY_FILE);
+    let known = match found {
+        IdentityAtStart::Absent => None,
+        IdentityAtStart::Kept(known) => Some(known),
+        damaged @ IdentityAtStart::Damaged(_) => {
+            tracing::warn!(path = %path.display(), "{damaged}");
+            None
+        }
+        unreadable => {
+            let source = io::Error::other(unreadable.to_string());
+            return Err(DirectoryError::Io { path, source }.into());
+        }
+    };
+    let current =
+        |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
+    let Some(known) = known else {
+        let file = current(random_directory_id(random));
+        write_identity(directory, &file);
+        return Ok(file);
+    };
+    if known.member != node.id {
+        let other = OtherMember { path, found: known.member, own: node.id };
+        return Err(StartError::OtherMember(Box::new(other)));
+    }
+    let mut file = current(known.directory);
+    (file.claim, file.settled_at) = (known.claim, known.settled_at);
+    if file != known {
+        tracing::warn!(
+            directory = %directory.path().display(),
+            before = %SocketAddrV4::new(known.ip, known.rsl_port),
+            now = %SocketAddrV4::new(node.ip, node.rsl_port),
+            "the directory was last used at another address: if this is a copy, stop this replica; if the member has moved, \
+             the configuration has to name its new address"
+        );
+        write_identity(directory, &file);
+    }
+    Ok(file)
+}
+
+fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
+    loop {
+        if let Some(directory) = DirectoryId::from_bytes(random_bytes(random)) {
+            return directory;
+        }
+    }
+}
+
+fn random_bytes(random: &mut dyn FnMut() -> u64) -> [u8; 16] {
+    (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
+}

@@ -1,0 +1,54 @@
+//! The reasons why a replica cannot start from its directory.
+
+use std::io;
+
+use rsl_core_protocol::types::MemberId;
+use rsl_core_storage::{DirectoryError, Mismatch, ReadBackError, RestoreError};
+
+/// Why a replica cannot start from its directory.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The data directory or its journal cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The directory belongs to another member [V7-25].
+    #[error(transparent)]
+    OtherMember(Box<OtherMember>),
+    /// The application has reported a failure.
+    #[error("the application has failed: {0}")]
+    Application(String),
+    /// The files do not allow a safe start.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    /// The state on disk does not belong to the log.
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    /// The state on disk of a sole member is too old.
+    #[error(
+        "the application's state is older than the checkpoint, and there is no other member to copy it from"
+    )]
+    NoSource,
+    /// The votes after the last executed decree cannot be read.
+    #[error(transparent)]
+    Votes(#[from] ReadBackError),
+    /// The progress file cannot be read.
+    #[error(transparent)]
+    Progress(io::Error),
+}
+
+/// The data directory belongs to another member.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \
+     to be its directory from now on, remove that file first",
+    path.display()
+)]
+pub struct OtherMember {
+    /// The identity file.
+    pub path: std::path::PathBuf,
+    /// The member in the file.
+    pub found: MemberId,
+    /// The member to start.
+    pub own: MemberId,
+}

@@ -1,0 +1,231 @@
+//! The start of a replica: from its directory to everything that a node needs [XFER-44].
+
+mod directory;
+mod errors;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub use errors::{OtherMember, StartError};
+
+use crate::files::{FileSettings, Files, Timer};
+use rsl_core_protocol::engine::Recovered;
+use rsl_core_protocol::format::{Identity, JournalKey, JournalMark, Progress};
+use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion, SetId};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{
+    Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, RestoreError,
+    RestoreSettings, RestoreTarget, Restored, Resume, data_directory, restore_or_learn, restore_or_repair,
+};
+
+/// The application, as a start calls it.
+pub trait StartTarget: RestoreTarget {
+    /// Reports the set that the directory belongs to, before any other call.
+    fn identified(&mut self, set: Option<SetId>);
+
+    /// What has followed from the position of its state on disk. `None` if its state is in memory.
+    fn resume(&self) -> Option<Resume>;
+
+    /// Why the application has failed, if it has.
+    fn failure(&self) -> Option<String>;
+}
+
+/// An open journal, as a start uses it. Other replicas may use it at the same time.
+pub trait StartJournal {
+    /// Lends the runs of earlier processes.
+    fn with_earlier_runs<T>(&self, read: impl FnOnce(&mut EarlierRuns) -> T) -> T;
+
+    /// Commits that a run needs none of its records, because its logs are synced.
+    fn end_run(&self, key: JournalKey);
+
+    /// The mark for the data directory of a new run.
+    ///
+    /// # Errors
+    /// When the path from the directory to the journal cannot be found.
+    fn mark(&self, key: JournalKey, directory: &Path) -> io::Result<JournalMark>;
+}
+
+/// The restart of another consensus core.
+pub type OtherRestore<'a> =
+    &'a dyn Fn(&Directory, &RestoreSettings, &mut dyn RestoreTarget) -> Result<Restored, RestoreError>;
+
+/// The arguments of a start.
+pub struct Start<'a> {
+    /// The disk with the data directory.
+    pub disk: &'a Arc<dyn Disk>,
+    /// The working directory. Its parent must exist.
+    pub working_dir: &'a Path,
+    /// Whether the data directory is the subdirectory with the member's id as its name [STOR-1].
+    pub add_member_id: bool,
+    /// The directory of the journal, if one makes the records durable.
+    pub journal: Option<&'a Path>,
+    /// This replica.
+    pub node: &'a Node,
+    /// The protocol version in the configuration [STOR-65].
+    pub version: ProtocolVersion,
+    /// The members that the caller names, for a directory that holds none [STOR-64].
+    pub members: Option<&'a MemberSet>,
+    /// Whether the replica starts despite damage, and learns from the others what it has lost.
+    pub repair_damage: bool,
+    /// See [`RestoreSettings::zeroes_ahead`].
+    pub zeroes_ahead: usize,
+    /// Whether the consensus core keeps an identity file. The model of the legacy library does not.
+    pub has_identity: bool,
+    /// Takes the place of our own restart.
+    pub restore: Option<OtherRestore<'a>>,
+    /// The settings of the files.
+    pub files: FileSettings,
+    /// Paces and times the work on the files.
+    pub timer: Arc<dyn Timer>,
+}
+
+/// Everything that a node needs from its directory.
+#[derive(Debug)]
+pub struct Started<J> {
+    /// The files, with the locked directory.
+    pub files: Arc<Files>,
+    /// The log, ready to append.
+    pub log: LogWriter,
+    /// The journal, and the name of this run in it. The directory has noted both.
+    pub journal: Option<(Arc<J>, JournalKey)>,
+    /// The contents of the identity file.
+    pub identity: Option<Identity>,
+    /// The initial state of the engine.
+    pub recovered: Recovered,
+    /// The accepted votes between the last executed decree and the newest vote.
+    pub votes: Vec<Vote>,
+    /// What the logs are known to have held.
+    pub progress: Progress,
+    /// What follows from the state on disk, which fits the log. `None` for a state in memory.
+    pub resume: Option<Resume>,
+    /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
+    pub saving_refused: bool,
+    /// The notes for the operator. They are logged already.
+    pub notes: Vec<Note>,
+}
+
+impl Start<'_> {
+    /// The path of the data directory.
+    ///
+    /// # Errors
+    /// When the member id cannot be part of a path [HARD-62].
+    pub fn data_directory(&self) -> Result<PathBuf, DirectoryError> {
+        data_directory(self.working_dir, self.node.id, self.add_member_id)
+    }
+
+    /// Opens the directory and restores the state into `target`. If there is a journal, `open_journal` is called with its path.
+    ///
+    /// # Errors
+    /// When the replica cannot run. The directory is then unlocked.
+    pub fn run<J: StartJournal>(
+        self,
+        open_journal: impl FnOnce(&Path) -> Result<Arc<J>, LockError>,
+        target: &mut dyn StartTarget,
+        random: &mut dyn FnMut() -> u64,
+    ) -> Result<Started<J>, StartError> {
+        directory::make_room(&self);
+        let journal = directory::open_journal(&self, open_journal)?;
+        let directory = directory::open(&self, journal.as_deref())?;
+        let found = IdentityAtStart::read(&**self.disk, directory.path());
+        let is_first = matches!(found, IdentityAtStart::Absent);
+        let identity = self
+            .has_identity
+            .then(|| directory::open_identity(self.node, &directory, found, random))
+            .transpose()?;
+        target.identified(identity.and_then(|identity| identity.claim.settled));
+
+        let restored = self.restore(&directory, target)?;
+        let resume = target.resume();
+        if let Some(resume) = &resume {
+            self.check_stored_state(resume, &restored.recovered)?;
+        }
+        log_notes(&restored.notes, is_first);
+        if let Some(given) = self.members {
+            warn_about_other_members(given, &restored.recovered.voting_configuration);
+        }
+        let votes = restored.unpassed_votes()?;
+        let progress = directory.progress().map_err(StartError::Progress)?;
+        let Restored { recovered, mut log, notes, saving_refused } = restored;
+
+        let key =
+            journal.as_deref().map(|journal| directory::note_journal(journal, &directory, &mut log, random));
+        let journal = journal.zip(key.transpose()?);
+        let checkpoint = recovered.checkpoint.map(|info| info.decree);
+        let files =
+            Arc::new(Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer));
+        files.make_room(0);
+        Ok(Started {
+            files,
+            log,
+            journal,
+            identity,
+            recovered,
+            votes,
+            progress,
+            resume,
+            saving_refused,
+            notes,
+        })
+    }
+
+    fn restore(&self, directory: &Directory, target: &mut dyn StartTarget) -> Result<Restored, StartError> {
+        let settings = RestoreSettings {
+            member: self.node.id,
+            version: self.version,
+            initial_members: self.members.cloned().map(Arc::new),
+            retention: self.files.retention,
+            refuse_damaged_tail: false,
+            zeroes_ahead: self.zeroes_ahead,
+        };
+        let restored = match self.restore {
+            Some(restore) => restore(directory, &settings, target),
+            None if self.repair_damage => restore_or_repair(directory, &settings, target),
+            None => restore_or_learn(directory, &settings, target),
+        };
+        // A failure of the application is the cause of whatever the restart reports.
+        match target.failure() {
+            Some(why) => Err(StartError::Application(why)),
+            None => Ok(restored?),
+        }
+    }
+
+    fn check_stored_state(&self, resume: &Resume, recovered: &Recovered) -> Result<(), StartError> {
+        resume.check(recovered)?;
+        let members = &recovered.voting_configuration.members.nodes;
+        if resume.lacks_state() && members.iter().all(|node| node.id == self.node.id) {
+            return Err(StartError::NoSource);
+        }
+        Ok(())
+    }
+}
+
+/// `is_first`: the directory had no identity file.
+fn log_notes(notes: &[Note], is_first: bool) {
+    for note in notes {
+        match note {
+            // The files do not tell this from a legacy directory whose logs were deleted, so the replica is as careful.
+            Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
+                "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
+                 backup. Start all members: this one votes when all others have answered, and it has learned what they have"
+            ),
+            _ => tracing::warn!("while restoring: {note}"),
+        }
+    }
+}
+
+/// The members in the directory count. An operator who starts a replica with others may not expect that.
+fn warn_about_other_members(given: &MemberSet, found: &Configuration) {
+    let ids =
+        |set: &MemberSet| -> BTreeSet<String> { set.nodes.iter().map(|node| node.id.to_string()).collect() };
+    let (given, members) = (ids(given), ids(&found.members));
+    if given != members {
+        tracing::warn!(
+            ?given,
+            ?members,
+            configuration = found.number,
+            "the given members are ignored: the directory holds another set"
+        );
+    }
+}
