@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use rsl_core::format::round_to_page;
-use rsl_core::wire::{DecodeError, EncodeError, Message, PacketDecoder, encode_packet, packet_limit};
+use rsl_core::wire::{DecodeError, EncodeError, Message, Named, PacketDecoder, encode_packet, packet_limit};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fields::message_fields;
+use crate::fields::{contents, message_fields};
 use migration::output;
 use migration::text_input::{self, HexError};
 
@@ -22,8 +22,10 @@ const MAX_LINE: u64 = 2 * packet_limit(MESSAGE_MIB) + 64 * 1024;
 ///
 /// `hex` accepts the usual forms: 0300, 03 00, 03:00, 0x03, 0x00. Blank lines produce no output. `kind` is `message`
 /// (bare bytes), `packet` (with the 20-byte packet header) or `disk` (padded to 512-byte pages). Output:
-/// {"name","ok":true,"fields","reencoded"} or {"name","ok":false,"error"}. `ok` is the result of the parser: a
-/// message with a wrong checksum still decodes, a packet with a wrong checksum does not.
+/// {"name","ok":true,"message","fields","reencoded"} or {"name","ok":false,"error"}. `message` is the name of the
+/// message. For one that travels inside a legacy message, `fields` shows that envelope, and `contents` what it adds.
+/// `ok` is the result of the parser: a message with a wrong checksum still decodes, a packet with a wrong checksum
+/// does not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Accepted for uniformity; the output is always JSON.
@@ -154,7 +156,13 @@ fn answer(line: &str) -> Value {
     let name = input.get("name").cloned().unwrap_or_default();
     match decode(input) {
         Ok((message, reencoded)) => {
-            json!({ "name": name, "ok": true, "fields": message_fields(&message), "reencoded": hex::encode(reencoded) })
+            let (fields, named) = (message_fields(&message), Named::from(message));
+            let (kind, reencoded) = (named.kind().to_string(), hex::encode(reencoded));
+            let mut answer = json!({ "name": name, "ok": true, "message": kind, "fields": fields, "reencoded": reencoded });
+            if let Some(contents) = contents(&named) {
+                answer["contents"] = contents;
+            }
+            answer
         }
         Err(error) => refusal(name, &error),
     }
@@ -170,8 +178,8 @@ fn decode(input: Value) -> Result<(Message, Bytes), LineError> {
     let bytes = Bytes::from(text_input::parse_hex(&hex)?);
     match kind {
         Kind::Message => {
-            let message = Message::decode(&bytes)?;
-            let reencoded = message.encode()?;
+            let message = Message::decode(&bytes).or_else(|_| Message::decode_packet_payload(&bytes))?;
+            let reencoded = message.encode_announcing(None)?;
             Ok((message, reencoded))
         }
         Kind::Packet => {
@@ -182,7 +190,7 @@ fn decode(input: Value) -> Result<(Message, Bytes), LineError> {
                 return Err(LineError::BytesAfterPacket(decoder.buffered()));
             }
             let message = Message::decode_packet_payload(&payload)?;
-            let reencoded = encode_packet(&message.encode()?)?;
+            let reencoded = encode_packet(&message.encode_announcing(None)?)?;
             Ok((message, reencoded))
         }
         Kind::Disk => {
@@ -282,7 +290,7 @@ mod tests {
         for answer in answers {
             let keys: Vec<_> = answer.as_object().unwrap().keys().map(String::as_str).collect();
             if answer["ok"] == true {
-                assert_eq!(keys, ["name", "ok", "fields", "reencoded"]);
+                assert_eq!(keys, ["name", "ok", "message", "fields", "reencoded"]);
                 assert_eq!(answer["reencoded"], PREPARE);
                 assert_eq!(answer["fields"]["decree"], "0x0000000000000064");
             } else {
@@ -304,6 +312,28 @@ mod tests {
         let wrong_sum = packet.replacen("0300", "0301", 1);
         for bad in [&packet[..packet.len() - 2], &format!("{packet}00"), &wrong_sum, PREPARE] {
             assert_eq!(verdict(bad)["ok"], false, "{bad}");
+        }
+    }
+
+    #[test]
+    fn our_own_messages_have_their_names() {
+        use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
+
+        let member = MemberId::from_number(1);
+        let header =
+            rsl_core::wire::Header::new(ProtocolVersion::V6, member, Decree(5), 1, Ballot::new(7, member));
+        let nine = "0x0000000000000009";
+        for (named, name, envelope, contents) in [
+            (Named::Chosen(header, Decree(9)), "Chosen", 3, json!({ "ballotId": 7, "decree": nine })),
+            (Named::ReadIndexQuery(header, 9), "ReadIndexQuery", 6, json!({ "number": nine })),
+            (Named::TakeOver(header), "TakeOver", 6, Value::Null),
+        ] {
+            let hex = hex::encode(Message::from(named).encode().unwrap());
+            let answer = answer(&json!({ "kind": "message", "hex": hex }).to_string());
+            assert_eq!(answer["message"], name);
+            assert_eq!(answer["fields"]["msgId"], envelope);
+            assert_eq!(answer["contents"], contents);
+            assert_eq!(answer["reencoded"], hex);
         }
     }
 

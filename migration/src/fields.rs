@@ -6,7 +6,7 @@
 //! [WIRE-111].
 
 use rsl_core::types::{Ballot, MemberSet, Node};
-use rsl_core::wire::{Header, LogRange, MAGIC, Message, MessageId, RawHeader, Vote};
+use rsl_core::wire::{BatchId, Header, LogRange, MAGIC, Message, MessageId, Named, RawHeader, Vote};
 use serde_json::{Map, Value, json};
 
 /// The fields of an object, in the order in which they are shown.
@@ -56,6 +56,61 @@ pub(crate) fn message_fields(message: &Message) -> Fields {
     fields
 }
 
+/// What one of our own messages says beyond the fields of its envelope.
+pub(crate) fn contents(named: &Named) -> Option<Value> {
+    let ballot = named.header().ballot.id;
+    let batch = |id: &BatchId| json!({ "run": hex64(id.run), "number": hex64(id.number) });
+    Some(match named {
+        Named::ReadIndexQuery(_, number) | Named::Inquiry(_, number) => json!({ "number": hex64(*number) }),
+        Named::ReadIndexResponse(response) => {
+            json!({ "number": hex64(response.number), "isChosen": u8::from(response.is_chosen) })
+        }
+        Named::InquiryResponse(response) => {
+            let doubt = response
+                .doubt
+                .map(|doubt| json!({ "run": hex64(doubt.run), "hasHistory": u8::from(doubt.has_history) }));
+            json!({ "number": hex64(response.number), "doubt": doubt })
+        }
+        Named::Heartbeat(_, heartbeat) => json!({
+            "ballotId": ballot,
+            "atMicros": hex64(heartbeat.at.0),
+            "acceptedDecree": hex64(heartbeat.accepted.0),
+            "chosenDecree": hex64(heartbeat.chosen.0),
+            "fence": hex64(heartbeat.fence.0),
+            "asksForLease": u8::from(heartbeat.asks_for_lease),
+            "maySave": u8::from(heartbeat.may_save),
+        }),
+        Named::HeartbeatResponse(_, response) => json!({
+            "ballotId": ballot,
+            "atMicros": hex64(response.at.0),
+            "durableDecree": hex64(response.durable_decree.0),
+            "leaseMicros": hex64(response.lease.as_micros().try_into().unwrap_or(u64::MAX)),
+            "wantsToSave": u8::from(response.wants_to_save),
+            "payload": hex64(response.payload),
+        }),
+        Named::Chosen(_, decree) => json!({ "ballotId": ballot, "decree": hex64(decree.0) }),
+        Named::Forward(_, forward) => {
+            let requests: Value = forward.requests.iter().map(|bytes| request_fields(bytes)).collect();
+            json!({ "ballotId": ballot, "batch": batch(&forward.id), "requests": requests })
+        }
+        Named::ForwardPlaced(_, placement) => {
+            let places = placement
+                .batches
+                .iter()
+                .map(|(id, first)| json!({ "batch": batch(id), "firstRequest": first }));
+            json!({ "ballotId": ballot, "decree": hex64(placement.decree.0), "places": Value::from_iter(places) })
+        }
+        Named::ForwardRepeated(_, id) | Named::ForwardRefused(_, id) => {
+            json!({ "ballotId": ballot, "batch": batch(id) })
+        }
+        _ => return None,
+    })
+}
+
+fn request_fields(bytes: &[u8]) -> Value {
+    json!({ "len": bytes.len(), "hex": hex::encode(bytes) })
+}
+
 /// The fields of a vote.
 pub(crate) fn vote_fields(vote: &Vote) -> Fields {
     // Readers ignore the message id of a vote inside a promise, so it can have any value.
@@ -69,8 +124,7 @@ pub(crate) fn vote_fields(vote: &Vote) -> Fields {
     fields.insert("isReconfiguration".into(), u8::from(vote.reconfiguration().is_some()).into());
     fields.insert("relinquishPrimary".into(), u8::from(vote.relinquish()).into());
     fields.insert("numRequests".into(), vote.request_count().into());
-    let requests = vote.requests().map(|bytes| json!({ "len": bytes.len(), "hex": hex::encode(&bytes) }));
-    fields.insert("requests".into(), requests.collect());
+    fields.insert("requests".into(), vote.requests().map(|bytes| request_fields(&bytes)).collect());
     if let Some(members) = vote.reconfiguration() {
         insert_member_set(&mut fields, members);
     }
