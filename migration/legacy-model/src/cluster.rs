@@ -10,10 +10,11 @@ use bytes::Bytes;
 
 use super::Core;
 use super::tests::{node, settings};
-use super::transcript::{Transcript, describe, describe_record, describe_vote};
+use super::transcript::{START, Transcript, describe, describe_record, describe_requests, describe_vote};
 use rsl_core_protocol::engine::{
-    Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, FetchId, FetchOutcome, Input,
-    LogFileInfo, Origin, PeerLink, Question, Recovered, Request, RequestToken, Settings, Status, StopReason,
+    Answer, Apply, Command, ConnectionId, Consensus, Destination, Direction, Effect, Event, Fate, FetchId,
+    FetchOutcome, LogFileInfo, Origin, Output, Parameters, PeerLink, Question, ReadToken, Recovered, Request,
+    RequestToken, Status, StopReason, Write,
 };
 use rsl_core_protocol::format::{Promise, Record};
 use rsl_core_protocol::types::{
@@ -23,14 +24,18 @@ use rsl_core_protocol::wire::{Header, Message, Vote, VoteContent};
 
 pub(super) struct Member {
     pub(super) core: Core,
-    settings: Settings,
+    settings: Parameters,
     pub(super) is_model: bool,
-    pub(super) inbox: Vec<Input>,
+    pub(super) inbox: Vec<Event>,
     /// The members that it sends to.
     peers: Vec<usize>,
     records: Vec<Record>,
     pub(super) executed: BTreeMap<Decree, Vote>,
     pub(super) stopped: Option<StopReason>,
+    /// The number of turns that have ended consistent reads.
+    pub(super) reads: usize,
+    /// The forwarded requests that have ended: with an answer, or with the reason why there is none.
+    pub(super) outcomes: BTreeMap<Bytes, Result<(), Fate>>,
 }
 
 impl Member {
@@ -53,13 +58,15 @@ pub(super) struct Cluster {
     pub(super) blocked: BTreeSet<(usize, usize)>,
     configuration: Configuration,
     next_token: u64,
+    /// The forwarded requests without an outcome, by their tokens.
+    forwarded: BTreeMap<u64, Bytes>,
     next_seed: u64,
     transcript: Option<Transcript>,
 }
 
 /// The state that a restart recovers from these records, assuming that the configuration never
 /// changes.
-fn restored(settings: &Settings, configuration: &Configuration, records: &[Record]) -> Recovered {
+fn restored(settings: &Parameters, configuration: &Configuration, records: &[Record]) -> Recovered {
     let header = Header::new(settings.version, settings.member, Decree::ZERO, 1, Ballot::EMPTY);
     let mut accepted = Vote::new(header, &VoteContent::default()).unwrap();
     let mut votes = None;
@@ -114,12 +121,13 @@ impl Cluster {
     /// Creates one replica for each entry of `kinds`, which gives whether it runs the model, and
     /// its version. All start with `configuration`.
     pub(super) fn of(kinds: &[(bool, ProtocolVersion)], configuration: Configuration) -> Cluster {
-        let now = Instant(1_000_000_000);
+        let now = START;
         let members = kinds.iter().enumerate().map(|(index, &(is_model, version))| {
             let member = node(number(index)).id;
-            let settings = Settings { member, version, election_randomize_percent: 10, ..settings() };
+            let mut settings = Parameters::from(settings());
+            (settings.member, settings.version, settings.election_randomize_percent) = (member, version, 10);
             let disk = restored(&settings, &configuration, &[]);
-            let core = Core::recover(is_model, settings.clone(), disk, 7 + index as u64, now);
+            let core = Core::open_as(is_model, settings.clone(), disk.into(), 7 + index as u64, now);
             let (inbox, peers, records) = (Vec::new(), Vec::new(), Vec::new());
             Member {
                 core,
@@ -130,6 +138,8 @@ impl Cluster {
                 records,
                 executed: BTreeMap::new(),
                 stopped: None,
+                reads: 0,
+                outcomes: BTreeMap::new(),
             }
         });
         let members = members.collect();
@@ -142,9 +152,19 @@ impl Cluster {
             blocked: BTreeSet::new(),
             configuration,
             next_token: 0,
+            forwarded: BTreeMap::new(),
             next_seed: 100,
             transcript: None,
         }
+    }
+
+    /// Restarts every member with changed settings.
+    pub(super) fn with(mut self, change: impl Fn(&mut Parameters)) -> Cluster {
+        for index in 0..self.members.len() {
+            change(&mut self.members[index].settings);
+            self.restart(index);
+        }
+        self
     }
 
     /// Starts recording what the members send, log and execute.
@@ -155,6 +175,11 @@ impl Cluster {
     /// Stops recording and returns the transcript.
     pub(super) fn recorded(&mut self) -> String {
         self.transcript.take().map(Transcript::into_text).unwrap_or_default()
+    }
+
+    /// Tells the reader of the transcript what comes next.
+    pub(super) fn explain(&mut self, text: &str) {
+        self.transcript.iter_mut().for_each(|transcript| transcript.explain(text));
     }
 
     /// Records an action of a member.
@@ -201,7 +226,7 @@ impl Cluster {
         let disk = Recovered { relearn, ..restored(&member.settings, &self.configuration, &member.records) };
         // Decrees that the log does not prove to be chosen are executed again.
         member.executed.retain(|decree, _| *decree <= disk.executed);
-        member.core = Core::recover(member.is_model, member.settings.clone(), disk, seed, now);
+        member.core = Core::open_as(member.is_model, member.settings.clone(), disk.into(), seed, now);
         member.inbox.clear();
         member.peers.clear();
         member.stopped = None;
@@ -210,7 +235,7 @@ impl Cluster {
 
     /// Gives a member a command from the application or the operator.
     pub(super) fn command(&mut self, index: usize, command: Command) {
-        self.members[index].inbox.push(Input::Command(command));
+        self.members[index].inbox.push(Event::Command(command));
     }
 
     /// Submits a request to the current primary without waiting for it.
@@ -219,8 +244,37 @@ impl Cluster {
             self.next_token += 1;
             let token = RequestToken(self.next_token);
             let request = Request { payload: text.into(), token, exclusive: false, last_decree: false };
-            self.members[primary].inbox.push(Input::Command(Command::Replicate(vec![request])));
+            self.members[primary].inbox.push(Event::Command(Command::Replicate(vec![request])));
         }
+    }
+
+    /// Submits a request at any member.
+    pub(super) fn forward(&mut self, index: usize, text: &'static str) {
+        self.next_token += 1;
+        self.forwarded.insert(self.next_token, text.into());
+        let (token, until) = (RequestToken(self.next_token), self.now + Duration::from_secs(60));
+        self.note(index, || format!("is asked to write [{text}]"));
+        self.members[index].inbox.push(Event::Forward(vec![Write { payload: text.into(), token, until }]));
+    }
+
+    fn end_forwarded(&mut self, index: usize, token: &RequestToken, outcome: Result<(), Fate>) {
+        let Some(request) = self.forwarded.remove(&token.0) else { return };
+        let answer = outcome.map_or_else(|fate| format!("{fate:?}"), |()| "Done".to_owned());
+        self.note(index, || format!("answers{}: {answer}", describe_requests([&request])));
+        self.members[index].outcomes.insert(request, outcome);
+    }
+
+    /// Begins a consistent read.
+    pub(super) fn read(&mut self, index: usize) {
+        self.next_token += 1;
+        self.note(index, || "is asked to read".to_owned());
+        self.members[index].inbox.push(Event::Read(ReadToken(self.next_token)));
+    }
+
+    /// A member notices that its connection to `peer` has closed.
+    pub(super) fn close(&mut self, index: usize, peer: usize) {
+        self.note(index, || format!("loses its connection to {}", number(peer)));
+        self.members[index].inbox.push(Event::Closed(node(number(peer)).id));
     }
 
     pub(super) fn step(&mut self) {
@@ -231,7 +285,7 @@ impl Cluster {
             }
             let connection = ConnectionId(from as u64 * 2 + u64::from(direction == Direction::Outbound));
             let from = Origin { connection, direction, address: address(from) };
-            self.members[to].inbox.push(Input::Message { from, message });
+            self.members[to].inbox.push(Event::Message { from, message });
         }
         for (index, fetch, source, decree) in std::mem::take(&mut self.fetches) {
             let served = self.reaches(index, source) && self.reaches(source, index);
@@ -245,8 +299,8 @@ impl Cluster {
             }
             let outcome = FetchOutcome::VotesEnded { empty: served && records.is_empty() };
             let inbox = &mut self.members[index].inbox;
-            inbox.push(Input::Fetched { fetch, records });
-            inbox.push(Input::FetchEnded { fetch, outcome });
+            inbox.push(Event::Fetched { fetch, records });
+            inbox.push(Event::FetchEnded { fetch, outcome });
         }
         for index in 0..self.members.len() {
             self.turn(index);
@@ -261,13 +315,20 @@ impl Cluster {
         }
         let mut inputs = std::mem::take(&mut self.members[index].inbox);
         if due {
-            inputs.insert(0, Input::Links(self.links(index)));
+            inputs.insert(0, Event::Links(self.links(index)));
         }
         let before = self.members[index].role();
-        let mut effects = Vec::new();
-        self.members[index].core.turn(now, inputs, &mut effects);
-        for effect in effects {
+        let mut output = Output::default();
+        self.members[index].core.handle(now, inputs, &mut output);
+        for effect in output.effects {
             self.perform(index, effect);
+        }
+        for (write, fate) in output.returned {
+            self.end_forwarded(index, &write.token, Err(fate));
+        }
+        if let Some((_, decree)) = output.reads {
+            self.members[index].reads += 1;
+            self.note(index, || format!("reads at decree {decree}"));
         }
         let after = self.members[index].role();
         if before != after {
@@ -294,7 +355,7 @@ impl Cluster {
             Effect::Append { seq, record, .. } => {
                 self.note(index, || format!("logs {}", describe_record(&record)));
                 self.members[index].records.push(record);
-                self.members[index].inbox.push(Input::Appended { through: seq });
+                self.members[index].inbox.push(Event::Appended { through: seq });
             }
             // No need to wait for the append: all appends are durable before the next step delivers
             // messages.
@@ -315,23 +376,24 @@ impl Cluster {
             Effect::PersistMembers(request) => {
                 let members = request.configuration.members;
                 self.note(index, || "saves the member set".to_owned());
-                self.members[index].inbox.push(Input::MembersPersisted { members, written: true });
+                self.members[index].inbox.push(Event::MembersPersisted { members, written: true });
             }
             Effect::Ask { question, ask } => {
                 let answer = match ask {
                     Question::CanBecomePrimary => Answer::MayLead(Some(Bytes::new())),
                     Question::AcceptMessage { .. } => Answer::Accept(true),
                 };
-                self.members[index].inbox.push(Input::Answered { question, answer });
+                self.members[index].inbox.push(Event::Answered { question, answer });
             }
-            Effect::Apply(Apply::Execute { vote, .. }) => {
+            Effect::Apply(Apply::Execute { vote, tokens, .. }) => {
                 let decree = vote.decree();
                 let last =
                     self.members[index].executed.last_key_value().map_or(Decree::ZERO, |(last, _)| *last);
                 assert!(decree.follows(last), "[PROTO-12] member {index} executes {decree} behind {last}");
                 self.note(index, || format!("executes {}", describe_vote(&vote)));
                 self.members[index].executed.insert(decree, vote);
-                self.members[index].inbox.push(Input::Executed { decree, save_state: false });
+                tokens.iter().for_each(|token| self.end_forwarded(index, token, Ok(())));
+                self.members[index].inbox.push(Event::Executed { decree, save_state: false });
             }
             Effect::Fetch { fetch, from, request, .. } => {
                 let source = usize::from(from.ip().octets()[3]) - 1;
@@ -403,7 +465,7 @@ impl Cluster {
             exclusive: false,
             last_decree: false,
         };
-        self.members[primary].inbox.push(Input::Command(Command::Replicate(vec![request])));
+        self.members[primary].inbox.push(Event::Command(Command::Replicate(vec![request])));
         self.until(text, 120, |cluster| {
             (0..cluster.members.len())
                 .filter(|index| cluster.cut != Some(*index))

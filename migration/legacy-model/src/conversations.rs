@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, member_set};
-use rsl_core_protocol::engine::{BootstrapToken, ChangeToken, Command, Notice, Role};
-use rsl_core_protocol::types::{Configuration, Decree, ProtocolVersion};
+use rsl_core_protocol::engine::{BootstrapToken, ChangeToken, Command, Event, Fate, Role};
+use rsl_core_protocol::types::{Configuration, Decree, MemberId, ProtocolVersion};
 
 /// Compares the recorded conversation with its snapshot.
 fn check(name: &str, about: &str, cluster: &mut Cluster) {
@@ -188,7 +188,7 @@ fn version_rises() {
 fn version_7() {
     let mut cluster = led_by_first(0);
     cluster.record();
-    cluster.members[0].core.notice(Notice::MayPipeline(true));
+    cluster.members[0].inbox.push(Event::MayPipeline(true));
     cluster.replicate("a");
     for text in ["b", "c", "d"] {
         cluster.submit(text.to_owned());
@@ -250,4 +250,126 @@ fn new_primary() {
     cluster.replicate("b");
     let about = "A new replica leads two legacy ones; then it is cut off, and they elect one of themselves.";
     check("new_primary", about, &mut cluster);
+}
+
+/// Three members with fast fail-over and an election delay of one second, led by the first. The recording has begun.
+fn new_service(read_lease: Option<Duration>) -> Cluster {
+    let mut cluster = Cluster::new(3, 0, ProtocolVersion::V6).with(|settings| {
+        (settings.fast_failover, settings.read_lease) = (true, read_lease);
+        (settings.election_delay, settings.election_randomize_percent) = (Duration::from_secs(1), 0);
+        settings.heartbeat_interval = Duration::from_millis(500);
+    });
+    cluster.replicate("start");
+    cluster.members[0].inbox.push(Event::HandOver(MemberId::from_number(1)));
+    cluster.until("member 1 leads", 10, |cluster| cluster.primary() == Some(0));
+    cluster.run(Duration::from_millis(1100));
+    cluster.record();
+    cluster
+}
+
+/// Cuts the first member off, in a way that the others notice.
+fn disconnect_first(cluster: &mut Cluster) {
+    cluster.cut = Some(0);
+    cluster.close(1, 0);
+    cluster.close(2, 0);
+}
+
+/// [V7-32] [V7-33] [V7-34]
+#[test]
+fn fast_fail_over() {
+    let mut cluster = new_service(None);
+    let (accepted, promised) = (cluster.status(0).accepted, cluster.members[2].core.promised());
+    cluster.explain("An idle set exchanges heartbeats, and logs nothing.");
+    cluster.run(Duration::from_millis(625));
+    assert_eq!(cluster.status(0).accepted, accepted);
+    cluster.explain("Only member 3 loses its connection. The others refuse its pre-votes, until a heartbeat reaches it again.");
+    cluster.close(2, 0);
+    cluster.run(Duration::from_millis(100));
+    assert_eq!(cluster.members[2].core.promised(), promised, "member 3 has started an election");
+    cluster.explain(
+        "Both lose the primary. Member 3 grants the pre-vote of member 2, which has the first turn.",
+    );
+    disconnect_first(&mut cluster);
+    cluster.run(Duration::from_millis(20));
+    assert_eq!(cluster.primary(), Some(1));
+    let about = "A closed connection starts a status round, which is a pre-vote: only a majority without a primary elects one.";
+    check("fast_fail_over", about, &mut cluster);
+}
+
+/// [V7-35] [V7-36]
+#[test]
+fn lease() {
+    let mut cluster = new_service(Some(Duration::from_secs(1)));
+    cluster.explain("Each heartbeat renews the lease.");
+    cluster.run(Duration::from_millis(160));
+    cluster.explain("The primary reads at once. A secondary has to ask.");
+    cluster.read(0);
+    cluster.step();
+    assert_eq!(cluster.members[0].reads, 1);
+    cluster.read(1);
+    cluster.until("member 2 reads", 1, |cluster| cluster.members[1].reads == 1);
+    cluster.explain("The primary is cut off. The pre-votes are granted, but the lease forbids an election.");
+    disconnect_first(&mut cluster);
+    cluster.run(Duration::from_millis(750));
+    cluster
+        .explain("So the primary can still read, for four fifths of the lease. The second read is too late.");
+    for _ in 0..2 {
+        cluster.read(0);
+        cluster.run(Duration::from_millis(100));
+        assert_eq!((cluster.members[0].reads, cluster.primary()), (2, None));
+    }
+    cluster.explain("The lease ends, and the others elect a primary.");
+    cluster.until("a primary", 1, |cluster| cluster.primary().is_some());
+    assert_eq!(cluster.members[0].reads, 2);
+    check(
+        "lease",
+        "A lease of one second lets the primary read alone, and delays the next election.",
+        &mut cluster,
+    );
+}
+
+/// The outcome of a forwarded request at a member, and how often that member has executed it.
+fn outcome(cluster: &mut Cluster, index: usize, text: &str) -> (Result<(), Fate>, usize) {
+    cluster.until(text, 5, |cluster| cluster.members[index].outcomes.contains_key(text.as_bytes()));
+    cluster.run(Duration::from_millis(10));
+    let member = &cluster.members[index];
+    let executed = member.executed.values().flat_map(|vote| vote.requests());
+    (member.outcomes[text.as_bytes()], executed.filter(|request| request == text).count())
+}
+
+/// [V7-37]
+#[test]
+fn forwarding() {
+    let mut cluster = new_service(None);
+    cluster.explain("Member 3 answers its caller when it has executed the request itself.");
+    cluster.forward(2, "a");
+    assert_eq!(outcome(&mut cluster, 2, "a"), (Ok(()), 1));
+    cluster.explain(
+        "A receipt is lost. Member 3 sends the batch again, and the primary does not take it twice. Its place stays unknown.",
+    );
+    cluster.blocked.insert((0, 2));
+    cluster.forward(2, "b");
+    cluster.run(Duration::from_millis(10));
+    cluster.blocked.clear();
+    assert_eq!(outcome(&mut cluster, 2, "b"), (Err(Fate::Unknown), 1));
+    check("forwarding", "A secondary forwards requests to the primary.", &mut cluster);
+}
+
+/// [V7-38] [V7-39]
+#[test]
+fn forwarding_across_fail_over() {
+    let mut cluster = new_service(None);
+    cluster.explain("The primary proposes [a], and is lost before [b] reaches it.");
+    cluster.forward(2, "a");
+    cluster.run(Duration::from_millis(2));
+    cluster.blocked.extend([(1, 0), (2, 0)]);
+    cluster.forward(2, "b");
+    cluster.run(Duration::from_millis(2));
+    disconnect_first(&mut cluster);
+    cluster.until("a primary", 1, |cluster| cluster.primary().is_some());
+    cluster.explain("[a] is chosen under another ballot, so it may be somebody else's. [b] is not chosen up to the fence, and is sent again.");
+    assert_eq!(outcome(&mut cluster, 2, "b"), (Ok(()), 1));
+    assert_eq!(outcome(&mut cluster, 2, "a"), (Err(Fate::Unknown), 1));
+    let about = "The primary changes while two forwarded requests are open. Each is executed once.";
+    check("forwarding_across_fail_over", about, &mut cluster);
 }
