@@ -56,6 +56,10 @@ impl LegacyModel {
 
     /// Handles a message as legacy's network thread does [PROTO-35] [PROTO-48..51].
     fn receive(&mut self, from: Origin, message: Message) {
+        // Legacy drops a message whose id it does not know [WIRE-12].
+        if !message.has_legacy_id() {
+            return;
+        }
         let answers = matches!(
             message,
             Message::VoteAccepted(_)

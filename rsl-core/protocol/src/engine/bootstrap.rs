@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::core::{Engine, Role};
-use super::effect::{Apply, BootstrapResult, BootstrapToken, Destination, Effect, SaveRequest};
+use super::context::{Context, Role};
+use super::effect::{BootstrapResult, BootstrapToken, Destination, Effect, SaveRequest};
+use super::emitter::Emitter;
 use super::input::Origin;
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberSet, Node};
-use crate::wire::{self, Header, Message, Vote, VoteContent};
+use crate::wire::{Bootstrap, EncodeError, Header, Named, Vote, VoteContent};
 
 /// How often a waiting call sends the set to the other members and checks for success [WIRE-98].
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,81 +36,78 @@ pub(super) struct Bootstrapping {
     call: Option<Call>,
 }
 
-impl Engine {
+impl Bootstrapping {
     /// Handles Bootstrap(set, timeout) [PROTO-159]. `Effect::BootstrapEnded` brings the result.
-    pub(super) fn on_bootstrap_call(
+    pub(super) fn on_call(
         &mut self,
+        cx: &Context,
+        out: &mut Emitter,
         members: Arc<MemberSet>,
         timeout: Duration,
         token: BootstrapToken,
     ) {
-        if let Err(result) = self.stage(&members) {
-            return self.end_bootstrap(token, result);
+        if let Err(result) = self.stage(cx, &members) {
+            return out.end_bootstrap(token, result);
         }
-        if let Some(earlier) = self.bootstrap.call.take() {
-            self.end_bootstrap(earlier.token, BootstrapResult::Failed);
+        if let Some(earlier) = self.call.take() {
+            out.end_bootstrap(earlier.token, BootstrapResult::Failed);
         }
-        let until = self.now + timeout;
-        self.bootstrap.call = Some(Call { members, until, next_at: self.now, token });
+        let until = cx.now + timeout;
+        self.call = Some(Call { members, until, next_at: cx.now, token });
     }
 
     /// Handles a Bootstrap message of a peer [PROTO-164], if the settings allow that and the sender is in the
     /// set [HARD-308].
-    pub(super) fn on_bootstrap_message(&mut self, from: &Origin, message: &wire::Bootstrap) {
+    pub(super) fn on_message(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, message: &Bootstrap) {
         let sender = message.members.get(message.header.member);
         let sent_by_member =
             sender.is_some_and(|node| node.ip.is_unspecified() || node.ip == *from.address.ip());
-        if !self.settings.remote_bootstrap || !sent_by_member {
-            self.warn_about(from, message.header.member, "a Bootstrap message was ignored");
+        if !cx.settings.remote_bootstrap || !sent_by_member {
+            out.warn_about(cx, from, message.header.member, "a Bootstrap message was ignored");
             return;
         }
         // The message has no answer, so the result does not matter.
-        let _ = self.stage(&Arc::new(message.members.clone()));
+        let _ = self.stage(cx, &Arc::new(message.members.clone()));
     }
 
     /// Checks a proposed set in the order of PROTO-160, and stages it.
-    fn stage(&mut self, members: &Arc<MemberSet>) -> Result<(), BootstrapResult> {
-        if members.verify(self.version).is_err() {
+    fn stage(&mut self, cx: &Context, members: &Arc<MemberSet>) -> Result<(), BootstrapResult> {
+        if members.verify(cx.version).is_err() {
             return Err(BootstrapResult::InvalidParameter);
         }
-        if self.is_bootstrapped() {
+        if is_bootstrapped(cx) {
             return Err(BootstrapResult::AlreadyBootstrapped);
         }
-        if !members.contains(self.settings.member) {
+        if !members.contains(cx.settings.member) {
             return Err(BootstrapResult::Failed);
         }
-        let earlier = match &self.bootstrap.staged {
+        let earlier = match &self.staged {
             Some(staged) => Some(staged),
-            None => Some(&self.configuration.members).filter(|members| !members.nodes.is_empty()),
+            None => Some(&cx.configuration.members).filter(|members| !members.nodes.is_empty()),
         };
         if earlier.is_some_and(|earlier| !is_same_set(earlier, members)) {
             return Err(BootstrapResult::Failed);
         }
-        self.bootstrap.staged.get_or_insert_with(|| members.clone());
+        self.staged.get_or_insert_with(|| members.clone());
         Ok(())
-    }
-
-    /// Whether the set has had a primary [PROTO-161].
-    fn is_bootstrapped(&self) -> bool {
-        self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1)
     }
 
     /// Lets the driver write the staged set as checkpoint 0, if this replica has no members yet [PROTO-162]
     /// [STOR-52].
-    pub(super) fn persist_members(&mut self) {
-        if !self.wants_members_persisted() {
+    pub(super) fn persist_members(&mut self, cx: &Context, out: &mut Emitter) {
+        if !self.wants_members_persisted(cx) {
             return;
         }
-        let Some(members) = self.bootstrap.staged.clone() else { return };
+        let Some(members) = self.staged.clone() else { return };
         let configuration = Configuration { number: 1, initial_decree: Decree(1), members };
-        match self.first_vote() {
+        match first_vote(cx) {
             Ok(next_vote) => {
-                self.bootstrap.persisting = true;
-                self.out.push(Effect::PersistMembers(SaveRequest {
+                self.persisting = true;
+                out.push(Effect::PersistMembers(SaveRequest {
                     at: Decree::ZERO,
                     next_vote: Some(next_vote),
-                    promised: self.promised,
-                    version: self.version,
+                    promised: cx.promised,
+                    version: cx.version,
                     configuration,
                 }));
             }
@@ -117,72 +115,76 @@ impl Engine {
         }
     }
 
-    pub(super) fn wants_members_persisted(&self) -> bool {
-        let unknown = self.configuration.members.nodes.is_empty();
-        unknown && self.bootstrap.staged.is_some() && !self.bootstrap.persisting
+    pub(super) fn wants_members_persisted(&self, cx: &Context) -> bool {
+        let unknown = cx.configuration.members.nodes.is_empty();
+        unknown && self.staged.is_some() && !self.persisting
     }
 
-    /// The empty vote for decree 1 that a new set starts from.
-    fn first_vote(&self) -> Result<Vote, wire::EncodeError> {
-        let header = Header::new(self.version, self.settings.member, Decree(1), 1, Ballot::EMPTY);
-        Vote::new(header, &VoteContent::default())
-    }
-
-    /// Adopts the set if checkpoint 0 is durable; drops it otherwise.
-    pub(super) fn on_members_persisted(&mut self, members: Arc<MemberSet>, written: bool) {
-        self.bootstrap.persisting = false;
+    /// The driver has written checkpoint 0, or has failed to. Returns the configuration and the vote to start from.
+    pub(super) fn end_persisting(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        members: Arc<MemberSet>,
+        written: bool,
+    ) -> Option<(Configuration, Vote)> {
+        self.persisting = false;
         if !written {
-            self.bootstrap.staged = None;
-            return self.abort_bootstrap();
+            self.staged = None;
+            self.abort(out);
+            return None;
         }
-        if self.configuration.number > 0 || self.role != Role::Inactive {
-            return;
+        if cx.configuration.number > 0 || cx.role != Role::Inactive {
+            return None;
         }
-        let Ok(first) = self.first_vote() else { return };
-        assert!(!self.is_bootstrapped(), "nothing was accepted without a configuration");
-        self.configuration = Configuration { number: 1, initial_decree: Decree(1), members };
-        self.membership.state_configurations = [self.configuration.clone()].into();
-        self.accepted = first;
-        self.checkpoints.install_first();
-        self.apply(Apply::MembersPersisted);
+        let first = first_vote(cx).ok()?;
+        assert!(!is_bootstrapped(cx), "nothing was accepted without a configuration");
+        Some((Configuration { number: 1, initial_decree: Decree(1), members }, first))
     }
 
     /// Ends a waiting call on success or timeout; otherwise sends the set to the other members again
     /// [PROTO-159].
-    pub(super) fn run_bootstrap_timer(&mut self) {
-        let bootstrapped = self.is_bootstrapped();
-        let Some(call) = &mut self.bootstrap.call else { return };
-        if self.now < call.next_at {
+    pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
+        let bootstrapped = is_bootstrapped(cx);
+        let Some(call) = &mut self.call else { return };
+        if cx.now < call.next_at {
             return;
         }
-        call.next_at = self.now + BOOTSTRAP_INTERVAL;
-        if bootstrapped || self.now >= call.until {
+        call.next_at = cx.now + BOOTSTRAP_INTERVAL;
+        if bootstrapped || cx.now >= call.until {
             let result = if bootstrapped { BootstrapResult::Success } else { BootstrapResult::Failed };
-            if let Some(call) = self.bootstrap.call.take() {
-                self.end_bootstrap(call.token, result);
+            if let Some(call) = self.call.take() {
+                out.end_bootstrap(call.token, result);
             }
-        } else if self.role != Role::Inactive {
-            let header = Header::new(self.version, self.settings.member, Decree::ZERO, 0, Ballot::EMPTY);
+        } else if cx.role != Role::Inactive {
+            let header = Header::new(cx.version, cx.settings.member, Decree::ZERO, 0, Ballot::EMPTY);
             let members = MemberSet::clone(&call.members);
-            let message = Message::Bootstrap(wire::Bootstrap { header, members });
-            self.send(Destination::AllPeers, message);
+            let message = Named::Bootstrap(Bootstrap { header, members });
+            out.send(cx, Destination::AllPeers, message);
         }
     }
 
-    pub(super) fn bootstrap_deadline(&self) -> Option<Instant> {
-        self.bootstrap.call.as_ref().map(|call| call.next_at)
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.call.as_ref().map(|call| call.next_at)
     }
 
     /// Ends a waiting call with a failure.
-    pub(super) fn abort_bootstrap(&mut self) {
-        if let Some(call) = self.bootstrap.call.take() {
-            self.end_bootstrap(call.token, BootstrapResult::Failed);
+    pub(super) fn abort(&mut self, out: &mut Emitter) {
+        if let Some(call) = self.call.take() {
+            out.end_bootstrap(call.token, BootstrapResult::Failed);
         }
     }
+}
 
-    pub(super) fn end_bootstrap(&mut self, token: BootstrapToken, result: BootstrapResult) {
-        self.out.push(Effect::BootstrapEnded { token, result });
-    }
+/// Whether the set has had a primary [PROTO-161].
+fn is_bootstrapped(cx: &Context) -> bool {
+    cx.accepted.ballot().id > 0 || cx.accepted.decree() > Decree(1)
+}
+
+/// The empty vote for decree 1 that a new set starts from.
+fn first_vote(cx: &Context) -> Result<Vote, EncodeError> {
+    let header = Header::new(cx.version, cx.settings.member, Decree(1), 1, Ballot::EMPTY);
+    Vote::new(header, &VoteContent::default())
 }
 
 /// Both sets have the same number of members, and each member has the same id, address, RSL port and host name.

@@ -6,10 +6,11 @@
 //! unless the first one proves right. The pause doubles each time.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, mem};
 
-use super::core::{Engine, Role};
+use super::context::{Context, Role};
+use super::emitter::Emitter;
 use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, Position};
 
@@ -102,110 +103,116 @@ impl Claims {
     pub(super) fn role_changed(&mut self) {
         self.objections.clear();
     }
-}
 
-impl Engine {
     /// Whether the engine may act on a report of this member.
-    pub(super) fn may_act_on(&self, member: MemberId, subject: Subject) -> bool {
-        self.claims.ignored.get(&(member, subject)).is_none_or(|backoff| self.now >= backoff.until)
+    pub(super) fn may_act_on(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
+        self.ignored.get(&(member, subject)).is_none_or(|backoff| cx.now >= backoff.until)
     }
 
     /// Whether the engine has acted on such a report of this member lately, and it proved wrong.
-    pub(super) fn claimed_wrongly(&self, member: MemberId, subject: Subject) -> bool {
-        let forgotten = self.settings.initialize_retry_interval.max(MIN_PAUSE) * MAX_PAUSE_FACTOR;
-        let known = self.claims.ignored.get(&(member, subject));
-        known.is_some_and(|backoff| self.now.since(backoff.until) < forgotten)
+    pub(super) fn claimed_wrongly(&self, cx: &Context, member: MemberId, subject: Subject) -> bool {
+        let forgotten = cx.settings.initialize_retry_interval.max(MIN_PAUSE) * MAX_PAUSE_FACTOR;
+        let known = self.ignored.get(&(member, subject));
+        known.is_some_and(|backoff| cx.now.since(backoff.until) < forgotten)
     }
 
     /// Ignores further reports of this kind from this member for a pause, which doubles each time. The engine
     /// calls this when it acts on a report, and when a report has proved wrong.
-    pub(super) fn back_off(&mut self, member: MemberId, subject: Subject, claim: Claim) {
-        let first = self.settings.initialize_retry_interval.max(MIN_PAUSE);
-        let known = self.claims.ignored.get(&(member, subject));
-        let known = known.filter(|backoff| self.now.since(backoff.until) < first * MAX_PAUSE_FACTOR);
+    pub(super) fn back_off(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        member: MemberId,
+        subject: Subject,
+        claim: Claim,
+    ) {
+        let first = cx.settings.initialize_retry_interval.max(MIN_PAUSE);
+        let known = self.ignored.get(&(member, subject));
+        let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MAX_PAUSE_FACTOR);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
         let pause = known.map_or(first, |backoff| (backoff.pause * 2).min(first * MAX_PAUSE_FACTOR));
-        self.claims.ignored.insert((member, subject), Backoff { times, pause, until: self.now + pause });
-        if self.claims.ignored.len() > MAX_ENTRIES {
-            let oldest =
-                self.claims.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);
-            oldest.and_then(|key| self.claims.ignored.remove(&key));
+        self.ignored.insert((member, subject), Backoff { times, pause, until: cx.now + pause });
+        if self.ignored.len() > MAX_ENTRIES {
+            let oldest = self.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);
+            oldest.and_then(|key| self.ignored.remove(&key));
         }
         // Refusals are normal while several candidates compete.
         if times >= REPORT_AFTER && subject != Subject::Refusal {
-            self.report(Report::Unproved { member, claim });
+            out.report(Report::Unproved { member, claim });
         }
     }
 
     /// A report proved right: ends the pause.
     pub(super) fn end_back_off(&mut self, member: MemberId, subject: Subject) {
-        self.claims.ignored.remove(&(member, subject));
+        self.ignored.remove(&(member, subject));
     }
 
     /// Whether to answer a message of a later configuration with a JoinRequest. The number of answers without a
     /// Join is limited.
-    pub(super) fn may_request_join(&mut self, member: MemberId, configuration: u32) -> bool {
-        if self.configuration.number == 0 {
+    pub(super) fn may_request_join(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        member: MemberId,
+        configuration: u32,
+    ) -> bool {
+        if cx.configuration.number == 0 {
             return true;
         }
-        if !self.may_act_on(member, Subject::Configuration) {
+        if !self.may_act_on(cx, member, Subject::Configuration) {
             return false;
         }
-        if self.claims.join_requests.len() >= MAX_ENTRIES {
-            self.claims.join_requests.clear();
+        if self.join_requests.len() >= MAX_ENTRIES {
+            self.join_requests.clear();
         }
-        let requests = self.claims.join_requests.entry(member).or_insert(0);
+        let requests = self.join_requests.entry(member).or_insert(0);
         *requests += 1;
         if *requests > MAX_JOIN_REQUESTS {
             *requests = 0;
-            self.back_off(member, Subject::Configuration, Claim::Configuration(configuration));
+            self.back_off(cx, out, member, Subject::Configuration, Claim::Configuration(configuration));
         }
         true
     }
 
-    /// A member reports that this primary or candidate is out of date. If that is true, a majority no longer
-    /// answers. Only that ends the role, not the report of one member.
-    pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
+    /// Returns true if so many members object that the others are no majority.
+    pub(super) fn note_objection(&mut self, cx: &Context, member: MemberId, claim: Claim) -> bool {
         debug_assert!(
-            matches!(self.role, Role::Primary | Role::Preparing),
+            matches!(cx.role, Role::Primary | Role::Preparing),
             "only a primary or candidate can be out of date"
         );
-        if self.claims.objections.len() < MAX_ENTRIES {
-            self.claims.objections.entry(member).or_insert((self.now, claim));
+        if self.objections.len() < MAX_ENTRIES {
+            self.objections.entry(member).or_insert((cx.now, claim));
         }
-        let objecting = self.voters().filter(|peer| self.claims.objections.contains_key(peer)).count();
-        if self.voting_peers - objecting < self.others_needed() || self.objections_are_confirmed() {
-            self.initialize();
-        }
+        let objecting = cx.voters().filter(|peer| self.objections.contains_key(peer)).count();
+        cx.voting_peers - objecting < cx.others_needed()
     }
 
     /// There are objections, and a majority has not answered this primary or candidate for a while.
-    pub(super) fn objections_are_confirmed(&self) -> bool {
-        let first = self.claims.objections.values().map(|(since, _)| *since).min();
-        let asked_at = match self.role {
-            Role::Primary => {
-                first.and(self.proposer.outstanding.front().map(|outstanding| outstanding.proposed_at))
-            }
+    /// `proposed_at` is the time of the oldest vote that a primary has in flight.
+    pub(super) fn objections_are_confirmed(&self, cx: &Context, proposed_at: Option<Instant>) -> bool {
+        let first = self.objections.values().map(|(since, _)| *since).min();
+        let asked_at = match cx.role {
+            Role::Primary => first.and(proposed_at),
             Role::Preparing => first,
             Role::Inactive | Role::Secondary | Role::Initializing => None,
         };
-        asked_at.is_some_and(|at| self.now.since(at) >= OBJECTION_TIMEOUT)
+        asked_at.is_some_and(|at| cx.now.since(at) >= OBJECTION_TIMEOUT)
     }
 
     /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier objections.
-    pub(super) fn refute_objections(&mut self, at: Instant) {
-        if self.claims.objections.is_empty() {
+    pub(super) fn refute_objections(&mut self, cx: &Context, out: &mut Emitter, at: Instant) {
+        if self.objections.is_empty() {
             return;
         }
         let (refuted, open) =
-            std::mem::take(&mut self.claims.objections).into_iter().partition(|(_, (since, _))| *since <= at);
-        self.claims.objections = open;
+            mem::take(&mut self.objections).into_iter().partition(|(_, (since, _))| *since <= at);
+        self.objections = open;
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
             if !matches!(claim, Claim::Position(_)) {
-                self.report(Report::Contradicted { member, claim });
+                out.report(Report::Contradicted { member, claim });
             }
-            self.back_off(member, Subject::Refusal, claim);
+            self.back_off(cx, out, member, Subject::Refusal, claim);
         }
     }
 }

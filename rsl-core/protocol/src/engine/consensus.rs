@@ -152,11 +152,11 @@ impl Consensus for Engine {
     }
 
     fn passed(&self) -> Decree {
-        self.passed
+        self.cx.passed
     }
 
     fn accepted(&self) -> Decree {
-        self.accepted.decree()
+        self.cx.accepted.decree()
     }
 
     fn unready(&self, now: Instant) -> Option<Unready> {

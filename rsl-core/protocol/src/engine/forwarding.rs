@@ -1,6 +1,6 @@
 //! Requests at any member. They go to the primary in numbered batches, and end here, when this replica executes them.
 //!
-//! A primary [takes](super::forwarded) each batch once, and says where it has put it. When its term ends first, this replica waits
+//! A primary [takes](super::proposer) each batch once, and says where it has put it. When its term ends first, this replica waits
 //! until nothing of that term can be chosen any more. A request whose bytes have not passed by then was not executed, and goes to
 //! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else.
 
@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::core::{Engine, Role};
-use super::effect::RequestToken;
-use super::subscription::Term;
-use crate::types::{Decree, Instant, RareBranch};
-use crate::wire::{BatchId, Parcel, Vote};
+use super::context::{Context, Role, Term};
+use super::effect::{Destination, RequestToken};
+use super::emitter::Emitter;
+use super::proposer::Proposer;
+use super::subscription::Subscription;
+use crate::format::Record;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+use crate::wire::{BatchId, Forward, Named, Placement, Vote};
 
 /// A batch has this many bytes at most, unless it is one request.
 const BATCH: usize = 1 << 20;
@@ -70,11 +73,11 @@ pub(super) struct Forwarder {
     /// For the bytes of each sent request: how many have them, and the last decree that had them for an unknown caller.
     sightings: BTreeMap<Bytes, (usize, Decree)>,
     /// Votes up to this decree may have come from a log, under another ballot than their proposer's.
-    pub(super) learned: Decree,
+    learned: Decree,
     /// No request's time is over before.
     expires_at: Option<Instant>,
-    pub(super) returned: Vec<(Write, Fate)>,
-    /// Requests have come since the last step.
+    returned: Vec<(Write, Fate)>,
+    /// Requests have come since the last turn.
     has_news: bool,
 }
 
@@ -153,186 +156,226 @@ impl Forwarder {
     pub(super) fn shut_down(&mut self) {
         self.expire(Instant(u64::MAX));
     }
-}
 
-impl Engine {
-    /// The fence of the present term, as soon as its primary takes forwarded requests.
-    fn fence(&self) -> Option<Decree> {
-        self.own_fence()
-            .or_else(|| self.last_pulse().map(|(pulse, _)| pulse.fence).filter(|fence| *fence > Decree::ZERO))
+    pub(super) fn take_returned(&mut self, returned: &mut Vec<(Write, Fate)>) {
+        returned.append(&mut self.returned);
     }
 
-    /// Whether there is a primary to send to. One whose connection has closed may be dead, and the outcome would stay open for long.
-    fn can_forward(&self) -> bool {
-        let follows = self.role == Role::Secondary && !self.subscription.is_closed && !self.lacks_state;
-        self.fence().is_some() && (follows || self.takes_writes())
+    /// Fetched votes pass while they are taken, so they count as learned beforehand.
+    pub(super) fn before_learning(&mut self, records: &[Record]) {
+        let newest = records.iter().map(|record| record.position().decree.next()).max();
+        self.learned = self.learned.max(newest.unwrap_or_default());
     }
 
-    pub(super) fn forwarding_deadline(&self) -> Option<Instant> {
-        let forwarder = &self.forwarder;
-        let is_current = forwarder.term == self.term() && self.can_forward();
-        let resend = (is_current && forwarder.open().next().is_some()).then_some(forwarder.resend_at);
-        let expiry = forwarder.expires_at.filter(|_| forwarder.has_writes());
-        [forwarder.has_news.then_some(self.now), resend, expiry].into_iter().flatten().min()
+    /// Only the votes that were taken remain learned.
+    pub(super) fn after_learning(&mut self, cx: &Context) {
+        self.learned = self.learned.min(cx.accepted.decree());
+    }
+
+    pub(super) fn deadline(
+        &self,
+        cx: &Context,
+        proposer: &Proposer,
+        subscription: &Subscription,
+    ) -> Option<Instant> {
+        let is_current = self.term == cx.term() && can_forward(cx, proposer, subscription);
+        let resend = (is_current && self.open().next().is_some()).then_some(self.resend_at);
+        let expiry = self.expires_at.filter(|_| self.has_writes());
+        [self.has_news.then_some(cx.now), resend, expiry].into_iter().flatten().min()
     }
 
     /// Whether the rest of the last turn has made room for requests, or has ended a term.
-    pub(super) fn forwarding_can_continue(&self) -> bool {
-        let forwarder = &self.forwarder;
-        if forwarder.term != self.term() {
-            return forwarder.has_writes() && self.is_term_settled();
+    pub(super) fn can_continue(
+        &self,
+        cx: &Context,
+        proposer: &Proposer,
+        subscription: &Subscription,
+    ) -> bool {
+        if self.term != cx.term() {
+            return self.has_writes() && self.is_term_settled(cx, proposer, subscription);
         }
-        !forwarder.waiting.is_empty() && self.can_forward() && forwarder.open().count() < WINDOW
+        !self.waiting.is_empty() && can_forward(cx, proposer, subscription) && self.open().count() < WINDOW
     }
 
-    pub(super) fn run_forwarding(&mut self) {
-        self.forwarder.has_news = false;
-        if self.stopped {
-            return self.forwarder.shut_down();
+    pub(super) fn run(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        proposer: &mut Proposer,
+        subscription: &Subscription,
+    ) {
+        self.has_news = false;
+        if cx.stopped {
+            return self.shut_down();
         }
-        if !self.forwarder.has_writes() {
-            self.forwarder.expires_at = None;
+        if !self.has_writes() {
+            self.expires_at = None;
             return;
         }
-        if self.forwarder.term != self.term() && self.is_term_settled() {
-            self.close_term();
+        if self.term != cx.term() && self.is_term_settled(cx, proposer, subscription) {
+            self.close_term(cx);
         }
-        if self.forwarder.expires_at.is_some_and(|at| at <= self.now) {
-            self.forwarder.expire(self.now);
-            self.forwarder.forget_abandoned();
+        if self.expires_at.is_some_and(|at| at <= cx.now) {
+            self.expire(cx.now);
+            self.forget_abandoned();
         }
-        if self.forwarder.term != self.term() || !self.can_forward() {
+        if self.term != cx.term() || !can_forward(cx, proposer, subscription) {
             return;
         }
-        let open: Vec<u64> = self.forwarder.open().collect();
-        if self.now >= self.forwarder.resend_at {
-            open.iter().rev().for_each(|number| self.send_batch(*number));
+        let open: Vec<u64> = self.open().collect();
+        if cx.now >= self.resend_at {
+            open.iter().rev().for_each(|number| self.send_batch(cx, out, proposer, *number));
         }
-        while !self.forwarder.waiting.is_empty() && self.forwarder.open().count() < WINDOW {
-            let number = self.make_batch();
-            self.send_batch(number);
+        while !self.waiting.is_empty() && self.open().count() < WINDOW {
+            let number = self.make_batch(cx);
+            self.send_batch(cx, out, proposer, number);
         }
     }
 
     /// Whether nothing that was sent in an earlier term can still be chosen. A change of the members is the last decree of its
     /// configuration.
-    fn is_term_settled(&self) -> bool {
-        self.forwarder.sent.is_empty()
-            || self.configuration.number > self.forwarder.term.configuration
-            || self.fence().is_some_and(|fence| self.passed >= fence)
+    fn is_term_settled(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+        self.sent.is_empty()
+            || cx.configuration.number > self.term.configuration
+            || fence(cx, proposer, subscription).is_some_and(|fence| cx.passed >= fence)
     }
 
-    fn close_term(&mut self) {
-        let (term, forwarder) = (self.term(), &mut self.forwarder);
-        while let Some(number) = forwarder.sent.keys().next_back().copied() {
-            for (write, was_seen) in forwarder.remove(number).into_iter().rev() {
+    fn close_term(&mut self, cx: &Context) {
+        let term = cx.term();
+        while let Some(number) = self.sent.keys().next_back().copied() {
+            for (write, was_seen) in self.remove(number).into_iter().rev() {
                 match write {
-                    Some(write) if was_seen => forwarder.returned.push((write, Fate::Unknown)),
+                    Some(write) if was_seen => self.returned.push((write, Fate::Unknown)),
                     Some(write) => {
                         RareBranch::ForwardedAgain.reached();
-                        forwarder.waiting.push_front(write);
+                        self.waiting.push_front(write);
                     }
                     None => {}
                 }
             }
         }
-        (forwarder.term, forwarder.last) = (term, 0);
+        (self.term, self.last) = (term, 0);
     }
 
-    fn make_batch(&mut self) -> u64 {
-        let (forwarder, mut len) = (&mut self.forwarder, 0);
-        let most = BATCH.min(usize::try_from(self.settings.max_vote_len / 2).unwrap_or(BATCH));
+    fn make_batch(&mut self, cx: &Context) -> u64 {
+        let mut len = 0;
+        let most = BATCH.min(usize::try_from(cx.settings.max_vote_len / 2).unwrap_or(BATCH));
         let fits = |write: &&Write| {
             len += 8 + write.payload.len();
             len <= most
         };
-        let count = forwarder.waiting.iter().take_while(fits).count().max(1);
-        let writes: Vec<_> = forwarder.waiting.drain(..count).map(Some).collect();
+        let count = self.waiting.iter().take_while(fits).count().max(1);
+        let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
-        payloads.iter().for_each(|payload| forwarder.sightings.entry(payload.clone()).or_default().0 += 1);
-        forwarder.last += 1;
-        let batch = Batch { writes, payloads, after: self.passed, has_arrived: false, place: None };
-        forwarder.sent.insert(forwarder.last, batch);
-        forwarder.last
+        payloads.iter().for_each(|payload| self.sightings.entry(payload.clone()).or_default().0 += 1);
+        self.last += 1;
+        let batch = Batch { writes, payloads, after: cx.passed, has_arrived: false, place: None };
+        self.sent.insert(self.last, batch);
+        self.last
     }
 
-    fn send_batch(&mut self, number: u64) {
-        let Some(batch) = self.forwarder.sent.get(&number) else { return };
-        let (id, payloads) = (BatchId { run: self.returning.run, number }, batch.payloads.clone());
-        if self.forwarder.open().last() == Some(number) {
-            self.forwarder.resend_at = self.now + self.election.delay;
+    fn send_batch(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer, number: u64) {
+        let Some(batch) = self.sent.get(&number) else { return };
+        let batch = Forward { id: BatchId { run: cx.run, number }, requests: batch.payloads.clone() };
+        if self.open().last() == Some(number) {
+            self.resend_at = cx.now + cx.election_delay;
         }
-        if self.role == Role::Primary {
-            self.forwarder.arrived(number);
-            self.on_writes(self.settings.member, id, payloads);
+        if cx.role == Role::Primary {
+            self.arrived(number);
+            if let Some(receipt) = proposer.on_forward(cx, cx.settings.member, batch) {
+                self.on_receipt(cx, receipt);
+            }
         } else {
-            self.send_parcel(self.promised.member, &Parcel::Writes(id, payloads));
+            out.send(cx, Destination::Peer(cx.promised.member), Named::Forward(cx.term_header(), batch));
+        }
+    }
+
+    pub(super) fn send_receipt(&mut self, cx: &Context, out: &mut Emitter, member: MemberId, receipt: Named) {
+        if member == cx.settings.member {
+            self.on_receipt(cx, receipt)
+        } else {
+            out.send(cx, Destination::Peer(member), receipt)
         }
     }
 
     /// Handles what the primary of the present term says about batches.
-    pub(super) fn on_receipt(&mut self, receipt: Parcel) {
-        let (run, is_current) = (self.returning.run, self.forwarder.term == self.term());
-        let forwarder = &mut self.forwarder;
+    pub(super) fn on_receipt(&mut self, cx: &Context, receipt: Named) {
+        let (run, is_current) = (cx.run, self.term == cx.term());
         match receipt {
             _ if !is_current => return,
-            Parcel::Placed(decree, places) => {
-                for (id, index) in places.into_iter().filter(|(id, _)| id.run == run) {
-                    forwarder.arrived(id.number);
-                    if decree <= self.passed {
-                        forwarder.give_back(id.number, Fate::Unknown);
-                    } else if let Some(batch) = forwarder.sent.get_mut(&id.number) {
+            Named::ForwardPlaced(_, Placement { decree, batches }) => {
+                for (id, index) in batches.into_iter().filter(|(id, _)| id.run == run) {
+                    self.arrived(id.number);
+                    if decree <= cx.passed {
+                        self.give_back(id.number, Fate::Unknown);
+                    } else if let Some(batch) = self.sent.get_mut(&id.number) {
                         batch.place = Some((decree, index as usize));
                     }
                 }
             }
-            Parcel::Repeated(id) if id.run == run => {
-                forwarder.arrived(id.number);
-                forwarder.forget_abandoned();
-                forwarder.give_up_unplaced();
+            Named::ForwardRepeated(_, id) if id.run == run => {
+                self.arrived(id.number);
+                self.forget_abandoned();
+                self.give_up_unplaced();
             }
-            Parcel::Refused(id) if id.run == run => {
-                forwarder.arrived(id.number);
-                forwarder.give_back(id.number, Fate::Busy);
+            Named::ForwardRefused(_, id) if id.run == run => {
+                self.arrived(id.number);
+                self.give_back(id.number, Fate::Busy);
             }
             _ => return,
         }
-        forwarder.resend_at = self.now + self.election.delay;
+        self.resend_at = cx.now + cx.election_delay;
     }
 
     /// Puts the tokens of this replica's forwarded requests among those of a vote that passes.
-    pub(super) fn claim_requests(&mut self, vote: &Vote, tokens: &mut Vec<RequestToken>) {
-        let (forwarder, decree) = (&mut self.forwarder, vote.decree());
-        if forwarder.sent.is_empty() {
+    pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
+        let decree = vote.decree();
+        if self.sent.is_empty() {
             return;
         }
         let requests: Vec<Bytes> = vote.requests().collect();
         let term = Term { configuration: vote.header().configuration, ballot: vote.ballot() };
-        let is_proposal = term == forwarder.term && decree > forwarder.learned;
-        let placed = forwarder.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
+        let is_proposal = term == self.term && decree > self.learned;
+        let placed = self.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
         let placed: Vec<_> = placed.filter(|(_, (at, _))| *at == decree).collect();
         tokens.resize_with(requests.len(), || RequestToken::OTHER);
         for (number, (_, first)) in placed {
-            let payloads = &forwarder.sent[&number].payloads;
+            let payloads = &self.sent[&number].payloads;
             if !requests.get(first..).is_some_and(|rest| rest.starts_with(payloads)) {
                 // Another primary has used the decree. The end of the term settles the rest.
             } else if is_proposal {
-                for (token, (write, _)) in tokens[first..].iter_mut().zip(forwarder.remove(number)) {
+                for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
                     *token = write.map_or(RequestToken::OTHER, |write| write.token);
                 }
             } else {
-                forwarder.give_back(number, Fate::Unknown);
+                self.give_back(number, Fate::Unknown);
             }
         }
         for (request, _) in requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER)
         {
-            forwarder.sightings.get_mut(request).into_iter().for_each(|(_, seen)| *seen = decree);
+            self.sightings.get_mut(request).into_iter().for_each(|(_, seen)| *seen = decree);
         }
-        if self.role != Role::Primary && is_proposal {
-            forwarder.give_up_unplaced();
+        if cx.role != Role::Primary && is_proposal {
+            self.give_up_unplaced();
         }
         if tokens.iter().all(|token| *token == RequestToken::OTHER) {
             tokens.clear();
         }
     }
+}
+
+/// The fence of the present term, as soon as its primary takes forwarded requests.
+fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
+    proposer.fence(cx).or_else(|| {
+        subscription
+            .last_heartbeat(cx)
+            .map(|(heartbeat, _)| heartbeat.fence)
+            .filter(|fence| *fence > Decree::ZERO)
+    })
+}
+
+/// Whether there is a primary to send to. One whose connection has closed may be dead, and the outcome would stay open for long.
+fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+    let follows = cx.role == Role::Secondary && !subscription.is_closed() && !cx.lacks_state;
+    fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
 }

@@ -1,28 +1,28 @@
-//! Leadership goes to a named member: the primary proposes no request until that member has every vote, and then tells it to stand
-//! for election. The election is an ordinary one, so nothing here can affect what is chosen.
+//! Leadership goes to a named member: the primary proposes no request until that member has every vote, and then tells it to start
+//! an election. The election is an ordinary one, so nothing here can affect what is chosen.
 
 use std::time::Duration;
 
-use super::core::{Engine, Role};
-use super::effect::{Destination, Effect};
-use super::input::Origin;
-use crate::types::{Instant, MemberId, Position, RareBranch};
-use crate::wire::{Header, Message, Signal};
+use super::checkpointing::Checkpointing;
+use super::context::{Context, Role};
+use super::effect::Destination;
+use super::emitter::Emitter;
+use super::proposer::Proposer;
+use crate::types::{Instant, MemberId, Position};
+use crate::wire::Named;
 
 /// The longest time for which requests wait for a successor.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A preferred member asks for leadership when it has followed one primary for this long, and again after each further minute.
 const STEADY: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
-    /// The member that an operator has named since the last step.
-    pub(super) wanted: Option<MemberId>,
+    /// The member that an operator has named since the last turn.
+    wanted: Option<MemberId>,
     successor: Option<Successor>,
-    /// This replica asks for leadership by itself.
-    pub(super) is_preferred: bool,
-    /// When it does so next.
+    /// When this replica next asks for leadership, if its settings prefer it.
     asks_at: Option<Instant>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Handover {
 struct Successor {
     member: MemberId,
     until: Instant,
-    /// The newest vote when it was last told to stand.
+    /// The newest vote when it was last told to take over.
     told: Option<Position>,
 }
 
@@ -47,74 +47,56 @@ impl Handover {
     pub(super) const fn role_changed(&mut self) {
         (self.successor, self.asks_at) = (None, None);
     }
-}
 
-impl Engine {
-    /// It tells nothing that a restart could forget, so it does not wait for the log.
-    pub(super) fn signal(&mut self, to: Destination, signal: Signal) {
-        let message = Message::StatusQuery(signal.mark(self.own_header(self.promised)));
-        self.out.push(Effect::Send { to, message, after: None });
+    pub(super) const fn name_successor(&mut self, member: MemberId) {
+        self.wanted = Some(member);
     }
 
-    /// Only a signal under the promised ballot counts.
-    pub(super) fn on_signal(&mut self, from: &Origin, header: &Header, signal: Signal) {
-        let is_current = header.configuration == self.configuration.number && header.ballot == self.promised;
-        if !is_current || !self.is_peer(header.member, from) {
-            return;
-        }
-        let is_from_owner = header.member == self.promised.member;
-        match signal {
-            Signal::Busy if is_from_owner => self.postpone_election(),
-            Signal::TakeOver if is_from_owner && header.decree == self.accepted.decree() => {
-                RareBranch::TookOver.reached();
-                self.attempt_promotion(PATIENCE / 2);
-            }
-            Signal::Subscribe => self.on_subscribe(header.member),
-            Signal::Named => self.hand_over_to(header.member),
-            Signal::Preferred if !self.handover.is_preferred => self.hand_over_to(header.member),
-            Signal::Busy | Signal::TakeOver | Signal::Preferred => {}
-        }
+    pub(super) const fn is_requested(&self) -> bool {
+        self.wanted.is_some()
     }
 
-    fn hand_over_to(&mut self, member: MemberId) {
-        let leads = self.role == Role::Primary && self.proposer.is_primary && !self.proposer.relinquishing;
-        if leads && self.handover.successor.is_none() && self.is_voter(member) && self.follows(member) {
+    pub(super) const fn take_named(&mut self) -> Option<MemberId> {
+        self.wanted.take()
+    }
+
+    /// Returns true if this primary begins to transfer its leadership to `member`.
+    pub(super) fn begin(&mut self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
+        let begins =
+            proposer.leads(cx) && self.successor.is_none() && cx.is_voter(member) && cx.follows(member);
+        if begins {
             tracing::info!(%member, "leadership is handed over");
-            self.handover.successor = Some(Successor { member, until: self.now + PATIENCE, told: None });
-            self.give_up_lease();
+            self.successor = Some(Successor { member, until: cx.now + TRANSFER_TIMEOUT, told: None });
         }
+        begins
     }
 
-    pub(super) fn run_handover(&mut self) {
-        match self.handover.wanted.take() {
-            Some(member) if member == self.settings.member => self.ask_for_leadership(Signal::Named),
-            Some(member) => self.hand_over_to(member),
-            None => {}
-        }
-        if self.handover.is_preferred && self.role == Role::Secondary {
-            let asks_at = *self.handover.asks_at.get_or_insert(self.now + STEADY);
-            if self.now >= asks_at && self.passed.0 - self.executed.0 <= 1 && !self.checkpoints.is_saving() {
-                self.handover.asks_at = Some(self.now + ASK_AGAIN);
-                self.ask_for_leadership(Signal::Preferred);
+    /// A preferred secondary asks for leadership; a primary tells its successor to take over, or gives up.
+    pub(super) fn advance(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        proposer: &Proposer,
+        checkpoints: &Checkpointing,
+    ) {
+        if cx.settings.prefers_to_lead && cx.role == Role::Secondary {
+            let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
+            if cx.now >= asks_at && cx.passed.0 - cx.executed.0 <= 1 && !checkpoints.is_saving() {
+                self.asks_at = Some(cx.now + ASK_AGAIN);
+                out.ask_for_leadership(cx, Named::PreferredTransferRequest);
             }
         }
-        let Some(successor) = &mut self.handover.successor else { return };
-        let (member, newest) = (successor.member, self.accepted.position());
-        let acknowledged = self.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
-        if self.now >= successor.until {
-            self.handover.successor = None;
+        let Some(successor) = &mut self.successor else { return };
+        let (member, newest) = (successor.member, cx.accepted.position());
+        let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
+        if cx.now >= successor.until {
+            self.successor = None;
             tracing::warn!(%member, "this member has not taken over: it is busy, declines to lead, or runs an earlier release");
-        } else if self.proposer.outstanding.is_empty()
+        } else if !proposer.has_votes_in_flight()
             && acknowledged == Some(newest.decree)
             && successor.told.replace(newest) != Some(newest)
         {
-            self.signal(Destination::Peer(member), Signal::TakeOver);
-        }
-    }
-
-    pub(super) fn ask_for_leadership(&mut self, signal: Signal) {
-        if self.role == Role::Secondary && self.votes && self.peers.contains_key(&self.promised.member) {
-            self.signal(Destination::Peer(self.promised.member), signal);
+            out.send(cx, Destination::Peer(member), Named::TakeOver(cx.term_header()));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The invariants of the engine, which are checked after every turn, in release builds as well.
 
-use super::core::{Engine, Role};
-use super::effect::AppendSeq;
+use super::context::Role;
+use super::core::Engine;
 use crate::types::{Ballot, Decree, ProtocolVersion};
 
 /// The values that never fall.
@@ -18,12 +18,12 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn of(engine: &Engine) -> Snapshot {
         Snapshot {
-            promised: engine.promised,
-            passed: engine.passed,
-            executed: engine.executed,
-            version: engine.version,
-            configuration: engine.configuration.number,
-            defunct: engine.membership.defunct,
+            promised: engine.cx.promised,
+            passed: engine.cx.passed,
+            executed: engine.cx.executed,
+            version: engine.cx.version,
+            configuration: engine.cx.configuration.number,
+            defunct: engine.membership.defunct(),
         }
     }
 
@@ -41,42 +41,29 @@ impl Snapshot {
 }
 
 fn check_state(engine: &Engine) {
-    let accepted = engine.accepted.position();
-    assert!(engine.promised >= accepted.ballot, "a vote is accepted under a promise");
-    assert!(engine.executed <= engine.passed, "executed decrees have passed [PROTO-25]");
-    assert!(engine.passed <= accepted.decree, "passed decrees were accepted [PROTO-25]");
-    assert!(
-        engine.election.candidate.is_none() || engine.role == Role::Preparing,
-        "only a candidate collects promises"
-    );
-    assert!(
-        engine.election.question.is_none() || engine.role == Role::Initializing,
-        "the application is asked only in a status round"
-    );
-    assert!(
-        engine.returning.loss.is_none()
-            || engine.return_mark().is_some()
-            || engine.log.last() == AppendSeq(0),
-        "the directory is marked before a returning member learns"
-    );
-    assert!(
-        !engine.must_relearn() || matches!(engine.role, Role::Inactive | Role::Initializing),
-        "a directory that may lack something does not vote [HARD-395]"
-    );
-    match engine.role {
+    let accepted = engine.cx.accepted.position();
+    assert!(engine.cx.promised >= accepted.ballot, "a vote is accepted under a promise");
+    assert!(engine.cx.executed <= engine.cx.passed, "executed decrees have passed [PROTO-25]");
+    assert!(engine.cx.passed <= accepted.decree, "passed decrees were accepted [PROTO-25]");
+    engine.leadership.check_invariants(&engine.cx);
+    engine.admission.check_invariants(&engine.cx);
+    match engine.cx.role {
         Role::Primary => {
-            assert_eq!(engine.promised.member, engine.settings.member, "a primary owns its ballot [PROTO-7]");
-            assert_eq!(accepted.ballot, engine.promised, "a primary has proposed under its ballot");
-            if let Some(outstanding) = engine.proposer.outstanding.back() {
-                assert_eq!(outstanding.vote.position(), accepted, "the outstanding vote is the newest");
+            assert_eq!(
+                engine.cx.promised.member, engine.cx.settings.member,
+                "a primary owns its ballot [PROTO-7]"
+            );
+            assert_eq!(accepted.ballot, engine.cx.promised, "a primary has proposed under its ballot");
+            if let Some(outstanding) = engine.proposer.in_flight().next_back() {
+                assert_eq!(outstanding, accepted, "the outstanding vote is the newest");
             }
         }
         Role::Preparing => {
-            assert_eq!(engine.promised.member, engine.settings.member, "a candidate owns its ballot");
+            assert_eq!(engine.cx.promised.member, engine.cx.settings.member, "a candidate owns its ballot");
         }
-        Role::Inactive => assert!(!engine.is_learning(), "an inactive replica learns nothing"),
+        Role::Inactive => assert!(!engine.learner.is_learning(), "an inactive replica learns nothing"),
         Role::Secondary | Role::Initializing => {}
     }
-    let queues = engine.proposer.is_primary || engine.role == Role::Primary;
-    assert!(queues || engine.proposer.queue.is_empty(), "only a primary queues votes");
+    let queues = engine.proposer.is_primary() || engine.cx.role == Role::Primary;
+    assert!(queues || !engine.proposer.has_queued_votes(), "only a primary queues votes");
 }

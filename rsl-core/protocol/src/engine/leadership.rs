@@ -1,142 +1,194 @@
-//! When a primary steps down by itself: a majority no longer answers, or its log hangs.
+//! Leadership and its timers: when this replica starts an election, when it has won, and when it steps down.
+
+mod candidacy;
+mod failover;
+mod quorum_check;
+mod timer;
+mod traffic;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::core::{Engine, Role};
-use super::effect::{AppendSeq, Destination, Effect};
-use super::log_book::AcceptorState;
-use super::report::Report;
-use super::timers::RESEND_INTERVAL;
+use self::candidacy::Candidate;
+use self::quorum_check::QuorumCheck;
+use self::timer::ElectionTimer;
+use self::traffic::Traffic;
+use super::context::{Context, Role, is_due};
+use super::effect::{Question, QuestionId};
+use super::emitter::Emitter;
+use super::proposer::Proposer;
+use super::subscription::Subscription;
 use crate::types::{Instant, MemberId};
-use crate::wire::Message;
 
-/// The log hangs if a record waits longer than this for stable storage. No election starts meanwhile.
-const LOG_HANG_TIME: Duration = Duration::from_secs(1);
+pub(super) use candidacy::Candidacy;
+pub(super) use quorum_check::Tenure;
+pub(super) use timer::Reason;
 
-/// What a primary knows about its majority and its log. It checks both every second while a vote or a log
-/// record waits.
-///
-/// Each check counts at most two seconds. Otherwise a process that was suspended would step down when it
-/// resumes.
+/// The pause before AttemptPromotion is tried again [HARD-332].
+const PROMOTION_RETRY: Duration = Duration::from_millis(100);
+
+/// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
+/// and the legacy library then forgets the call [PROTO-122]. Here the call is valid for one election delay, or
+/// until a Prepare is sent [HARD-332].
+#[derive(Debug)]
+struct Promotion {
+    /// When to start another status round.
+    again_at: Instant,
+    /// The call expires at this time.
+    until: Instant,
+}
+
+/// The timers, the candidacy and the quorum check of this replica.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
-    /// How long to wait before stepping down; `None`: the election delay.
-    pub(super) limit: Option<Duration>,
-    /// The time of the last check.
-    checked_at: Instant,
-    /// How long a vote has waited without any answer of a majority.
-    unanswered: Duration,
-    /// The members that have answered in that time.
-    answered: BTreeSet<MemberId>,
-    /// How long the same log record has been the first one that is not durable.
-    hanging: Duration,
-    /// The first record that was not durable at the last check.
-    hangs_at: Option<AppendSeq>,
+    timer: ElectionTimer,
+    check: QuorumCheck,
+    traffic: Traffic,
+    /// Call an election at once, without waiting for the election timer.
+    is_forced: bool,
+    /// A call of AttemptPromotion that has not led to a Prepare yet.
+    promotion: Option<Promotion>,
+    /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
+    /// application continues the round.
+    status_round_at: Option<Instant>,
+    /// The question CanBecomePrimary that the application has not answered. A change of role or configuration voids it.
+    question: Option<QuestionId>,
+    /// The state of a candidate; set only if the role is Preparing.
+    candidate: Option<Candidate>,
+    /// With [fast fail-over](failover), the last pause between two tries of a step.
+    pause: Duration,
+    /// The members whose connection has closed since the last turn.
+    closed: BTreeSet<MemberId>,
+    /// The sender of the last vote that came while this replica was catching up, and when its next one is due.
+    live_primary: Option<(MemberId, Instant)>,
 }
 
 impl Leadership {
-    /// A vote is proposed, and nothing waited before it: the time starts here.
-    pub(super) const fn begin(&mut self, now: Instant) {
-        self.checked_at = now;
+    pub(super) const fn is_forced(&self) -> bool {
+        self.is_forced
     }
 
-    /// A majority has answered, or this replica is not primary.
-    pub(super) fn majority_answered(&mut self) {
-        self.answered.clear();
-        self.unanswered = Duration::ZERO;
+    pub(super) const fn next_round_at(&self) -> Option<Instant> {
+        self.status_round_at
     }
-}
 
-impl Engine {
-    /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
-    pub(super) fn note_response(&mut self, member: MemberId) {
-        if self.role != Role::Primary || !self.is_voter(member) {
+    /// The next election does not wait for the timer, and needs no pre-vote.
+    pub(super) const fn force_election(&mut self) {
+        self.is_forced = true;
+    }
+
+    /// Calls an election at once, and tries again for as long as `patience` [PROTO-122].
+    pub(super) fn attempt_promotion(&mut self, cx: &Context, patience: Duration) {
+        if cx.is_member() && !cx.configuration.members.voters().any(|node| node.id == cx.settings.member) {
             return;
         }
-        self.proposer.leadership.answered.insert(member);
-        if self.proposer.leadership.answered.len() >= self.others_needed() {
-            self.proposer.leadership.majority_answered();
+        self.is_forced = true;
+        if !matches!(cx.role, Role::Preparing | Role::Primary) {
+            let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
+            self.promotion = Some(Promotion { again_at, until: cx.now + patience });
         }
     }
 
-    /// Whether this primary waits for a majority or for its log. A sole member does not step down: no other
-    /// member can take over.
-    fn waits_as_primary(&self) -> bool {
-        let waits = !self.proposer.outstanding.is_empty() || !self.log.all_durable();
-        self.role == Role::Primary && !self.decides_alone() && waits
-    }
-
-    pub(super) fn leadership_deadline(&self) -> Option<Instant> {
-        self.waits_as_primary().then(|| self.proposer.leadership.checked_at + RESEND_INTERVAL)
-    }
-
-    /// Steps down without a majority, or with a log that hangs. Queries the silent members before that
-    /// [HARD-323].
-    pub(super) fn check_leadership(&mut self) {
-        if self.leadership_deadline().is_none_or(|at| self.now < at) {
+    /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
+    pub(super) fn renew_promotion(&mut self, cx: &Context) {
+        if cx.role != Role::Secondary {
             return;
         }
-        let passed = self.now.since(self.proposer.leadership.checked_at).min(2 * RESEND_INTERVAL);
-        let hangs_at = self.log.first_pending().map(|(seq, _)| seq);
-        let leadership = &mut self.proposer.leadership;
-        leadership.checked_at = self.now;
-        let same = hangs_at.is_some() && hangs_at == leadership.hangs_at;
-        leadership.hanging = if same { leadership.hanging + passed } else { Duration::ZERO };
-        leadership.hangs_at = hangs_at;
-        if !self.proposer.outstanding.is_empty() {
-            leadership.unanswered += passed;
-        } else {
-            leadership.majority_answered();
-        }
-        // At least two checks: one lost packet is no reason to step down.
-        let (unanswered, hanging) = (leadership.unanswered, leadership.hanging);
-        let limit = leadership.limit.unwrap_or(self.election.delay);
-        let limit = limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL);
-        if unanswered >= limit {
-            self.report(Report::MajorityLost(unanswered));
-            self.initialize();
-        } else if hanging >= limit {
-            self.report(Report::LogHangs(hanging));
-            self.initialize();
-        } else if !unanswered.is_zero() {
-            self.query_silent_peers();
+        self.promotion.take_if(|promotion| promotion.until <= cx.now);
+        if self.promotion.as_ref().is_some_and(|promotion| promotion.again_at <= cx.now) {
+            let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
+            self.promotion.iter_mut().for_each(|promotion| promotion.again_at = again_at);
+            self.is_forced = true;
         }
     }
 
-    /// Sends a status query to the silent members. A member answers it even if it is busy or its disk is slow
-    /// [PROTO-48]. The query does not wait for this replica's log, which may be what hangs.
-    fn query_silent_peers(&mut self) {
-        let query = Message::StatusQuery(self.own_header(self.accepted.ballot()));
-        let silent = self.voters().filter(|member| !self.proposer.leadership.answered.contains(member));
-        for to in silent.map(Destination::Peer).collect::<Vec<_>>() {
-            self.out.push(Effect::Send { to, message: query.clone(), after: None });
+    pub(super) fn election_is_due(&self, cx: &Context) -> bool {
+        self.is_forced || is_due(self.timer.deadline(), cx.now)
+    }
+
+    /// When a secondary starts its next status round.
+    pub(super) fn election_deadline(&self) -> Option<Instant> {
+        let again = self.promotion.as_ref().map(|promotion| promotion.again_at);
+        self.timer.deadline().into_iter().chain(again).min()
+    }
+
+    /// Tries a prevented election again: when the granted lease ends, or else after a pause.
+    pub(super) fn defer_election(
+        &mut self,
+        cx: &Context,
+        subscription: &Subscription,
+        lease_end: Option<Instant>,
+    ) {
+        let longest =
+            if cx.settings.fast_failover { cx.heartbeat_period() } else { cx.settings.heartbeat_interval };
+        let again_at = cx.now + self.next_pause(cx, longest);
+        self.set_timer(cx, subscription, Reason::Prevented { until: lease_end.unwrap_or(again_at) });
+    }
+
+    /// Drops the candidacy, the question and the status round of the last role, which may be the same as the present one.
+    pub(super) fn enter_role(&mut self, cx: &Context) {
+        self.candidate = None;
+        self.suspend_rounds();
+        if matches!(cx.role, Role::Secondary | Role::Primary) {
+            self.is_forced = false;
+        }
+        if matches!(cx.role, Role::Preparing | Role::Primary) {
+            self.pause = Duration::ZERO;
         }
     }
 
-    /// What this replica has accepted and promised.
-    pub(super) fn acceptor_state(&self) -> AcceptorState {
-        AcceptorState {
-            newest: self.newest(),
-            configuration: self.configuration.number,
-            promised: self.promised,
-        }
+    /// A status round starts. Another one follows unless it leads to a result.
+    pub(super) fn start_round_timer(&mut self, cx: &Context) {
+        self.status_round_at = Some(cx.now + self.next_pause(cx, cx.settings.initialize_retry_interval));
     }
 
-    /// What this replica has accepted and promised durably.
-    pub(super) fn durable_acceptor_state(&self) -> AcceptorState {
-        self.log.durable_acceptor_state().unwrap_or_else(|| self.acceptor_state())
+    /// No status round starts while a transfer runs, and the application's answer would be out of date after it.
+    pub(super) const fn suspend_rounds(&mut self) {
+        (self.question, self.status_round_at) = (None, None);
     }
 
-    /// The first log record has waited so long for the disk that nothing should start that needs the log.
-    pub(super) fn log_hangs(&self) -> bool {
-        self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
+    /// A transfer has failed, so the rounds continue at their usual pace.
+    pub(super) fn resume_rounds(&mut self, cx: &Context) {
+        self.status_round_at = Some(cx.now + cx.settings.initialize_retry_interval);
     }
 
-    /// The replica accepts and proposes no vote until its log has caught up. Otherwise the waiting records
-    /// would fill the memory, or a checkpoint that is due would never find the vote after its state durable
-    /// [XFER-34].
-    pub(super) fn has_log_backlog(&self) -> bool {
-        self.log.pending_len() > self.settings.max_cache_len || self.save_waits_for_log()
+    pub(super) fn status_round_is_due(&self, cx: &Context) -> bool {
+        is_due(self.status_round_at, cx.now)
+    }
+
+    /// Asks the application whether this replica may become primary.
+    pub(super) fn ask_to_lead(&mut self, out: &mut Emitter) {
+        self.question = Some(out.ask(Question::CanBecomePrimary));
+        self.status_round_at = None;
+    }
+
+    pub(super) const fn awaits_application(&self) -> bool {
+        self.question.is_some()
+    }
+
+    /// Whether the answer to this question still counts.
+    pub(super) fn take_question(&mut self, question: QuestionId) -> bool {
+        self.question.take_if(|asked| *asked == question).is_some()
+    }
+
+    /// The application declines to lead, which also ends a call of AttemptPromotion.
+    pub(super) fn on_declined(&mut self, cx: &Context, subscription: &Subscription) {
+        self.promotion = None;
+        self.set_timer(cx, subscription, Reason::Declined);
+    }
+
+    /// A sole member remains primary while it changes to another set with itself as the sole member. The
+    /// application notices nothing [PROTO-133] [PROTO-146].
+    pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
+        let succeeds = self.question.is_some() || self.candidate.is_some();
+        proposer.is_primary() && cx.decides_alone() && succeeds
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        assert!(self.candidate.is_none() || cx.role == Role::Preparing, "only a candidate collects promises");
+        assert!(
+            self.question.is_none() || cx.role == Role::Initializing,
+            "the application is asked only in a status round"
+        );
     }
 }

@@ -7,14 +7,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::claims::{Claim, Subject};
-use super::core::{Engine, Role};
-use super::effect::{Apply, Effect, FetchId, FetchKind, StopReason};
-use super::input::{FetchOutcome, Origin};
+use super::acceptor::Acceptor;
+use super::claims::{Claim, Claims, Subject};
+use super::context::{Context, Role};
+use super::effect::{Effect, FetchId, FetchKind};
+use super::emitter::Emitter;
+use super::input::FetchOutcome;
+use super::prng::Prng;
 use super::report::Report;
-use super::window::Newest;
-use crate::types::{Ballot, Decree, MemberId, Position};
-use crate::wire::{Header, LogRange, Message, Numbered, StatusResponse, Vote};
+use super::window::{LogWindow, Newest};
+use crate::types::{Decree, MemberId, Position};
+use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
+
+pub(super) use records::Learned;
 
 /// After this many transfers without a record, a source does not have the log that this replica needs
 /// [HARD-372].
@@ -32,6 +37,40 @@ struct Answer {
     received_ago: i64,
     /// The log and the checkpoint that it can serve.
     log: LogRange,
+}
+
+/// Where a transfer comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source {
+    pub(super) member: MemberId,
+    /// The address where the member serves its log.
+    pub(super) learn: SocketAddrV4,
+    pub(super) log: LogRange,
+}
+
+impl Answer {
+    const fn source(&self) -> Source {
+        Source { member: self.member, learn: self.learn, log: self.log }
+    }
+}
+
+/// What follows from the answers of a status round.
+pub(super) enum Verdict {
+    /// Too few members have answered, or a transfer is running.
+    Undecided,
+    /// Fetch the votes from this decree on.
+    FetchVotes(Source, Decree),
+    CopyState(Source),
+    /// No member can prove that it is ahead. `is_led`: one says that it is, and later votes arrive.
+    UpToDate {
+        is_led: bool,
+    },
+}
+
+/// What follows a transfer of votes that has not reached the live ones.
+pub(super) enum Sequel {
+    NewRound,
+    OtherSource,
 }
 
 /// A transfer of votes (LEARN, XFER-14).
@@ -110,74 +149,89 @@ impl Learner {
         self.answers.values().filter(has_lost).map(|answer| answer.member)
     }
 
-    pub(super) fn min_received_ago(&self) -> Option<i64> {
-        self.answers.values().map(|answer| answer.received_ago).min()
+    /// The age of the youngest vote in the answers.
+    pub(super) fn youngest_vote(&self) -> Duration {
+        let youngest = self.answers.values().map(|answer| answer.received_ago).min();
+        Duration::from_millis(youngest.unwrap_or(i64::MAX).max(0).unsigned_abs())
     }
-}
 
-impl Engine {
-    /// Handles a status answer [XFER-9].
-    pub(super) fn on_status_response(&mut self, from: &Origin, response: StatusResponse) {
-        let header = response.header;
-        match Numbered::of(response.query) {
-            Some(Numbered::Read(number)) => return self.note_read_answer(number, &response),
-            Some(Numbered::Inquiry(number)) => return self.note_inquiry_answer(number, &response),
-            None => {}
-        }
-        let Some(peer) = self.peers.get(&header.member) else { return };
-        let learn = SocketAddrV4::new(*from.address.ip(), peer.learn_port());
-        self.copy_wanted_checkpoint(learn, &response.log);
-        let answer = Answer {
-            member: header.member,
-            learn,
-            newest: self.newest_in(&header),
-            received_ago: response.last_received_ago,
-            log: response.log,
-        };
-        let current = self.accepted.position();
-        if !response.query.is_same(&current) {
-            return;
-        }
-        match self.role {
-            Role::Primary | Role::Inactive => {}
-            Role::Secondary | Role::Preparing => {
-                let next = header.decree.follows(current.decree) && header.ballot >= current.ballot;
-                let believed = self.may_act_on(header.member, Subject::Position);
-                if next && believed && self.acceptor.cache.is_empty() && !self.learner.is_busy() {
-                    self.back_off(answer.member, Subject::Position, Claim::Position(answer.newest.position));
-                    self.start_learning(answer.member, answer.learn, &answer.log);
+    /// A transfer of votes is running. It continues through configuration changes that it brings.
+    pub(super) fn is_learning(&self) -> bool {
+        self.learning.is_some()
+    }
+
+    /// Whether this is the running transfer of votes.
+    pub(super) fn fetches_votes(&self, fetch: FetchId) -> bool {
+        self.learning.as_ref().is_some_and(|learning| learning.fetch == fetch)
+    }
+
+    /// Takes an answer of this round from the member that serves its log at `learn`.
+    pub(super) fn note_answer(&mut self, cx: &Context, learn: SocketAddrV4, response: &StatusResponse) {
+        let (member, newest) = (response.header.member, cx.newest_in(&response.header));
+        self.answers.insert(
+            member,
+            Answer { member, learn, newest, received_ago: response.last_received_ago, log: response.log },
+        );
+    }
+
+    /// Chooses the source of a transfer. `cached` is the decree of the oldest vote in the cache [XFER-10].
+    pub(super) fn judge_round(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        prng: &mut Prng,
+        claims: &mut Claims,
+        window: &LogWindow,
+        cached: Option<Decree>,
+    ) -> Verdict {
+        loop {
+            match self.choose_source(cx, prng, claims, window, cached) {
+                Ok(verdict) => return verdict,
+                Err(unproved) => {
+                    for answer in unproved {
+                        claims.back_off(
+                            cx,
+                            out,
+                            answer.member,
+                            Subject::Position,
+                            Claim::Position(answer.newest.position),
+                        );
+                    }
                 }
             }
-            Role::Initializing => {
-                self.learner.answers.insert(header.member, answer);
-                self.decide_round();
-            }
         }
     }
 
-    /// Once a majority has answered: learns from a member that is ahead, or considers a candidacy [XFER-10].
+    /// Fails with the members that are ahead, if they have neither a usable log nor a checkpoint.
     /// Members that reported a higher position and could not prove it do not count for a while [HARD-391].
-    pub(super) fn decide_round(&mut self) {
-        let current = self.accepted.position();
+    fn choose_source(
+        &mut self,
+        cx: &Context,
+        prng: &mut Prng,
+        claims: &Claims,
+        window: &LogWindow,
+        cached: Option<Decree>,
+    ) -> Result<Verdict, Vec<Answer>> {
+        let current = cx.accepted.position();
         let (answers, ignored): (Vec<Answer>, Vec<Answer>) =
-            self.learner.answers.values().copied().partition(|answer| {
-                !self.is_ahead(&answer.newest) || self.may_act_on(answer.member, Subject::Position)
+            self.answers.values().copied().partition(|answer| {
+                !window.is_ahead(cx, &answer.newest)
+                    || claims.may_act_on(cx, answer.member, Subject::Position)
             });
-        let counted = answers.iter().filter(|answer| self.is_voter(answer.member)).count();
-        if self.learner.is_busy() || counted < self.others_needed() {
-            return;
+        let counted = answers.iter().filter(|answer| cx.is_voter(answer.member)).count();
+        if self.is_busy() || counted < cx.others_needed() {
+            return Ok(Verdict::Undecided);
         }
-        let live = self.acceptor.cache.first_decree().filter(|first| *first > current.decree);
+        let live = cached.filter(|first| *first > current.decree);
         let serves_log = |answer: &&Answer| {
-            answer.log.min_decree_in_log <= self.asks_from(answer) && self.learner.has_log(answer.member)
+            answer.log.min_decree_in_log <= asks_from(cx, window, answer) && self.has_log(answer.member)
         };
-        let is_fresh = |answer: &&Answer| !self.learner.failed_logs.contains(&answer.member);
-        let engine = &*self;
+        let is_fresh = |answer: &&Answer| !self.failed_logs.contains(&answer.member);
         let ahead_of = |reference: Position| {
             move |answer: &&Answer| {
-                if engine.accepted.is_linked() || answer.newest.is_linked {
+                if cx.accepted.is_linked() || answer.newest.is_linked {
                     // A newer log may be shorter than this one. Its length matters only for reaching the live votes.
-                    engine.is_ahead(&answer.newest)
+                    window.is_ahead(cx, &answer.newest)
                         && (reference == current || answer.newest.position.decree >= reference.decree)
                 } else {
                     answer.newest.position.is_higher(&reference)
@@ -196,37 +250,37 @@ impl Engine {
         }
         if !usable.is_empty() {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
-            return match self.prng.choose(&fresh).copied() {
-                Some(source) => {
-                    self.learn_from(source.member, source.learn, self.asks_from(&source), &source.log)
-                }
-                None => self.continue_without(&usable),
-            };
+            let answer = prng.choose(&fresh).ok_or(usable)?;
+            return Ok(Verdict::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
         let ahead: Vec<Answer> = answers.iter().filter(ahead_of(current)).copied().collect();
         if !ahead.is_empty() {
-            return self.copy_state_from(&ahead, &answers);
+            return self
+                .choose_checkpoint(cx, prng, claims, window, &ahead, &answers)
+                .map(Verdict::CopyState)
+                .ok_or(ahead);
         }
-        if self.must_relearn() || self.election.question.is_some() {
-            return;
-        }
-        if !ignored.is_empty() && live.is_some() && !self.election_is_due() {
-            return; // Somebody leads: the next round asks again.
-        }
-        self.set_election_time();
-        self.consider_candidacy();
+        Ok(Verdict::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
     }
 
-    /// The members that are ahead no longer have the log records that this replica needs. Copies the newest
+    /// The members that are ahead no longer have the log records that this replica needs. Chooses the newest
     /// checkpoint, from one of them if possible [HARD-379].
-    fn copy_state_from(&mut self, ahead: &[Answer], answers: &[Answer]) {
-        let from = self.learns_from();
+    fn choose_checkpoint(
+        &mut self,
+        cx: &Context,
+        prng: &mut Prng,
+        claims: &Claims,
+        window: &LogWindow,
+        ahead: &[Answer],
+        answers: &[Answer],
+    ) -> Option<Source> {
+        let from = window.learns_from(cx);
         let fits = |answer: &&Answer| {
             let decree = answer.log.checkpointed_decree;
             decree >= from
                 && decree > Decree::ZERO
-                && !self.learner.failed_copies.contains(&answer.member)
-                && self.may_act_on(answer.member, Subject::Checkpoint)
+                && !self.failed_copies.contains(&answer.member)
+                && claims.may_act_on(cx, answer.member, Subject::Checkpoint)
         };
         let highest = ahead.iter().filter(fits).map(|answer| answer.log.checkpointed_decree).max();
         let candidates: Vec<Answer> = match highest {
@@ -235,179 +289,116 @@ impl Engine {
             }
             None => answers.iter().filter(fits).copied().collect(),
         };
-        match self.prng.choose(&candidates).copied() {
-            Some(source) => self.copy_state(source.member, source.learn, &source.log),
-            None => {
-                // No member has a suitable checkpoint. Sources without a usable log get another chance in a
-                // later round [HARD-372].
-                self.learner.empty.clear();
-                self.continue_without(ahead);
-            }
+        if candidates.is_empty() {
+            // No member has a suitable checkpoint. Sources without a usable log get another chance in a
+            // later round [HARD-372].
+            self.empty.clear();
         }
-    }
-
-    /// The members in `ahead` have neither a usable log nor a checkpoint. Continues the round without them.
-    fn continue_without(&mut self, ahead: &[Answer]) {
-        for answer in ahead {
-            self.back_off(answer.member, Subject::Position, Claim::Position(answer.newest.position));
-        }
-        self.decide_round();
-    }
-
-    /// Copies a checkpoint that replaces the state of this replica [XFER-24].
-    pub(super) fn copy_state(&mut self, source: MemberId, learn: SocketAddrV4, log: &LogRange) {
-        self.mark_directory();
-        let own = self.checkpoints.current().0;
-        if own > Decree::ZERO && self.accepted.decree().follows(own) {
-            self.report(Report::CopiesAgain);
-        }
-        let fetch = self.fetch_checkpoint(learn, log);
-        self.learner.copying = Some((fetch, source, log.checkpointed_decree));
-        if self.role == Role::Initializing {
-            self.election.question = None;
-            self.election.status_round_at = None;
-        }
-    }
-
-    pub(super) fn fetch_checkpoint(&mut self, from: SocketAddrV4, log: &LogRange) -> FetchId {
-        let fetch = self.new_fetch();
-        let decree = log.checkpointed_decree;
-        // The request names configuration 1 and no ballot, whatever the current ones are [WIRE-38].
-        let header = Header::new(self.version, self.settings.member, decree, 1, Ballot::EMPTY);
-        self.out.push(Effect::Fetch {
-            fetch,
-            from,
-            request: Message::FetchCheckpoint(header),
-            kind: FetchKind::Checkpoint { decree, size: log.checkpoint_size, promised: self.promised },
-        });
-        fetch
-    }
-
-    /// Learns without a status round first. A primary or candidate gives up that role [HARD-333].
-    pub(super) fn start_learning(&mut self, source: MemberId, from: SocketAddrV4, log: &LogRange) {
-        self.set_role(Role::Initializing);
-        self.learner.start_round();
-        self.learn_from(source, from, self.learns_from(), log);
+        prng.choose(&candidates).map(Answer::source)
     }
 
     /// LEARN: fetches the votes after the newest accepted one [XFER-14]. The replica remains Initializing until
     /// the transfer ends [XFER-21].
-    fn learn_from(&mut self, source: MemberId, from: SocketAddrV4, decree: Decree, log: &LogRange) {
-        assert!(!self.learner.is_busy(), "one transfer at a time");
-        assert_eq!(self.role, Role::Initializing, "learning replicas are initializing");
-        let fetch = self.new_fetch();
-        let header = Header { decree, ..self.own_header(self.accepted.ballot()) };
-        self.learner.learning = Some(Learning {
+    pub(super) fn learn_from(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        acceptor: &Acceptor,
+        source: Source,
+        decree: Decree,
+    ) {
+        let Source { member: source, learn: from, log } = source;
+        assert!(!self.is_busy(), "one transfer at a time");
+        assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
+        let fetch = out.new_fetch();
+        let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
+        self.learning = Some(Learning {
             fetch,
             source,
             checkpoint: log.checkpointed_decree,
             base: None,
             reached: None,
-            need: self.acceptor.cache.first_decree(),
+            need: acceptor.cache().first_decree(),
             last: None,
-            started_at: self.accepted.position(),
+            started_at: cx.accepted.position(),
             same_value: None,
             conflict: None,
             pending: VecDeque::new(),
             pending_len: 0,
         });
-        self.election.question = None;
-        self.election.status_round_at = None;
         tracing::info!(%source, %from, decree = %header.decree, "learning");
-        self.out.push(Effect::Fetch {
-            fetch,
-            from,
-            request: Message::FetchVotes(header),
-            kind: FetchKind::Votes,
-        });
+        out.push(Effect::Fetch { fetch, from, request: Message::FetchVotes(header), kind: FetchKind::Votes });
     }
 
-    /// The first decree that this replica needs from the log of another one. Its linked votes may have to be replaced.
-    pub(super) fn learns_from(&self) -> Decree {
-        let newest = self.accepted.decree();
-        let first = if self.repeated_ballot().is_some() { self.passed } else { self.passed.next() };
-        if self.accepted.is_linked() { newest.min(first) } else { newest }
-    }
-
-    /// The first decree to request from this log. Decree 0 has no checkpoint that could replace its log file, but its value
-    /// is always empty. So a log that begins at decree 1 is enough [HARD-397].
-    fn asks_from(&self, source: &Answer) -> Decree {
-        let (log, newest) = (&source.log, source.newest);
-        // A newer log of linked votes may end at the last decree that has passed here.
-        let from = if newest.is_linked {
-            self.learns_from().min(newest.position.decree)
-        } else {
-            self.learns_from()
-        };
-        let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-        if from == Decree::ZERO && lacks_only_zero { Decree(1) } else { from }
-    }
-
-    pub(super) fn on_fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {
-        if self.learner.learning.as_ref().is_some_and(|learning| learning.fetch == fetch) {
-            let empty = matches!(outcome, FetchOutcome::VotesEnded { empty: true });
-            return self.end_learning(false, empty);
-        }
-        if let Some((_, source, wanted)) = self.learner.copying.take_if(|(id, ..)| *id == fetch) {
-            if let FetchOutcome::CheckpointCopied { decree, .. } = outcome {
-                self.apply(Apply::StateCopied { decree });
-                return self.shut_down(StopReason::CheckpointCopied);
-            }
-            self.learner.failed_copies.insert(source);
-            self.back_off(source, Subject::Checkpoint, Claim::Checkpoint(wanted));
-            return self.try_another_source();
-        }
-        self.on_background_copy_ended(fetch, outcome);
-    }
-
-    /// Decides what follows a transfer of votes. The end of the stream is normal, and leads to another status
-    /// round [XFER-11] [XFER-15].
-    fn end_learning(&mut self, caught_up: bool, empty: bool) {
-        let Some(learning) = self.learner.learning.take() else { return };
+    /// Ends the transfer of votes, if there is one, and notes whether its source has helped.
+    pub(super) fn end_transfer(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        claims: &mut Claims,
+        empty: bool,
+    ) -> Option<Sequel> {
+        let learning = self.learning.take()?;
         if let Some(proposer) = learning.conflict {
-            self.report(Report::ConflictingVote(proposer));
+            out.report(Report::ConflictingVote(proposer));
         }
-        let advanced = self.accepted.position() != learning.started_at;
+        let advanced = cx.accepted.position() != learning.started_at;
         if advanced {
-            self.learner.empty.clear();
-            self.end_back_off(learning.source, Subject::Position);
+            self.empty.clear();
+            claims.end_back_off(learning.source, Subject::Position);
         } else if empty {
-            *self.learner.empty.entry(learning.source).or_insert(0) += 1;
+            *self.empty.entry(learning.source).or_insert(0) += 1;
         }
-        if self.role == Role::Inactive || !self.is_member() {
-            // The learned records have removed this replica from the set [HARD-340].
-            self.deactivate();
-        } else if caught_up && !self.must_relearn() {
-            self.become_secondary();
-        } else if advanced || caught_up || self.learner.answers.is_empty() {
+        if advanced || self.answers.is_empty() {
             // There are no answers of a round to choose another source from, or they are out of date.
-            self.initialize();
-        } else {
-            self.learner.failed_logs.insert(learning.source);
-            self.try_another_source();
+            return Some(Sequel::NewRound);
         }
+        self.failed_logs.insert(learning.source);
+        Some(Sequel::OtherSource)
     }
 
-    /// Chooses another source of this round, or waits for the next round [HARD-378].
-    fn try_another_source(&mut self) {
-        if self.role != Role::Initializing {
-            return;
+    pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
+        let fetch = out.fetch_checkpoint(cx, source.learn, &source.log);
+        self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
+    }
+
+    /// Returns true if this transfer was to replace the state. A source that has failed is avoided for a while [HARD-378].
+    pub(super) fn end_copy(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        claims: &mut Claims,
+        fetch: FetchId,
+        outcome: FetchOutcome,
+    ) -> bool {
+        let Some((_, source, wanted)) = self.copying.take_if(|(id, ..)| *id == fetch) else { return false };
+        if !matches!(outcome, FetchOutcome::CheckpointCopied { .. }) {
+            self.failed_copies.insert(source);
+            claims.back_off(cx, out, source, Subject::Checkpoint, Claim::Checkpoint(wanted));
         }
-        self.election.status_round_at = Some(self.now + self.settings.initialize_retry_interval);
-        self.decide_round();
+        true
     }
 
     /// Cancels a transfer, because the configuration that it depends on has changed [XFER-21].
-    pub(super) fn abandon_transfer(&mut self) {
-        let learning = self.learner.learning.take().map(|learning| learning.fetch);
-        let copying = self.learner.copying.take().map(|(fetch, ..)| fetch);
+    pub(super) fn abandon_transfer(&mut self, out: &mut Emitter) {
+        let learning = self.learning.take().map(|learning| learning.fetch);
+        let copying = self.copying.take().map(|(fetch, ..)| fetch);
         for fetch in learning.into_iter().chain(copying) {
-            self.out.push(Effect::CancelFetch(fetch));
+            out.push(Effect::CancelFetch(fetch));
         }
     }
+}
 
-    /// A transfer of votes is running. It continues through configuration changes that it brings.
-    pub(super) fn is_learning(&self) -> bool {
-        self.learner.learning.is_some()
-    }
+/// The first decree to request from this log. Decree 0 has no checkpoint that could replace its log file, but its value
+/// is always empty. So a log that begins at decree 1 is enough [HARD-397].
+fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
+    let (log, newest) = (&source.log, source.newest);
+    // A newer log of linked votes may end at the last decree that has passed here.
+    let from = if newest.is_linked {
+        window.learns_from(cx).min(newest.position.decree)
+    } else {
+        window.learns_from(cx)
+    };
+    let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
+    if from == Decree::ZERO && lacks_only_zero { Decree(1) } else { from }
 }

@@ -1,78 +1,70 @@
 //! Read leases: a primary reads without a question while a majority has said that it helps to elect nobody else.
 //!
-//! This is the only rule that relies on clocks. The primary counts from before its pulse left, and uses four fifths of the time. So
+//! This is the only rule that relies on clocks. The primary counts from before its heartbeat left, and uses four fifths of the time. So
 //! each clock may run a tenth too fast or too slow, but none may stand still. A member that starts has forgotten what it has
 //! granted, and so waits for one lease.
 
 use std::time::Duration;
 
-use super::core::Engine;
+use super::context::Context;
+use super::heartbeats::Heartbeats;
 use crate::types::Instant;
-use crate::wire::Follows;
+use crate::wire::HeartbeatResponse;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// What this replica grants. Without it, it asks for none either.
-    pub(super) length: Option<Duration>,
     /// The end of what an earlier run may have granted, and of what this one has.
     forgotten_until: Instant,
-    pub(super) granted_until: Instant,
-    /// Answers to pulses up to this one grant nothing.
+    granted_until: Instant,
+    /// Answers to heartbeats up to this one grant nothing.
     given_up: Instant,
 }
 
 impl Lease {
     pub(super) fn new(length: Option<Duration>, now: Instant) -> Lease {
-        Lease { length, forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
+        Lease { forgotten_until: now + length.unwrap_or_default(), ..Lease::default() }
     }
 
-    pub(super) const fn is_on(&self) -> bool {
-        self.length.is_some()
-    }
-}
-
-impl Engine {
     /// Until when this replica neither promises nor stands for election, if it is bound at present.
-    pub(super) fn bound_until(&self) -> Option<Instant> {
-        let until = self.lease.forgotten_until.max(self.lease.granted_until);
-        (self.now < until && !self.decides_alone()).then_some(until)
+    pub(super) fn bound_until(&self, cx: &Context) -> Option<Instant> {
+        let until = self.forgotten_until.max(self.granted_until);
+        (cx.now < until && !cx.decides_alone()).then_some(until)
     }
 
-    /// Answers the newest pulse, and returns what it grants.
-    pub(super) fn grant_lease(&mut self, is_asked: bool) -> Duration {
-        let length = self.lease.length.filter(|_| is_asked && self.votes).unwrap_or_default();
-        self.lease.granted_until = self.now + length;
+    /// Answers the newest heartbeat, and returns what it grants.
+    pub(super) fn grant(&mut self, cx: &Context, is_asked: bool) -> Duration {
+        let length = cx.settings.read_lease.filter(|_| is_asked && cx.votes).unwrap_or_default();
+        self.granted_until = cx.now + length;
         length
     }
 
-    pub(super) fn asks_for_lease(&self) -> bool {
-        self.lease.is_on() && !self.proposer.relinquishing && !self.handover.holds_requests()
+    /// The primary that has decided a change of the configuration has no lease any more.
+    pub(super) const fn configuration_changed(&mut self, cx: &Context) {
+        self.granted_until = cx.now;
     }
 
-    /// Frees the secondaries, so that they can elect a successor. The caller has made `asks_for_lease` false.
-    pub(super) fn give_up_lease(&mut self) {
-        if self.lease.is_on() {
-            self.pulses.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
-            self.pulse();
-            self.lease.given_up = self.pulses.last;
-        }
+    /// Answers to the heartbeats up to this one grant nothing.
+    pub(super) const fn void_until(&mut self, heartbeat: Instant) {
+        self.given_up = heartbeat;
     }
 
     /// Until when the primary may rely on this answer.
-    pub(super) fn lease_end(&self, follows: &Follows) -> Instant {
-        let counts = follows.at > self.lease.given_up && follows.at <= self.pulses.last;
-        let length = follows.lease.min(self.lease.length.unwrap_or_default());
-        if counts { follows.at + length * 4 / 5 } else { Instant(0) }
+    pub(super) fn end_of(
+        &self,
+        cx: &Context,
+        heartbeats: &Heartbeats,
+        response: &HeartbeatResponse,
+    ) -> Instant {
+        let counts = response.at > self.given_up && response.at <= heartbeats.last_sent();
+        let length = response.lease.min(cx.settings.read_lease.unwrap_or_default());
+        if counts { response.at + length * 4 / 5 } else { Instant(0) }
     }
+}
 
-    /// Until when nothing can be chosen that this replica does not know, if that holds at present.
-    pub(super) fn lease_until(&self) -> Option<Instant> {
-        let length =
-            self.lease.length.filter(|_| self.asks_for_lease() && self.is_established() && !self.stopped)?;
-        let voters = self.pulses.subscribers.iter().filter(|(member, _)| self.is_voter(**member));
-        let mut ends: Vec<Instant> = voters.map(|(_, known)| known.lease_until).collect();
-        ends.push(self.now + length);
-        ends.sort_unstable();
-        ends.into_iter().rev().nth(self.others_needed()).filter(|until| self.now < *until)
-    }
+/// The end of the lease that a majority has granted, unless it is over. The primary itself grants `length`.
+pub(super) fn majority_lease(cx: &Context, heartbeats: &Heartbeats, length: Duration) -> Option<Instant> {
+    let mut ends: Vec<Instant> = heartbeats.lease_ends(cx).collect();
+    ends.push(cx.now + length);
+    ends.sort_unstable();
+    ends.into_iter().rev().nth(cx.others_needed()).filter(|until| cx.now < *until)
 }

@@ -1,7 +1,7 @@
 //! The consensus core: one replica's multi-Paxos as a deterministic state machine.
 //!
 //! The engine has no clock, randomness, thread, file or socket. A driver calls [`Engine::handle`] with the time and the
-//! inputs (messages, commands, completions), and performs the effects that the turn returns. Both drivers, the replica
+//! events (messages, commands, completions), and performs the effects that the turn returns. Both drivers, the replica
 //! and the simulator, run this same code.
 //!
 //! # Words
@@ -16,6 +16,8 @@
 //! | a decree has passed | it is chosen, committed |
 //! | configuration; defunct | membership; retired |
 //! | checkpoint | snapshot |
+//! | status round | with fast fail-over, also the pre-vote |
+//! | non-voting member | learner |
 //! | learning | catching up from another replica's log |
 //!
 //! Three things differ from textbook multi-Paxos. A primary proposes one decree at a time. There is no commit message,
@@ -36,94 +38,99 @@
 //!
 //! A Primary or Preparing replica becomes Secondary when it accepts another member's ballot, and Initializing when it
 //! finds that it is behind or without a majority. A replica that a configuration removes becomes Inactive. A non-voting member is
-//! never Preparing or Primary: it promises nothing, and its acknowledgements name no ballot, so that nobody can count them.
+//! never Preparing or Primary: it promises nothing, and answers votes with VoteLearned, which nobody counts.
 //!
-//! # Files
+//! # Structure
 //!
-//! | file | job |
+//! A **part** keeps its fields private. Its methods name what they borrow, and return decisions. Every part reads the `Context`
+//! (role, accepted vote, promise, members, log, time) and adds effects through the `Emitter`. Only the **procedures**, which are
+//! the methods of [`Engine`], change the context. A new rule belongs in the part whose state it needs.
+//!
+//! | procedures | job |
 //! |---|---|
-//! | `core.rs` | the state of the engine |
-//! | `step.rs` | the three methods that change it; `earlier.rs` keeps those of earlier releases |
-//! | `turn.rs`, `timers.rs` | the order of a turn; when the next one is due |
-//! | `input.rs`, `effect.rs`, `report.rs` | what enters and what leaves a turn |
-//! | `commands.rs` | the commands of the application |
-//! | `receive.rs` | checks every message and calls its handler |
-//! | `vote_cache.rs` | votes that wait for the acceptor |
-//! | `window.rs` | several votes in flight (version 7): what differs then |
-//! | `acceptor.rs` | what the replica accepts, promises and logs, and what it answers |
-//! | `election.rs` | status round, candidacy, change of role |
-//! | `proposer.rs` | the primary: queue, outstanding vote, majority, resending, heartbeat |
-//! | `leadership.rs` | the primary steps down without a majority or with a log that hangs |
-//! | `subscription.rs`, `pulses.rs` | what a secondary and its primary tell each other beside the votes |
-//! | `failover.rs` | the timing of elections with fast fail-over |
-//! | `lease.rs` | reads of a primary without a question |
-//! | `forwarding.rs`, `forwarded.rs` | requests at any member: the sender, and the primary |
-//! | `handover.rs` | leadership goes to a named or a preferred member |
-//! | `traffic.rs` | timers wait while a long message moves |
-//! | `participation.rs` | whether this replica takes part, and whether proposed members would |
-//! | `laggards.rs` | keeps log files for members that catch up |
-//! | `learner.rs` | finds out who is ahead, fetches votes or a checkpoint from there |
-//! | `learner/records.rs` | takes the fetched votes, promises and decisions |
-//! | `learner/linked.rs` | takes fetched votes of version 7 |
-//! | `status_answer.rs` | the answer to a status query |
-//! | `returning.rs`, `returning/` | a directory that may have lost something: when it may vote |
-//! | `newcomers.rs` | a primary tells added members that it knew their directories |
-//! | `progress.rs` | when the directory notes how far its log reaches |
-//! | `claims.rs` | what one member alone reports: how far the engine acts on it |
-//! | `membership.rs` | the change to another configuration, invitations, defunct configurations |
-//! | `bootstrap.rs` | the first configuration |
-//! | `execution.rs` | hands passed decrees to the application |
-//! | `reads.rs` | reads without log records: the decree that the state must have reached |
+//! | `core.rs` | the list of parts; start and end |
+//! | `turn.rs` | the order of a turn, commands, timers, and when the next turn is due |
+//! | `receive.rs` | checks every message and calls its handler; answers queries |
+//! | `accepting.rs` | accepts votes, promises ballots, logs both, passes what is chosen |
+//! | `electing.rs` | status round, admission, election, every change of role |
+//! | `proposing.rs` | proposes votes, acts on their majority, sends heartbeats |
+//! | `catching_up.rs` | fetches votes and checkpoints, drops old log files |
+//! | `reconfiguring.rs` | enters another configuration |
+//! | `status.rs` | what drivers may read |
+//! | `earlier.rs` | adapters for drivers of earlier releases |
+//!
+//! | part | what it owns |
+//! |---|---|
+//! | `leadership.rs`, `leadership/` | election timer (set only in `timer.rs`), pre-vote, candidacy, quorum check |
+//! | `admission.rs`, `admission/` | the right to vote: new and damaged directories, added members, the progress file |
+//! | `window.rs` | the votes between the last passed decree and the newest one (version 7), and what is known to be chosen |
+//! | `acceptor.rs`, `vote_cache.rs` | plausible ballots, votes that wait, answers that wait for the application |
+//! | `proposer.rs`, `proposer/` | queued votes, votes in flight, their acknowledgements, the calls that wait for them |
+//! | `learner.rs`, `learner/` | the answers of a status round, the choice of a source, the checks of its records |
+//! | `heartbeats.rs`, `subscription.rs` | heartbeats without log records: the primary's side, and the secondary's |
+//! | `reads.rs`, `lease.rs` | read index; read leases |
+//! | `forwarding.rs` | requests on their way to the primary |
+//! | `handover.rs` | leadership transfer to a named or a preferred member |
 //! | `checkpointing.rs` | when to save or copy a checkpoint, when to start another log file |
-//! | `log_book.rs` | which appends are durable, which log files exist |
-//! | `outbox.rs` | holds a message back until its log record is durable (used by the drivers) |
+//! | `lagging.rs` | the log files that lagging members still need |
+//! | `membership.rs`, `bootstrap.rs` | earlier and defunct configurations, invitations; the first configuration |
+//! | `claims.rs` | how far the engine acts on what one member alone reports |
+//!
+//! | other file | job |
+//! |---|---|
+//! | `context.rs`, `log_book.rs` | what every part reads; which appends are durable, which log files exist |
+//! | `input.rs`, `effect.rs`, `report.rs`, `emitter.rs` | what enters and what leaves a turn |
+//! | `recovered.rs`, `settings.rs` | [`Restart`] and [`Parameters`] |
+//! | `participation.rs` | why a replica or a proposed member does not participate |
 //! | `invariants.rs` | assertions after every turn |
-//! | `recovered.rs`, `settings.rs`, `status.rs` | state at the start, settings, a copy of the state for readers |
+//! | `outbox.rs` | holds a message back until its log record is durable (used by the drivers) |
 //! | `consensus.rs` | the trait through which a driver runs this engine or the model of the legacy library |
 //! | `identity/` | a filter before the engine: refuses replicas of another set |
 //!
 //! # Messages
 //!
-//! `wire/traits.rs` has the properties of each message and says how to add one. `migration/legacy-model/conversations/`
-//! shows them in whole exchanges.
+//! `take_event` opens each message as a [`Named`](crate::wire::Named), and the emitter packs those that leave. `wire/named.rs`
+//! says how to add one. `migration/legacy-model/conversations/` shows them in whole exchanges.
 //!
 //! | message | handler | file |
 //! |---|---|---|
-//! | Vote | `cache_vote`, then `on_cached_votes` | receive, acceptor |
-//! | VoteAccepted | `on_vote_accepted` | proposer |
-//! | Prepare | `on_prepare`; `on_parcel` if it carries a parcel | acceptor; subscription |
-//! | PrepareAccepted | `on_prepare_accepted` | election |
-//! | NotAccepted | `on_not_accepted` | acceptor |
-//! | StatusQuery | `on_status_query` | status_answer |
-//! | StatusResponse | `on_status_response` | learner |
-//! | ReconfigurationDecision | `on_decision` | membership |
-//! | Join, JoinRequest | `on_join`, `on_join_request` | membership |
-//! | DefunctConfiguration | `on_defunct` | membership |
-//! | Bootstrap | `on_bootstrap_message` | bootstrap |
+//! | Vote | `cache_vote`, then `on_cached_votes` | receive, accepting |
+//! | VoteAccepted, VoteLearned | `on_vote_accepted`, `on_vote_learned` | proposing |
+//! | Prepare, NotAccepted | `on_prepare`, `on_not_accepted` | accepting |
+//! | PrepareAccepted | `on_prepare_accepted` | leadership/candidacy |
+//! | StatusQuery, ReadIndexQuery, Inquiry | `on_status_query`, `on_read_index_query`, `on_inquiry` | receive |
+//! | StatusResponse | `on_status_response` | catching_up |
+//! | ReadIndexResponse | `on_response` | reads |
+//! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission, lagging |
+//! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
+//! | Heartbeat, HeartbeatResponse, Chosen, Forward and its three answers | `on_subscriber_message` | receive |
+//! | ReconfigurationDecision, DefunctConfiguration, Join | `on_decision`, `on_defunct`, `on_join` | reconfiguring |
+//! | JoinRequest | `on_join_request` | membership |
+//! | Bootstrap | `on_message` | bootstrap |
 //! | FetchVotes, FetchCheckpoint | none: the learn port answers them from the files | |
 //!
 //! # One turn
 //!
 //! [`Engine::handle`] runs these steps in this order [PROTO-53]:
 //!
-//! 1. `take_event`: status queries, parcels and completions take effect, votes enter the vote cache, the rest is sorted.
+//! 1. `take_event`: votes enter the vote cache, commands and most other messages wait, and the rest takes effect.
 //! 2. `on_traffic`: long messages that move postpone the timers.
 //! 3. `enter_configuration`: an inactive replica that is a member starts.
 //! 4. `on_command`: commands of the application.
 //! 5. `on_cached_votes`: the acceptor handles the votes.
 //! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
-//! 7. `review_loss`: a directory that may have lost something finds out whether it may vote.
-//! 8. `run_forwarding`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next vote; a former
+//! 7. `review_admission`: a directory that may have lost something finds out whether it may vote.
+//! 8. `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next vote; a former
 //!    primary tells the application.
 //! 9. `run_timers`: the timers of the role.
-//! 10. `invite_members`, `watch_laggards`: Joins to the members of a new configuration, questions to those that catch up.
+//! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to those that catch up.
 //! 11. `request_save`: a checkpoint that is due.
-//! 12. `run_reads`, `run_subscription`, `run_pulses`: questions for reads without log records, and signs of life.
+//! 12. `ReadIndex::run`, `Subscription::run`, `run_heartbeats`: read index queries and heartbeats.
 //! 13. `Snapshot::check`: the invariants.
 //!
 //! # What waits for the log
 //!
-//! Every answer about accepted votes and promises waits until all records before it are durable (`Engine::send`). Votes
+//! Every answer about accepted votes and promises waits until all records before it are durable (`Emitter::send`). Votes
 //! and Prepares leave at once, while the replica logs its own copy; the replica counts itself towards the majority only
 //! when that copy is durable. A checkpoint waits until the vote after its state is durable. While too many bytes wait for
 //! the disk, the replica neither accepts nor proposes votes (`has_log_backlog`).
@@ -136,56 +143,52 @@
 //!
 //! # The contract of effects
 //!
-//! The driver performs the effects in order, and all effects of a turn before the inputs of the next one. It appends the
+//! The driver performs the effects in order, and all effects of a turn before the events of the next one. It appends the
 //! log records in order and reports them with [`Event::Appended`] once they are on stable storage. It sends a message with
 //! `after` only when that append is durable. It stops the replica when a write fails. The head of `effect.rs` has the
 //! complete list.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod accepting;
 mod acceptor;
+mod admission;
 mod bootstrap;
+mod catching_up;
 mod checkpointing;
 mod claims;
-mod commands;
 mod consensus;
+mod context;
 mod core;
 mod earlier;
 mod effect;
-mod election;
-mod execution;
-mod failover;
-mod forwarded;
+mod electing;
+mod emitter;
 mod forwarding;
 mod handover;
+mod heartbeats;
 mod identity;
 mod input;
 mod invariants;
-mod laggards;
+mod lagging;
 mod leadership;
 mod learner;
 mod lease;
 mod log_book;
 mod membership;
-mod newcomers;
 mod outbox;
 mod participation;
 mod prng;
-mod progress;
 mod proposer;
-mod pulses;
+mod proposing;
 mod reads;
 mod receive;
+mod reconfiguring;
 mod recovered;
 mod report;
-mod returning;
 mod settings;
 mod status;
-mod status_answer;
-
 mod subscription;
-mod timers;
-mod traffic;
 mod turn;
 mod vote_cache;
 mod window;
@@ -193,9 +196,11 @@ mod window;
 #[cfg(test)]
 mod tests;
 
-pub use self::core::{Engine, Role};
+pub use self::core::Engine;
+pub use admission::Wait;
 pub use claims::Claim;
 pub use consensus::Consensus;
+pub use context::Role;
 pub use earlier::{Input, Notice, Options, Settings};
 pub use effect::{
     AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, ChangeToken, Destination, Effect,
@@ -212,7 +217,6 @@ pub use prng::Prng;
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered, Restart};
 pub use report::Report;
-pub use returning::Wait;
 pub use settings::Parameters;
 pub use status::{PeerVote, Status};
 pub use window::Window;

@@ -1,11 +1,11 @@
 //! Who takes part at present: whether this replica does, and whether a majority of proposed members would.
 
 use std::fmt;
-use std::time::Duration;
 
-use super::core::{Engine, Role};
-use super::returning::Wait;
-use crate::types::{Instant, MemberId, MemberSet, Node};
+use super::admission::Wait;
+use super::checkpointing::Checkpointing;
+use super::context::{Context, Role};
+use crate::types::{MemberId, Node};
 use crate::wire::{Announcement, StatusResponse};
 
 /// Why a replica does not take part in its set.
@@ -53,7 +53,7 @@ impl fmt::Display for Unready {
     }
 }
 
-/// What a member of a proposed set has answered to [`Engine::question_for_newcomers`]. `None`: nothing.
+/// What a member of a proposed set has answered to [`question_for_newcomers`](super::Engine::question_for_newcomers). `None`: nothing.
 pub type Probe = (MemberId, Option<(StatusResponse, Option<Announcement>)>);
 
 /// Why a proposed member would not vote.
@@ -89,90 +89,40 @@ impl fmt::Display for Absence {
     }
 }
 
-impl Engine {
-    /// How old the last acknowledgement of a member may be that takes part.
-    pub(super) fn lately(&self) -> Duration {
-        self.election.delay.max(2 * self.settings.heartbeat_interval)
+pub(super) fn absence(
+    cx: &Context,
+    checkpoints: &Checkpointing,
+    node: &Node,
+    probe: Option<&Option<(StatusResponse, Option<Announcement>)>>,
+) -> Option<Absence> {
+    let follows = node.id == cx.settings.member || cx.follows(node.id);
+    let (answer, announcement) = match probe {
+        Some(Some(answered)) => answered,
+        Some(None) => return Some(Absence::Silent),
+        None => return (!follows).then_some(Absence::NotFollowing),
+    };
+    if answer.header.member != node.id {
+        return Some(Absence::OtherMember(answer.header.member));
     }
-
-    /// Whether this primary has heard an acknowledgement of this member lately.
-    pub(super) fn follows(&self, member: MemberId) -> bool {
-        let vote = self.peers.get(&member).and_then(|peer| peer.vote);
-        vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
+    let known = cx.configuration.members.get(node.id);
+    // The application may resolve an entry that is in use to another port.
+    let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
+    if let Some(port) =
+        announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)
+    {
+        return Some(Absence::OtherPort(port));
     }
-
-    /// Why this replica does not take part at the time `now`. `None` if it does.
-    #[must_use]
-    pub fn unready(&self, now: Instant) -> Option<Unready> {
-        if let Some(wait) = self.waits_for() {
-            return Some(Unready::Waits(wait));
-        }
-        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < self.lately());
-        match self.role {
-            Role::Inactive => Some(Unready::Inactive),
-            _ if self.lacks_state => Some(Unready::LacksState),
-            Role::Preparing => Some(Unready::Election),
-            Role::Initializing if self.learner.is_busy() => Some(Unready::CatchesUp),
-            Role::Initializing => {
-                let silent: Vec<MemberId> =
-                    self.voters().filter(|id| !self.learner.has_answer(*id)).collect();
-                let has_majority = self.voters().count() - silent.len() >= self.others_needed();
-                Some(if has_majority { Unready::Election } else { Unready::NoMajority { silent } })
-            }
-            Role::Primary => (!is_recent(self.proposer.chosen_at.max(self.pulses.rested_at))
-                && !self.rests_alone())
-            .then_some(Unready::NothingChosen),
-            Role::Secondary => {
-                let is_written = self.log.first_pending().is_none_or(|(_, since)| is_recent(Some(since)));
-                (!is_recent(self.acceptor.acknowledged_at) || !is_written).then_some(Unready::NoVotes)
-            }
-        }
+    let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
+    if known.is_some() {
+        // Its acknowledgement of the first vote of this primary may be on its way.
+        // But a member has the votes before it has a state on disk.
+        let is_level = cx.newest_in(&answer.header).position == cx.accepted.position();
+        let has_vote = works && is_level && !cx.settings.stores_state;
+        return (!follows && !has_vote).then_some(Absence::NotFollowing);
     }
-
-    /// The proposed members that would not take part, as this primary sees it. A member without a probe was not asked.
-    #[must_use]
-    pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
-        let absence = |node: &Node| {
-            let probe = probes.iter().find(|(member, _)| *member == node.id).map(|(_, probe)| probe);
-            Some((node.id, self.absence(node, probe)?))
-        };
-        members.nodes.iter().filter_map(absence).collect()
+    if works && answer.header.configuration >= cx.configuration.number {
+        return Some(Absence::OtherSet);
     }
-
-    fn absence(
-        &self,
-        node: &Node,
-        probe: Option<&Option<(StatusResponse, Option<Announcement>)>>,
-    ) -> Option<Absence> {
-        let follows = node.id == self.settings.member || self.follows(node.id);
-        let (answer, announcement) = match probe {
-            Some(Some(answered)) => answered,
-            Some(None) => return Some(Absence::Silent),
-            None => return (!follows).then_some(Absence::NotFollowing),
-        };
-        if answer.header.member != node.id {
-            return Some(Absence::OtherMember(answer.header.member));
-        }
-        let known = self.configuration.members.get(node.id);
-        // The application may resolve an entry that is in use to another port.
-        let is_in_use = known.is_some_and(|known| known.rsl_port == node.rsl_port);
-        if let Some(port) =
-            announcement.map(|own| own.rsl_port).filter(|port| *port != node.rsl_port && !is_in_use)
-        {
-            return Some(Absence::OtherPort(port));
-        }
-        let works = [Role::Primary, Role::Secondary].map(|role| role as u32).contains(&answer.state);
-        if known.is_some() {
-            // Its acknowledgement of the first vote of this primary may be on its way.
-            // But a member has the votes before it has a state on disk.
-            let is_level = self.newest_in(&answer.header).position == self.accepted.position();
-            let has_vote = works && is_level && !self.checkpoints.are_local;
-            return (!follows && !has_vote).then_some(Absence::NotFollowing);
-        }
-        if works && answer.header.configuration >= self.configuration.number {
-            return Some(Absence::OtherSet);
-        }
-        let has_no_state = answer.header.configuration == 0;
-        (has_no_state && !self.checkpoints.exists()).then_some(Absence::NoCheckpoint)
-    }
+    let has_no_state = answer.header.configuration == 0;
+    (has_no_state && !checkpoints.exists()).then_some(Absence::NoCheckpoint)
 }

@@ -1,4 +1,4 @@
-//! Reads without log records: finds the decree that the state must have reached to contain everything that was answered
+//! The read index: finds, without a log record, the decree that the state must have reached to contain everything that was answered
 //! before a read began.
 //!
 //! The replica asks all members for their newest accepted votes. What was answered before is chosen, so a majority has
@@ -12,16 +12,17 @@
 //! A secondary learns from the vote for the next decree that its newest one is chosen. So that a read need not wait for
 //! that, the answer of the primary says it.
 //!
-//! The question is a numbered one (`wire/numbered.rs`): a late answer cannot count for a later round.
+//! Each ReadIndexQuery has a number, so a late answer cannot count for a later round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::core::{Engine, Role};
-use super::effect::{Destination, Effect};
-use super::timers::RESEND_INTERVAL;
-use crate::types::{Ballot, Decree, Instant, MemberId, Position, RareBranch};
-use crate::wire::{Message, Numbered, StatusResponse};
+use super::context::{Context, RESEND_INTERVAL, Role};
+use super::effect::Destination;
+use super::emitter::Emitter;
+use super::proposer::Proposer;
+use crate::types::{Ballot, Decree, Instant, MemberId, RareBranch};
+use crate::wire::{Header, Named, StatusResponse};
 
 /// The most rounds whose decree has not passed yet.
 const MAX_ROUNDS: usize = 64;
@@ -67,7 +68,7 @@ impl Round {
 
 /// The reads that wait for their decree.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct ReadIndex {
     /// The last read, if it began after the last question.
     waiting: Option<ReadToken>,
     /// The questions whose decree has not passed yet, by their number.
@@ -78,34 +79,45 @@ pub(super) struct Reads {
     /// The members that had answered when the last round ended.
     quickest: Vec<MemberId>,
     /// The shortest time between two questions.
-    pub(super) interval: Duration,
-    pub(super) found: Option<(ReadToken, Decree)>,
-    /// The newest vote of a primary that says that it is chosen. This replica may get the vote later.
-    pub(super) chosen: Option<Position>,
+    interval: Duration,
+    found: Option<(ReadToken, Decree)>,
 }
 
-impl Reads {
+impl ReadIndex {
     pub(super) fn begin(&mut self, read: ReadToken) {
         self.waiting = self.waiting.max(Some(read));
     }
-}
 
-impl Engine {
+    pub(super) const fn set_interval(&mut self, interval: Duration) {
+        self.interval = interval;
+    }
+
+    /// The last read whose decree has passed since the last call, and that decree.
+    pub(super) const fn take_found(&mut self) -> Option<(ReadToken, Decree)> {
+        self.found.take()
+    }
+
+    pub(super) const fn has_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// Under a lease, what has passed here is late enough for the waiting reads.
+    pub(super) fn serve_under_lease(&mut self, cx: &Context) {
+        RareBranch::LeaseRead.reached();
+        self.found = self.waiting.take().map(|last| (last, cx.passed));
+    }
+
     /// Asks for the waiting reads, ends the rounds whose decree has passed, and repeats those without result.
-    pub(super) fn run_reads(&mut self) {
-        if self.reads.waiting.is_none() && self.reads.rounds.is_empty() {
+    pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
+        if self.waiting.is_none() && self.rounds.is_empty() {
             return;
         }
-        if self.reads.waiting.is_some() && self.lease_until().is_some() {
-            RareBranch::LeaseRead.reached();
-            self.reads.found = self.reads.waiting.take().map(|last| (last, self.passed));
+        if self.may_ask(cx) && self.query_is_due(cx) {
+            self.start_round(cx, out, proposer);
         }
-        if self.may_ask() && self.reads_are_due() {
-            self.ask_for_reads();
-        }
-        let (others_needed, follows) = (self.others_needed(), self.follows_votes());
-        let (now, passed, configuration) = (self.now, self.passed, self.configuration.number);
-        let Reads { waiting, rounds, found, quickest, .. } = &mut self.reads;
+        let (others_needed, follows) = (cx.others_needed(), follows_votes(cx));
+        let (now, passed, configuration) = (cx.now, cx.passed, cx.configuration.number);
+        let ReadIndex { waiting, rounds, found, quickest, .. } = self;
         rounds.retain(|_, round| {
             // A configuration that has changed meanwhile can have chosen later decrees with other members.
             let is_valid = follows && round.configuration == configuration;
@@ -126,117 +138,71 @@ impl Engine {
         let is_late =
             |(number, round): (&u64, &mut Round)| round.widens_at.take_if(|at| *at <= now).map(|_| *number);
         for number in rounds.iter_mut().filter_map(is_late).collect::<Vec<_>>() {
-            self.send_read_question(number, Destination::AllPeers);
+            send_query(cx, out, number, Destination::AllPeers);
         }
     }
 
-    /// When [`run_reads`](Self::run_reads) has something to do without an input.
-    pub(super) fn reads_deadline(&self) -> Option<Instant> {
-        let reads = &self.reads;
+    /// When [`run`](Self::run) has something to do without an input.
+    pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
         let late =
-            reads.rounds.values().map(|round| round.widens_at.unwrap_or(round.asked_at + RESEND_INTERVAL));
-        let next = reads.asked_at.map_or(self.now, |at| at + reads.interval);
-        late.chain(self.may_ask().then_some(next)).min()
-    }
-
-    /// Whether this replica knows the votes of the set. Others wait: they may have lost their history.
-    fn follows_votes(&self) -> bool {
-        !self.stopped && matches!(self.role, Role::Primary | Role::Secondary)
+            self.rounds.values().map(|round| round.widens_at.unwrap_or(round.asked_at + RESEND_INTERVAL));
+        let next = self.asked_at.map_or(cx.now, |at| at + self.interval);
+        late.chain(self.may_ask(cx).then_some(next)).min()
     }
 
     /// Whether reads wait, and the last question has its answers.
-    fn may_ask(&self) -> bool {
-        let reads = &self.reads;
+    fn may_ask(&self, cx: &Context) -> bool {
         let is_open =
-            reads.rounds.values().next_back().is_some_and(|last| last.decree(self.others_needed()).is_none());
-        self.follows_votes() && reads.waiting.is_some() && !is_open && reads.rounds.len() < MAX_ROUNDS
+            self.rounds.values().next_back().is_some_and(|last| last.decree(cx.others_needed()).is_none());
+        follows_votes(cx) && self.waiting.is_some() && !is_open && self.rounds.len() < MAX_ROUNDS
     }
 
-    fn reads_are_due(&self) -> bool {
-        self.reads.asked_at.is_none_or(|at| self.now.since(at) >= self.reads.interval)
+    fn query_is_due(&self, cx: &Context) -> bool {
+        self.asked_at.is_none_or(|at| cx.now.since(at) >= self.interval)
     }
 
-    fn ask_for_reads(&mut self) {
-        let Some(last) = self.reads.waiting.take() else { return };
-        let number = self.returning.run + self.reads.asked;
-        self.reads.asked += 1;
-        self.reads.asked_at = Some(self.now);
-        let first = self.first_to_ask();
+    fn start_round(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
+        let Some(last) = self.waiting.take() else { return };
+        let number = cx.run + self.asked;
+        self.asked += 1;
+        self.asked_at = Some(cx.now);
+        let first = self.first_to_ask(cx, proposer);
         let round = Round {
             last,
-            asked_at: self.now,
-            widens_at: (!first.is_empty()).then_some(self.now + FIRST_CHOICE),
-            configuration: self.configuration.number,
-            led: self.is_established().then_some(self.promised),
-            own: match self.votes {
-                true if self.is_established() => self.passed,
-                true => self.accepted.decree(),
+            asked_at: cx.now,
+            widens_at: (!first.is_empty()).then_some(cx.now + FIRST_CHOICE),
+            configuration: cx.configuration.number,
+            led: proposer.is_established(cx).then_some(cx.promised),
+            own: match cx.votes {
+                true if proposer.is_established(cx) => cx.passed,
+                true => cx.accepted.decree(),
                 false => Decree::ZERO,
             },
             answers: BTreeMap::new(),
         };
-        self.reads.rounds.insert(number, round);
-        if first.is_empty() && !self.decides_alone() {
-            self.send_read_question(number, Destination::AllPeers);
+        self.rounds.insert(number, round);
+        if first.is_empty() && !cx.decides_alone() {
+            send_query(cx, out, number, Destination::AllPeers);
         }
-        first.into_iter().for_each(|member| self.send_read_question(number, Destination::Peer(member)));
+        first.into_iter().for_each(|member| send_query(cx, out, number, Destination::Peer(member)));
     }
 
     /// The members whose answers are likely to be enough. None means that all are asked. With votes in flight nobody knows whose
     /// disk will delay its answer.
-    fn first_to_ask(&self) -> Vec<MemberId> {
-        let is_calm = self.is_established() && self.proposer.outstanding.is_empty();
-        let quickest = self.reads.quickest.iter().copied().filter(|member| self.is_voter(*member));
-        let first: Vec<MemberId> = quickest.take(self.others_needed()).collect();
-        let is_enough = first.len() == self.others_needed();
-        if is_calm && is_enough && !self.reads.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
-    }
-
-    fn send_read_question(&mut self, number: u64, to: Destination) {
-        // It tells nothing about this replica, so it does not wait for the log.
-        let message = Message::StatusQuery(Numbered::Read(number).query(self.version));
-        self.out.push(Effect::Send { to, message, after: None });
-    }
-
-    /// The owner of this ballot says that its vote is chosen. Only the owner counts: a replica that has learned an old vote may hold it
-    /// under another ballot than its own [XFER-16].
-    pub(super) fn hear_chosen(&mut self, chosen: Position) {
-        if self.reads.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree)
-        {
-            self.reads.chosen = Some(chosen);
-        }
-    }
-
-    /// Passes the votes of a secondary that their primary has said to be chosen. Votes that end a configuration or a leadership take
-    /// their usual course. A checkpoint that is due goes first, because it needs a vote after its state.
-    pub(super) fn pass_chosen(&mut self) {
-        let position = self.accepted.position();
-        let Some(chosen) = self.reads.chosen.filter(|chosen| chosen.ballot == position.ballot) else {
-            return;
-        };
-        if self.role != Role::Secondary || self.stopped || chosen.decree <= self.passed {
-            return;
-        }
-        let is_plain = self.accepted.reconfiguration().is_none() && !self.accepted.relinquish();
-        if chosen.decree <= position.decree && self.accepted.is_linked() {
-            self.pass_before(chosen.decree.next());
-        }
-        if chosen == position && is_plain && !self.save_is_due() {
-            RareBranch::ChosenByAnswer.reached();
-            self.pass(self.accepted.clone(), Vec::new(), None);
-        }
+    fn first_to_ask(&self, cx: &Context, proposer: &Proposer) -> Vec<MemberId> {
+        let is_calm = proposer.is_established(cx) && !proposer.has_votes_in_flight();
+        let quickest = self.quickest.iter().copied().filter(|member| cx.is_voter(*member));
+        let first: Vec<MemberId> = quickest.take(cx.others_needed()).collect();
+        let is_enough = first.len() == cx.others_needed();
+        if is_calm && is_enough && !self.asked.is_multiple_of(ALL_EVERY) { first } else { Vec::new() }
     }
 
     /// Counts an answer, unless the member may have lost its history: it does not vote either.
-    pub(super) fn note_read_answer(&mut self, number: u64, response: &StatusResponse) {
-        if response.is_chosen() {
-            self.hear_chosen(response.header.position());
-        }
-        self.pass_chosen();
+    pub(super) fn on_response(&mut self, cx: &Context, number: u64, response: &StatusResponse) {
         let knows_votes = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
         if knows_votes.contains(&response.state)
-            && self.is_voter(response.header.member)
-            && let Some(round) = self.reads.rounds.get_mut(&number)
+            && cx.is_voter(response.header.member)
+            && let Some(round) = self.rounds.get_mut(&number)
         {
             let confirms = round.led.is_some_and(|ballot| response.max_ballot <= ballot);
             round
@@ -244,4 +210,14 @@ impl Engine {
                 .insert(response.header.member, if confirms { Decree::ZERO } else { response.header.decree });
         }
     }
+}
+
+/// Whether this replica knows the votes of the set. Others wait: they may have lost their history.
+fn follows_votes(cx: &Context) -> bool {
+    !cx.stopped && matches!(cx.role, Role::Primary | Role::Secondary)
+}
+
+fn send_query(cx: &Context, out: &mut Emitter, number: u64, to: Destination) {
+    let message = Named::ReadIndexQuery(Header::anonymous(cx.version), number);
+    out.send(cx, to, message);
 }

@@ -1,35 +1,103 @@
-//! Checks every message and passes it to its handler [PROTO-55] [PROTO-56].
+//! Checks every message and passes it to its handler; answers queries [PROTO-55] [PROTO-56].
 
-use super::core::{Engine, Role};
-use super::effect::Effect;
+use super::context::Role;
+use super::core::Engine;
+use super::effect::{Destination, Effect};
+use super::handover::TRANSFER_TIMEOUT;
 use super::input::{Direction, Origin};
+use super::log_book::AcceptorState;
+use super::membership::on_join_request;
 use super::report::Report;
 use super::vote_cache::CachedVote;
-use crate::types::{Ballot, MemberId};
-use crate::wire::{Header, Message, Vote};
+use crate::types::{Ballot, Decree, Position, RareBranch};
+use crate::wire::{
+    Header, Heartbeat, HeartbeatResponse, InquiryResponse, Named, ReadIndexResponse, StatusResponse, Vote,
+};
 
-/// How far a ballot id may be above every known one. An honest candidate adds one [HARD-306].
-const BALLOT_MARGIN: u32 = 1 << 20;
-/// A message that only reports its sender's position raises this replica's next ballot by at most this much
-/// [HARD-306].
-const HINT_MARGIN: u32 = 1 << 10;
-/// The highest ballot id that this replica accepts or chooses [HARD-306].
-pub(super) const MAX_BALLOT_ID: u32 = 1 << 31;
+/// The messages about leadership that consist of a header.
+macro_rules! leadership_signal {
+    () => {
+        Named::Busy(_)
+            | Named::TakeOver(_)
+            | Named::TransferRequest(_)
+            | Named::PreferredTransferRequest(_)
+            | Named::Subscribe(_)
+    };
+}
+
+/// The messages between a primary and its subscribers.
+macro_rules! subscriber_message {
+    () => {
+        Named::Heartbeat(..)
+            | Named::HeartbeatResponse(..)
+            | Named::Chosen(..)
+            | Named::Forward(..)
+            | Named::ForwardPlaced(..)
+            | Named::ForwardRepeated(..)
+            | Named::ForwardRefused(..)
+    };
+}
 
 impl Engine {
-    pub(super) fn on_message(&mut self, from: Origin, message: Message) {
+    /// Handles queries and all that needs no log at once [PROTO-48]. Votes enter the cache, and the rest waits in `deferred`.
+    #[inline]
+    pub(super) fn receive(&mut self, from: Origin, message: Named, deferred: &mut Vec<(Origin, Named)>) {
+        if from.direction != Direction::Outbound {
+            match &message {
+                Named::StatusQuery(query) => return self.on_status_query(&from, query),
+                Named::ReadIndexQuery(query, number) => {
+                    return self.on_read_index_query(&from, query, *number);
+                }
+                Named::Inquiry(query, number) => return self.on_inquiry(&from, query, *number),
+                leadership_signal!() => return self.on_signal(&from, &message),
+                _ => {}
+            }
+        }
+        self.admission.note_caller(&self.cx, &from, message.header());
+        if let Named::InquiryResponse(response) = &message {
+            self.lagging.on_response(&self.cx, &from, response);
+        }
         match message {
-            Message::Bootstrap(bootstrap) => self.on_bootstrap_message(&from, &bootstrap),
-            Message::DefunctConfiguration(header) => self.on_defunct(&from, &header),
-            message if message.header().configuration <= self.membership.defunct => {
-                self.answer_defunct(&from);
+            subscriber_message!() => self.on_subscriber_message(&from, message),
+            Named::Unknown(_) => {
+                let what = "a message was dropped: it is malformed, or of a later release";
+                self.out.warn_about(&self.cx, &from, message.header().member, what);
+            }
+            _ if !is_acceptable(&from, &message) => {
+                tracing::debug!(id = %message.kind(), from = %from.address, "a message was dropped: its connection does not allow it");
+            }
+            Named::Vote(vote) => self.cache_vote(from, vote),
+            message => deferred.push((from, message)),
+        }
+    }
+
+    pub(super) fn on_message(&mut self, from: Origin, message: Named) {
+        match message {
+            Named::Bootstrap(bootstrap) => {
+                self.bootstrap.on_message(&self.cx, &mut self.out, &from, &bootstrap)
+            }
+            Named::DefunctConfiguration(header) => self.on_defunct(&from, &header),
+            message if message.header().configuration <= self.membership.defunct() => {
+                self.membership.answer_defunct(&self.cx, &mut self.out, &from);
                 let member = message.header().member;
-                if matches!(message, Message::StatusResponse(_)) && self.is_peer(member, &from) {
-                    self.invite_again(member);
+                let is_status = matches!(
+                    message,
+                    Named::StatusResponse(_) | Named::ReadIndexResponse(_) | Named::InquiryResponse(_)
+                );
+                if is_status && self.cx.is_peer(member, &from) {
+                    self.membership.invite_again(
+                        &self.cx,
+                        &mut self.out,
+                        &self.admission,
+                        &self.checkpoints,
+                        member,
+                    );
                 }
             }
-            Message::Join(join) => self.on_join(&from, &join),
-            Message::JoinRequest(header) => self.on_join_request(&from, &header),
+            Named::Join(join) => self.on_join(&from, &join),
+            Named::JoinRequest(header) => {
+                on_join_request(&self.cx, &mut self.out, &self.admission, &self.checkpoints, &from, &header)
+            }
             message => {
                 if self.verify(&from, message.header(), message.traits().sets_ballot) {
                     self.dispatch(from, message);
@@ -38,133 +106,279 @@ impl Engine {
         }
     }
 
-    fn dispatch(&mut self, from: Origin, message: Message) {
-        tracing::trace!(id = ?message.id(), position = %message.header().position(), from = %message.header().member, "message");
+    fn dispatch(&mut self, from: Origin, message: Named) {
+        tracing::trace!(id = %message.kind(), position = %message.header().position(), from = %message.header().member, "message");
         match message {
-            Message::VoteAccepted(header) => {
-                self.note_response(header.member);
+            Named::VoteAccepted(header) => {
+                self.leadership.note_response(&self.cx, header.member);
                 self.on_vote_accepted(&header);
             }
-            Message::Prepare(prepare) => self.on_prepare(&from, prepare),
-            Message::PrepareAccepted(promise) => self.on_prepare_accepted(promise),
-            Message::NotAccepted(header) => self.on_not_accepted(&header),
-            Message::StatusResponse(response) => {
-                self.note_response(response.header.member);
+            Named::VoteLearned(header) => {
+                self.leadership.note_response(&self.cx, header.member);
+                self.on_vote_learned(&header);
+            }
+            Named::Prepare(prepare) => self.on_prepare(&from, prepare),
+            Named::PrepareAccepted(promise) => {
+                self.leadership.on_prepare_accepted(&self.cx, &mut self.out, promise);
+                self.check_promises();
+            }
+            Named::NotAccepted(header) => self.on_not_accepted(&header),
+            Named::StatusResponse(response) => {
+                self.leadership.note_response(&self.cx, response.header.member);
                 self.on_status_response(&from, response);
             }
-            Message::ReconfigurationDecision(header) => self.on_decision(&header, true),
-            // `on_message` handles these before verification, the vote cache takes them, or they are invalid on
-            // a packet connection.
-            Message::Vote(_)
-            | Message::StatusQuery(_)
-            | Message::FetchVotes(_)
-            | Message::FetchCheckpoint(_)
-            | Message::DefunctConfiguration(_)
-            | Message::Join(_)
-            | Message::JoinRequest(_)
-            | Message::Bootstrap(_) => {}
+            Named::ReadIndexResponse(response) => {
+                self.leadership.note_response(&self.cx, response.status.header.member);
+                if response.is_chosen {
+                    self.window.hear_chosen(response.status.header.position());
+                }
+                self.pass_chosen();
+                self.reads.on_response(&self.cx, response.number, &response.status);
+            }
+            Named::InquiryResponse(response) => {
+                self.leadership.note_response(&self.cx, response.status.header.member);
+                self.admission.note_inquiry_answer(&self.cx, &mut self.out, &response);
+            }
+            Named::ReconfigurationDecision(header) => self.on_decision(&header, true),
+            // `receive` and `on_message` have handled these, or they are invalid on a packet connection.
+            Named::Vote(_)
+            | Named::StatusQuery(_)
+            | Named::FetchVotes(_)
+            | Named::FetchCheckpoint(_)
+            | Named::DefunctConfiguration(_)
+            | Named::Join(_)
+            | Named::JoinRequest(_)
+            | Named::Bootstrap(_)
+            | Named::ReadIndexQuery(..)
+            | Named::Inquiry(..)
+            | Named::Unknown(_)
+            | leadership_signal!()
+            | subscriber_message!() => {}
         }
     }
 
     /// Verifies a vote and puts it into the cache. A vote that fails leaves the cache as it is [HARD-304].
-    pub(super) fn cache_vote(&mut self, from: Origin, vote: Vote) {
+    fn cache_vote(&mut self, from: Origin, vote: Vote) {
         if !self.verify(&from, vote.header(), true) {
             return;
         }
         let sender = vote.header().member;
         // Only this replica proposes under its own ballots, nobody under the empty ballot, and no non-voting member [PROTO-7].
         if vote.ballot() == Ballot::EMPTY
-            || vote.ballot().member == self.settings.member
-            || !self.is_voter(sender)
+            || vote.ballot().member == self.cx.settings.member
+            || !self.cx.is_voter(sender)
         {
-            self.warn_about(&from, sender, "a vote was dropped: not the sender's ballot");
+            self.out.warn_about(&self.cx, &from, sender, "a vote was dropped: not the sender's ballot");
             return;
         }
         if !vote.checksum_is_valid() {
-            self.report(Report::BadVoteChecksum(sender));
+            self.out.report(Report::BadVoteChecksum(sender));
             return;
         }
-        self.heard_vote(vote.ballot());
+        self.leadership.heard_vote(&self.cx, vote.ballot());
         // An acceptor that keeps up takes all votes of this turn, so they need no limit.
-        let waits = self.role == Role::Initializing || self.has_log_backlog();
-        self.acceptor.cache.push(CachedVote { from, at: self.now, vote }, waits);
+        let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
+        self.acceptor.cache_verified(CachedVote { from, at: self.cx.now, vote }, waits);
     }
 
     /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a
     /// vote, so its ballot must be plausible. A message that only reports a position passes with any ballot, because
     /// a replica that has just started knows no ballot to compare with [HARD-306].
     fn verify(&mut self, from: &Origin, header: &Header, sets_ballot: bool) -> bool {
-        if header.configuration <= self.membership.defunct {
-            self.answer_defunct(from);
+        if header.configuration <= self.membership.defunct() {
+            self.membership.answer_defunct(&self.cx, &mut self.out, from);
             return false;
         }
-        if header.configuration < self.configuration.number {
+        if header.configuration < self.cx.configuration.number {
             return false;
         }
-        if header.configuration > self.configuration.number {
-            if self.may_request_join(header.member, header.configuration) {
-                self.answer_join_request(from, header.configuration);
+        if header.configuration > self.cx.configuration.number {
+            if self.claims.may_request_join(&self.cx, &mut self.out, header.member, header.configuration) {
+                self.out.answer_join_request(&self.cx, from, header.configuration);
             }
             return false;
         }
-        if self.role == Role::Inactive || header.member == self.settings.member {
+        if self.cx.role == Role::Inactive || header.member == self.cx.settings.member {
             return false;
         }
-        if !self.is_peer(header.member, from) {
-            self.warn_about(from, header.member, "a message of an unknown member was dropped");
+        if !self.cx.is_peer(header.member, from) {
+            self.out.warn_about(&self.cx, from, header.member, "a message of an unknown member was dropped");
             if from.direction == Direction::Inbound {
                 self.out.push(Effect::Disconnect(from.connection));
             }
             return false;
         }
-        let plausible = self.is_plausible(header.ballot);
-        if !plausible && (sets_ballot || header.ballot.id > MAX_BALLOT_ID) {
-            self.report(Report::AbsurdBallot(header.member));
+        self.acceptor.check_ballot(&self.cx, &mut self.out, header, sets_ballot)
+    }
+
+    /// A replica answers queries in every role, except as a primary that gives up leadership [PROTO-48].
+    fn may_answer(&mut self, query: &Header) -> bool {
+        if self.proposer.is_relinquishing() {
             return false;
         }
-        if !self.can_encode(header.ballot.member) {
-            self.report(Report::CannotEncode(header.member));
-            return false;
+        let can_encode = self.cx.can_encode(query.ballot.member);
+        if !can_encode {
+            self.out.report(Report::CannotEncode(query.member));
         }
-        let highest = self.promised.id.max(self.acceptor.highest_seen.id);
-        if plausible && (sets_ballot || header.ballot.id <= highest.saturating_add(HINT_MARGIN)) {
-            self.acceptor.highest_seen = self.acceptor.highest_seen.max(header.ballot);
-        }
-        true
+        can_encode
     }
 
-    /// A peer is known by its id and source address together.
-    pub(super) fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
-        self.peers.get(&member).is_some_and(|peer| peer.ip() == *from.address.ip())
-    }
-
-    /// Whether an honest candidate can have chosen this ballot: it is not too far above every known one
-    /// [HARD-306].
-    pub(super) fn is_plausible(&self, ballot: Ballot) -> bool {
-        let highest = self.promised.id.max(self.acceptor.highest_seen.id);
-        ballot.id <= MAX_BALLOT_ID && ballot.id <= highest.saturating_add(BALLOT_MARGIN)
-    }
-
-    /// Whether the current protocol version can encode this member id in an answer [HARD-13].
-    pub(super) fn can_encode(&self, member: MemberId) -> bool {
-        self.version.has_string_ids() || member.is_canonical_number()
-    }
-
-    /// Logs a warning that a sender could cause with every message. The rate is limited.
-    pub(super) fn warn_about(&mut self, from: &Origin, member: MemberId, what: &'static str) {
-        if let Some(left_out) = self.warning_limit.allows(self.now, (what, *from.address.ip())) {
-            tracing::warn!(%member, from = %from.address, left_out, "{what}");
+    /// Answers with the durable state at once, however slow the disk is [PROTO-48].
+    fn on_status_query(&mut self, from: &Origin, query: &Header) {
+        if self.may_answer(query) {
+            let status = self.describe(&self.cx.durable_acceptor_state(), query);
+            self.out.answer(&self.cx, from, Named::StatusResponse(status));
+            self.admission.note_query(&self.cx, &mut self.out, from, query);
+            self.lagging.on_status_query(&self.cx, &self.checkpoints, from, query);
         }
     }
 
-    pub(super) fn report(&mut self, report: Report) {
-        self.out.push(Effect::Report(report));
+    fn on_read_index_query(&mut self, from: &Origin, query: &Header, number: u64) {
+        if self.may_answer(query) && self.cx.votes {
+            let status = self.describe(&self.cx.durable_acceptor_state(), query);
+            let is_own = self.cx.role == Role::Primary && status.header.ballot == self.cx.promised;
+            let is_chosen = is_own && status.header.decree <= self.cx.passed;
+            self.out.answer(
+                &self.cx,
+                from,
+                Named::ReadIndexResponse(ReadIndexResponse { number, status, is_chosen }),
+            );
+            self.admission.note_query(&self.cx, &mut self.out, from, query);
+        }
+    }
+
+    /// A member that has lost its disk may have acknowledged a vote that is not durable here yet. So the answer names that vote
+    /// too, and waits for the log. The learn port answers at once.
+    fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
+        if !self.may_answer(query) {
+            return;
+        }
+        let (state, after) = if from.direction == Direction::Learn {
+            (self.cx.durable_acceptor_state(), None)
+        } else {
+            (self.cx.acceptor_state(), self.cx.log.gate())
+        };
+        let response = InquiryResponse {
+            number,
+            status: self.describe(&state, query),
+            doubt: self.admission.doubt(&self.cx),
+        };
+        self.out.send_after(
+            Destination::Connection(from.connection),
+            Named::InquiryResponse(response),
+            after,
+        );
+        self.admission.note_query(&self.cx, &mut self.out, from, query);
+    }
+
+    /// The status of this replica with the vote and the promise of one moment.
+    fn describe(&self, state: &AcceptorState, query: &Header) -> StatusResponse {
+        let newest = state.newest.position;
+        let header = Header {
+            decree: newest.decree,
+            configuration: state.configuration,
+            ..self.cx.own_header(newest.ballot)
+        };
+        // A linked ballot names its owner among the members of the present configuration.
+        let is_current = state.configuration == self.cx.configuration.number;
+        StatusResponse {
+            header: if is_current { self.cx.with_newest(header, &state.newest) } else { header },
+            query: query.position(),
+            last_received_ago: i64::try_from(
+                self.leadership
+                    .primary_heard_ago(&self.cx, &self.acceptor, &self.proposer, &self.subscription)
+                    .as_millis(),
+            )
+            .unwrap_or(i64::MAX),
+            log: self.checkpoints.log_range(&self.cx),
+            max_ballot: state.promised,
+            state: self.cx.role as u32,
+        }
+    }
+
+    /// Only a signal under the promised ballot counts.
+    fn on_signal(&mut self, from: &Origin, signal: &Named) {
+        let header = signal.header();
+        let is_current =
+            header.configuration == self.cx.configuration.number && header.ballot == self.cx.promised;
+        if !is_current || !self.cx.is_peer(header.member, from) {
+            return;
+        }
+        let is_from_owner = header.member == self.cx.promised.member;
+        match signal {
+            Named::Busy(_) if is_from_owner => {
+                self.leadership.postpone_election(&self.cx, &self.subscription)
+            }
+            Named::TakeOver(_) if is_from_owner && header.decree == self.cx.accepted.decree() => {
+                RareBranch::TookOver.reached();
+                self.leadership.attempt_promotion(&self.cx, TRANSFER_TIMEOUT / 2);
+            }
+            Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
+            Named::TransferRequest(_) => self.hand_over_to(header.member),
+            Named::PreferredTransferRequest(_) if !self.cx.settings.prefers_to_lead => {
+                self.hand_over_to(header.member)
+            }
+            _ => {}
+        }
+    }
+
+    /// Only a message of the present term counts.
+    fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
+        let header = message.header();
+        let sender = header.member;
+        let is_current =
+            header.configuration == self.cx.configuration.number && header.ballot.id == self.cx.promised.id;
+        if !is_current || !self.cx.is_peer(sender, from) || self.cx.role == Role::Inactive {
+            return;
+        }
+        match message {
+            Named::HeartbeatResponse(_, response) if self.cx.role == Role::Primary => {
+                self.on_heartbeat_response(sender, &response)
+            }
+            Named::Forward(_, batch) if self.cx.role == Role::Primary => {
+                if let Some(receipt) = self.proposer.on_forward(&self.cx, sender, batch) {
+                    self.out.send(&self.cx, Destination::Peer(sender), receipt);
+                }
+            }
+            _ if sender != self.cx.promised.member => {}
+            Named::Heartbeat(_, heartbeat) => self.on_heartbeat(heartbeat),
+            Named::Chosen(_, decree) => self.window.hear_chosen(Position::new(decree, self.cx.promised)),
+            receipt => self.forwarder.on_receipt(&self.cx, receipt),
+        }
+    }
+
+    fn on_heartbeat(&mut self, heartbeat: Heartbeat) {
+        if !self.subscription.renew(&self.cx, heartbeat) {
+            return;
+        }
+        self.leadership.heard_primary(&self.cx, &self.subscription);
+        if heartbeat.chosen > Decree::ZERO {
+            self.window.hear_chosen(Position::new(heartbeat.chosen, self.cx.promised));
+        }
+        self.checkpoints.on_turn_to_save(heartbeat.may_save);
+        if self.cx.role != Role::Secondary {
+            return;
+        }
+        let is_idle = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
+            && self.acceptor.renew_acknowledgement(&self.cx, heartbeat.accepted);
+        let response = HeartbeatResponse {
+            at: heartbeat.at,
+            durable_decree: if is_idle { heartbeat.accepted } else { Decree::ZERO },
+            lease: self.lease.grant(&self.cx, heartbeat.asks_for_lease),
+            wants_to_save: self.checkpoints.wants_turn(&self.cx),
+            payload: self.acceptor.payload(),
+        };
+        self.out.send(
+            &self.cx,
+            Destination::Peer(self.cx.promised.member),
+            Named::HeartbeatResponse(self.cx.term_header(), response),
+        );
     }
 }
 
 /// A peer sends only answers on a connection that this replica opened, and only status queries to the learn port
 /// [PROTO-35] [WIRE-10].
-pub(super) const fn is_acceptable(from: &Origin, message: &Message) -> bool {
+const fn is_acceptable(from: &Origin, message: &Named) -> bool {
     match from.direction {
         Direction::Inbound => true,
         Direction::Outbound => message.traits().is_answer,

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::Window;
+use super::prng::Prng;
+use super::window::Window;
 use crate::types::{MemberId, ProtocolVersion};
 
 /// The validated settings of one engine. The engine randomizes them itself where a field says so.
@@ -75,4 +76,21 @@ pub struct Parameters {
     pub saves_in_turn: bool,
     /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
     pub stores_state: bool,
+}
+
+impl Parameters {
+    /// A checkpoint of a state on disk is quick, so it needs no turn.
+    pub(super) const fn takes_turns_to_save(&self) -> bool {
+        self.saves_in_turn && !self.stores_state
+    }
+
+    /// The length at which the next log file starts [STOR-24].
+    pub(super) fn random_log_limit(&self, prng: &mut Prng) -> u64 {
+        prng.randomize(self.max_log_len, self.log_len_randomize_percent, self.max_log_len)
+    }
+
+    /// Members with the same settings should not start their elections together [PROTO-123].
+    pub(super) fn random_election_delay(&self, delay: Duration, prng: &mut Prng) -> Duration {
+        prng.randomize_duration(delay, self.election_randomize_percent, self.max_election_randomize)
+    }
 }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use super::LogFileInfo;
-use super::core::{Engine, Role};
-use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use crate::wire::LogRange;
+use super::admission::Wait;
+use super::context::Role;
+use super::core::Engine;
+use super::participation::{Absence, Probe, Unready, absence};
+use super::recovered::LogFileInfo;
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
+use crate::wire::{LogRange, Message};
 
 /// A copy of the engine's state for readers.
 #[derive(Clone, Debug)]
@@ -64,33 +67,129 @@ pub struct PeerVote {
 }
 
 impl Engine {
+    /// The role. Cheaper than [`status`](Self::status).
+    #[must_use]
+    pub const fn role(&self) -> Role {
+        self.cx.role
+    }
+
+    /// The highest ballot that this replica has promised.
+    #[must_use]
+    pub const fn promised(&self) -> Ballot {
+        self.cx.promised
+    }
+
+    /// The protocol version that this replica speaks.
+    #[must_use]
+    pub const fn version(&self) -> ProtocolVersion {
+        self.cx.version
+    }
+
+    /// Whether the application knows that this replica is the primary [PROTO-128].
+    #[must_use]
+    pub const fn is_primary(&self) -> bool {
+        self.proposer.is_primary()
+    }
+
+    /// Whether the set has begun to have several votes in flight.
+    #[must_use]
+    pub fn is_pipelining(&self) -> bool {
+        self.cx.accepted.link().is_some()
+    }
+
+    /// The position that the driver has to record as missing in the directory; a restart gets it as
+    /// [`Recovered::relearn`](super::Recovered::relearn). The driver records a change before it performs the effects of the turn. `None`:
+    /// nothing is missing.
+    #[must_use]
+    pub fn return_mark(&self) -> Option<Position> {
+        self.admission.mark()
+    }
+
+    /// Whether the directory may lack something, so that this replica does not vote. [`waits_for`](Self::waits_for) has the
+    /// reason.
+    #[must_use]
+    pub const fn must_relearn(&self) -> bool {
+        self.admission.is_pending()
+    }
+
+    /// Why this replica does not vote although it is a member. `None` if its directory is sound.
+    #[must_use]
+    pub fn waits_for(&self) -> Option<Wait> {
+        if self.admission.is_pending() {
+            self.admission.wait(&self.cx, &self.window, self.circumstances())
+        } else {
+            None
+        }
+    }
+
     /// A copy of the state for readers and tests.
     #[must_use]
     pub fn status(&self) -> Status {
-        let owner = self.accepted.ballot().member;
-        let known = owner == self.settings.member || self.peers.contains_key(&owner);
-        let state = self.state_configuration();
+        let owner = self.cx.accepted.ballot().member;
+        let known = owner == self.cx.settings.member || self.cx.peers.contains_key(&owner);
+        let state = self.membership.state_configuration();
         Status {
-            role: self.role,
-            is_primary: self.proposer.is_primary,
-            version: self.version,
-            accepted: self.accepted.position(),
-            accepted_configuration: self.accepted.header().configuration,
-            promised: self.promised,
-            passed: self.passed,
-            executed: self.executed,
-            log_range: self.log_range(),
-            configuration: self.configuration.number,
+            role: self.cx.role,
+            is_primary: self.proposer.is_primary(),
+            version: self.cx.version,
+            accepted: self.cx.accepted.position(),
+            accepted_configuration: self.cx.accepted.header().configuration,
+            promised: self.cx.promised,
+            passed: self.cx.passed,
+            executed: self.cx.executed,
+            log_range: self.checkpoints.log_range(&self.cx),
+            configuration: self.cx.configuration.number,
             state_configuration: state.number,
             state_members: state.members.clone(),
-            defunct: self.membership.defunct,
-            logs: self.log.files().copied().collect(),
+            defunct: self.membership.defunct(),
+            logs: self.cx.log.files().copied().collect(),
             save_at: self.checkpoints.save_at(),
             copy_at: self.checkpoints.copy_at(),
             saving: self.checkpoints.is_saving(),
             current_primary: (known && !owner.is_empty()).then_some(owner),
-            received_at: self.acceptor.received_at,
-            votes: self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.vote?))).collect(),
+            received_at: self.acceptor.received_at(),
+            votes: self.cx.peers.iter().filter_map(|(id, peer)| Some((*id, peer.vote?))).collect(),
         }
+    }
+
+    /// Why this replica does not take part at the time `now`. `None` if it does.
+    #[must_use]
+    pub fn unready(&self, now: Instant) -> Option<Unready> {
+        if let Some(wait) = self.waits_for() {
+            return Some(Unready::Waits(wait));
+        }
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < self.cx.lately());
+        match self.cx.role {
+            Role::Inactive => Some(Unready::Inactive),
+            _ if self.cx.lacks_state => Some(Unready::LacksState),
+            Role::Preparing => Some(Unready::Election),
+            Role::Initializing if self.learner.is_busy() => Some(Unready::CatchesUp),
+            Role::Initializing => {
+                let silent: Vec<MemberId> =
+                    self.cx.voters().filter(|id| !self.learner.has_answer(*id)).collect();
+                let has_majority = self.cx.voters().count() - silent.len() >= self.cx.others_needed();
+                Some(if has_majority { Unready::Election } else { Unready::NoMajority { silent } })
+            }
+            Role::Primary => (!is_recent(self.proposer.last_chosen_at().max(self.heartbeats.idle_at()))
+                && !self.is_idle_alone())
+            .then_some(Unready::NothingChosen),
+            Role::Secondary => (!self.acceptor.is_acknowledging(&self.cx, now)).then_some(Unready::NoVotes),
+        }
+    }
+
+    /// The message for the learn port of each member that a change adds. Its answer is an [`Event`](super::Event).
+    #[must_use]
+    pub const fn question_for_newcomers(version: ProtocolVersion) -> Message {
+        Message::inquiry(version, 0)
+    }
+
+    /// The proposed members that would not take part, as this primary sees it. A member without a probe was not asked.
+    #[must_use]
+    pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        let absence = |node: &Node| {
+            let probe = probes.iter().find(|(member, _)| *member == node.id).map(|(_, probe)| probe);
+            Some((node.id, absence(&self.cx, &self.checkpoints, node, probe)?))
+        };
+        members.nodes.iter().filter_map(absence).collect()
     }
 }

@@ -1,40 +1,39 @@
-//! The order of one turn.
+//! The order of one turn, the commands of the application, and when the next turn is due.
 
-use std::mem;
-
+use super::context::Role;
 use super::core::Engine;
-use super::input::{Direction, Origin};
+use super::effect::{AbortReason, Effect, Output, QuestionId};
+use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
-use super::receive::is_acceptable;
-use super::{AbortReason, Command, Effect, Event, Output};
-use crate::types::Instant;
-use crate::wire::{Message, Parcel};
+use super::leadership::{Candidacy, Reason, Tenure};
+use crate::types::{Decree, Instant};
+use crate::wire::{Message, Named};
 
 /// The events that wait for their step of the turn.
 #[derive(Default)]
 pub(super) struct Deferred {
     commands: Vec<Command>,
-    messages: Vec<(Origin, Message)>,
+    messages: Vec<(Origin, Named)>,
 }
 
 impl Engine {
     /// Runs one turn, and adds all its results to `output`. `now` never goes backwards.
     pub fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
-        let last = self.log.last();
+        let last = self.cx.log.last();
         self.run_turn(now, events, &mut output.effects);
-        output.reads = self.reads.found.take().max(output.reads);
-        output.returned.append(&mut self.forwarder.returned);
+        output.reads = self.reads.take_found().max(output.reads);
+        self.forwarder.take_returned(&mut output.returned);
         output.lease = self.lease_until();
-        if self.log.last() > last {
-            output.progress = self.progress_to_note().or(output.progress);
+        if self.cx.log.last() > last {
+            output.progress = self.admission.progress_to_note(&self.cx).or(output.progress);
         }
     }
 
     /// Handles the events, proposals and timers. The documentation of the module lists the steps [PROTO-53].
     pub(super) fn run_turn(&mut self, now: Instant, events: Vec<Event>, effects: &mut Vec<Effect>) {
-        assert!(now >= self.now, "the clock of the driver never goes backwards");
-        self.now = now;
-        self.out = mem::take(effects);
+        assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
+        self.cx.now = now;
+        self.out.swap(effects);
         let before = Snapshot::of(self);
         let mut deferred = Deferred::default();
         for event in events {
@@ -49,22 +48,31 @@ impl Engine {
         }
         self.on_cached_votes();
         self.on_messages(deferred.messages);
-        self.on_closed_connections();
-        self.review_loss();
+        self.leadership.on_closed_connections(&self.cx, &mut self.subscription);
+        self.review_admission();
         self.pass_chosen();
-        self.run_forwarding();
+        self.forwarder.run(&self.cx, &mut self.out, &mut self.proposer, &self.subscription);
         self.run_handover();
         self.propose_or_demote();
         self.run_timers();
-        self.invite_members();
-        self.watch_laggards();
-        self.request_save();
+        self.membership.invite_members(&self.cx, &mut self.out, &self.admission, &self.checkpoints);
+        self.watch_lagging_members();
+        self.checkpoints.request_save(
+            &self.cx,
+            &mut self.out,
+            &self.membership,
+            &self.window,
+            &self.subscription,
+        );
         self.pass_chosen();
-        self.run_reads();
-        self.run_subscription();
-        self.run_pulses();
+        if self.reads.has_waiting() && self.lease_until().is_some() {
+            self.reads.serve_under_lease(&self.cx);
+        }
+        self.reads.run(&self.cx, &mut self.out, &self.proposer);
+        self.subscription.run(&self.cx, &mut self.out, &self.forwarder);
+        self.run_heartbeats();
         before.check(self);
-        *effects = mem::take(&mut self.out);
+        self.out.swap(effects);
     }
 
     /// Handles status queries, completions and link states at once [PROTO-48]. Puts votes into the cache, and sorts the
@@ -72,51 +80,40 @@ impl Engine {
     pub(super) fn take_event(&mut self, event: Event, deferred: &mut Deferred) {
         match event {
             Event::Read(read) => self.reads.begin(read),
-            Event::ReadInterval(interval) => self.reads.interval = interval,
-            Event::CopyCheckpoint(decree) => self.want_copy(decree),
-            Event::FilesDamaged => self.want_new_files(),
-            Event::MayPipeline(yes) => self.flight.begins = yes,
-            Event::Vouched => self.on_vouched(),
-            Event::Newcomer(answer) => self.on_newcomer(&answer),
-            Event::Traffic(member) => drop(self.traffic.moving.insert(member)),
-            Event::HandOver(member) => self.handover.wanted = Some(member),
+            Event::ReadInterval(interval) => self.reads.set_interval(interval),
+            Event::CopyCheckpoint(decree) => self.checkpoints.want_copy(&self.cx, decree),
+            Event::FilesDamaged => self.cx.log.end_file(),
+            Event::MayPipeline(yes) => self.window.permit_pipelining(yes),
+            Event::Vouched => self.admission.on_vouched(),
+            Event::Newcomer(answer) => {
+                if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {
+                    self.admission.on_newcomer(&self.cx, &answer);
+                }
+            }
+            Event::Traffic(member) => self.leadership.note_traffic(member),
+            Event::HandOver(member) => self.handover.name_successor(member),
             Event::SaveCheckpoint(decree) => self.checkpoints.want(decree),
-            Event::DiskFull => self.laggards.lacks_space = true,
+            Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
-            Event::Closed(member) => drop(self.election.closed.insert(member)),
-            Event::StateArrived => self.lacks_state = false,
-            Event::SavesAside => self.checkpoints.is_aside = true,
-            Event::Command(command) if self.stopped => self.refuse(command, AbortReason::ShuttingDown),
+            Event::Closed(member) => self.leadership.note_closed(member),
+            Event::StateArrived => self.cx.lacks_state = false,
+            Event::SavesAside => self.checkpoints.on_saves_aside(),
+            Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.
-            _ if self.stopped => {}
-            Event::Message { from, message: Message::StatusQuery(query) }
-                if from.direction != Direction::Outbound =>
-            {
-                self.on_status_query(&from, &query);
-            }
-            Event::Message { from, message: Message::Prepare(carrier) } if Parcel::is_in(&carrier) => {
-                self.note_caller(&from, &carrier.header);
-                self.on_parcel(&from, &carrier);
-            }
-            Event::Message { from, message } => {
-                self.note_caller(&from, message.header());
-                if let Message::StatusResponse(response) = &message {
-                    self.note_laggard_answer(&from, response);
-                }
-                if !is_acceptable(&from, &message) {
-                    tracing::debug!(id = ?message.id(), from = %from.address, "a message was dropped: its connection does not allow it");
-                } else if let Message::Vote(vote) = message {
-                    self.cache_vote(from, vote);
-                } else {
-                    deferred.messages.push((from, message));
-                }
-            }
+            _ if self.cx.stopped => {}
+            Event::Message { from, message } => self.receive(from, message.into(), &mut deferred.messages),
             Event::Command(command) => deferred.commands.push(command),
             Event::Appended { through } => {
-                self.log.appended(through);
+                self.cx.log.appended(through);
                 // The vote after the state to save may be durable by this append. Save before the next proposal puts
                 // another record into the log [XFER-34].
-                self.request_save();
+                self.checkpoints.request_save(
+                    &self.cx,
+                    &mut self.out,
+                    &self.membership,
+                    &self.window,
+                    &self.subscription,
+                );
                 self.check_promises();
                 self.check_majority();
             }
@@ -125,35 +122,203 @@ impl Engine {
             Event::MembersPersisted { members, written } => self.on_members_persisted(members, written),
             Event::Answered { question, answer } => self.on_answered(question, answer),
             Event::Fetched { fetch, records } => {
-                // They pass while they are taken.
-                let newest = records.iter().map(|record| record.position().decree.next()).max();
-                self.forwarder.learned = self.forwarder.learned.max(newest.unwrap_or_default());
+                self.forwarder.before_learning(&records);
                 self.on_fetched(fetch, records);
-                self.forwarder.learned = self.forwarder.learned.min(self.accepted.decree());
+                self.forwarder.after_learning(&self.cx);
             }
             Event::FetchEnded { fetch, outcome } => self.on_fetch_ended(fetch, outcome),
             Event::Links(links) => {
-                self.membership.links = links;
+                self.membership.keep_links(links);
                 self.apply_links();
             }
         }
     }
 
-    pub(super) fn apply_links(&mut self) {
-        for link in &self.membership.links {
-            if let Some(peer) = self.peers.get_mut(&link.member) {
-                peer.link = Some(*link);
+    fn on_answered(&mut self, question: QuestionId, answer: Answer) {
+        match answer {
+            Answer::Accept(accept) => {
+                if self.acceptor.on_consent(&self.cx, &mut self.out, question, accept) {
+                    self.leadership.force_election();
+                }
+            }
+            Answer::MayLead(verdict) => self.on_may_lead(question, verdict),
+        }
+    }
+
+    fn on_executed(&mut self, decree: Decree, save_state: bool) {
+        assert!(
+            decree >= self.cx.executed && decree <= self.cx.passed,
+            "only passed decrees are executed, in order"
+        );
+        self.cx.executed = decree;
+        self.membership.note_executed(decree);
+        if save_state {
+            self.checkpoints.request_at(decree);
+        }
+    }
+
+    fn on_command(&mut self, command: Command) {
+        if self.cx.stopped {
+            return self.out.refuse(command, AbortReason::ShuttingDown);
+        }
+        match command {
+            Command::Replicate(requests) => {
+                for request in requests {
+                    self.proposer.on_request(&self.cx, &mut self.out, request);
+                }
+            }
+            Command::ChangeConfiguration { members, token } => {
+                self.proposer.on_change_configuration(&self.cx, &mut self.out, members, token)
+            }
+            Command::Bootstrap { members, timeout, token } => {
+                self.bootstrap.on_call(&self.cx, &mut self.out, members, timeout, token)
+            }
+            Command::AttemptPromotion => {
+                // Without the primary's help, a lease never ends, and under load somebody is always ahead.
+                if self.subscription.last_heartbeat(&self.cx).is_some() {
+                    self.out.ask_for_leadership(&self.cx, Named::TransferRequest);
+                }
+                self.leadership.attempt_promotion(&self.cx, self.cx.election_delay);
+            }
+            Command::RelinquishPrimary => self.proposer.on_relinquish(&self.cx, &mut self.out),
+            Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
+            Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),
+            Command::InstallCheckpoint(checkpoint) => {
+                self.admission.mark_directory();
+                self.install_checkpoint(checkpoint);
+            }
+            Command::SetAcceptMessages(accept) => self.acceptor.set_accepting(accept),
+            Command::ChangeElectionDelay(delay) => {
+                self.cx.election_delay = self.cx.settings.random_election_delay(delay, &mut self.prng);
+            }
+            Command::Stop(reason) => self.shut_down(reason),
+        }
+    }
+
+    fn on_traffic(&mut self) {
+        while let Some(member) = self.leadership.take_traffic() {
+            let Some(peer) = self.cx.peers.get_mut(&member) else { continue };
+            peer.moved_at = Some(self.cx.now);
+            if peer.votes {
+                self.leadership.on_long_message(&self.cx, &mut self.out, &self.subscription, member);
             }
         }
     }
 
-    fn on_messages(&mut self, messages: Vec<(Origin, Message)>) {
-        let changes = self.membership.changes;
+    /// A change of the configuration drops the messages that the turn has not handled yet [PROTO-52].
+    fn on_messages(&mut self, messages: Vec<(Origin, Named)>) {
+        let configuration = self.cx.configuration.number;
         for (from, message) in messages {
-            if self.stopped || self.membership.changes != changes {
+            if self.cx.stopped || self.cx.configuration.number != configuration {
                 break;
             }
             self.on_message(from, message);
         }
+    }
+
+    /// Runs the timers of the current role [PROTO-115] [PROTO-175] [PROTO-176].
+    fn run_timers(&mut self) {
+        if self.cx.stopped {
+            return;
+        }
+        if self.cx.role == Role::Secondary && self.acceptor.cache().is_empty() {
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::Following);
+        }
+        self.leadership.renew_promotion(&self.cx);
+        match self.cx.role {
+            Role::Initializing if self.leadership.status_round_is_due(&self.cx) => self.initialize(),
+            Role::Secondary
+                if self.leadership.election_is_due(&self.cx) && self.acceptor.cache().is_empty() =>
+            {
+                self.initialize()
+            }
+            Role::Preparing => {
+                match self.leadership.run_candidate_timers(&self.cx, &mut self.out, &self.claims) {
+                    Candidacy::Continues => {}
+                    Candidacy::NeedsHigherBallot => self.prepare(),
+                    Candidacy::Failed => self.initialize(),
+                }
+            }
+            Role::Primary => {
+                if self.leadership.check_quorum(&self.cx, &mut self.out, &self.proposer) == Tenure::StepsDown
+                    || self.proposer.run_resend_timer(&self.cx, &mut self.out, &self.claims)
+                        == Tenure::StepsDown
+                {
+                    self.initialize();
+                }
+            }
+            Role::Inactive | Role::Initializing | Role::Secondary => {}
+        }
+        self.checkpoints.run_timer(&self.cx, &mut self.out);
+        self.bootstrap.run_timer(&self.cx, &mut self.out);
+    }
+
+    /// The latest time for the next turn, even without input.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        if self.cx.stopped {
+            return None;
+        }
+        if self.has_work() {
+            return Some(self.cx.now);
+        }
+        let by_role = match self.cx.role {
+            // The cached votes are handled before an election starts.
+            Role::Secondary if self.has_log_backlog() && !self.acceptor.cache().is_empty() => None,
+            Role::Secondary => self.leadership.election_deadline(),
+            Role::Preparing => self.leadership.candidacy_deadline(),
+            Role::Primary => {
+                let empty_vote = self.empty_vote_at().filter(|_| !self.has_log_backlog());
+                self.leadership.quorum_check_at(&self.cx, &self.proposer).into_iter().chain(empty_vote).min()
+            }
+            Role::Inactive | Role::Initializing => None,
+        };
+        let timers = [
+            self.leadership.next_round_at(),
+            self.proposer.deadline(),
+            self.checkpoints.deadline(),
+            self.bootstrap.deadline(),
+            self.lagging.deadline(),
+            self.handover.deadline(),
+            self.subscription.deadline(&self.cx, &self.forwarder),
+            self.heartbeats.deadline(&self.cx, &self.proposer),
+            self.forwarder.deadline(&self.cx, &self.proposer, &self.subscription),
+        ];
+        [
+            by_role,
+            self.membership.deadline(&self.cx),
+            self.reads.deadline(&self.cx),
+            self.admission.deadline(),
+        ]
+        .into_iter()
+        .chain(timers)
+        .flatten()
+        .min()
+    }
+
+    /// This turn left work for another turn, which has to follow at once.
+    fn has_work(&self) -> bool {
+        let accepts = !self.has_log_backlog();
+        let demotion = self.cx.role != Role::Primary
+            && self.proposer.is_primary()
+            && !self.leadership.remains_primary(&self.cx, &self.proposer);
+        demotion
+            || self.handover.is_requested()
+            || self.forwarder.can_continue(&self.cx, &self.proposer, &self.subscription)
+            || match self.cx.role {
+                Role::Primary => {
+                    accepts
+                        && self.proposer.is_primary()
+                        && self.proposer.has_room(&self.cx)
+                        && self.proposer.has_queued_votes()
+                        && !self.handover.holds_requests()
+                }
+                Role::Secondary if self.acceptor.cache().is_empty() => self.leadership.is_forced(),
+                Role::Secondary | Role::Preparing if !accepts => false,
+                Role::Secondary => true,
+                Role::Preparing => !self.acceptor.cache().is_empty(),
+                Role::Inactive => self.cx.is_member() || self.bootstrap.wants_members_persisted(&self.cx),
+                Role::Initializing => false,
+            }
     }
 }

@@ -15,9 +15,9 @@
 
 use std::collections::VecDeque;
 
-use super::core::Engine;
-use crate::types::{Ballot, Decree, MemberId, Position, RareBranch};
-use crate::wire::{Header, Link, Vote, VoteContent};
+use super::context::Context;
+use crate::types::{Ballot, Decree, Position, RareBranch};
+use crate::wire::{Link, Vote};
 
 /// How many votes a primary may have in flight, once that has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,12 +34,13 @@ impl Default for Window {
     }
 }
 
-/// What the engine knows about votes in flight.
+/// The part of the log between the last passed decree and the newest vote.
 #[derive(Debug, Default)]
-pub(super) struct Flight {
+pub(super) struct LogWindow {
     /// This replica begins to have several votes in flight when it is primary.
-    pub(super) begins: bool,
-    pub(super) window: Window,
+    begins: bool,
+    /// The newest vote of a primary that says that it is chosen. This replica may get the vote later.
+    chosen: Option<Position>,
     /// The accepted votes that have not passed, except the newest. Empty by the rules of versions 1 to 6.
     unpassed: VecDeque<Vote>,
     /// The last vote that was logged for a decree that had passed already.
@@ -100,44 +101,28 @@ pub(super) enum Place {
     Later,
 }
 
-impl Engine {
-    /// Whether the set has begun to have several votes in flight.
-    #[must_use]
-    pub fn is_pipelining(&self) -> bool {
-        self.accepted.link().is_some()
-    }
-
+impl LogWindow {
     /// Takes the accepted votes between the last executed decree and the newest vote, which a restart has found.
-    pub(super) fn keep_unpassed(&mut self, votes: Vec<Vote>) {
-        let last = votes.last().map_or(self.passed, Vote::decree);
-        let first = votes.first().map_or(self.passed.next(), Vote::decree);
+    pub(super) fn keep_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
+        let last = votes.last().map_or(cx.passed, Vote::decree);
+        let first = votes.first().map_or(cx.passed.next(), Vote::decree);
         assert!(
-            votes.is_empty() || (first.follows(self.passed) && self.accepted.decree().follows(last)),
+            votes.is_empty() || (first.follows(cx.passed) && cx.accepted.decree().follows(last)),
             "the votes fill the gap"
         );
-        self.flight.unpassed = votes.into();
+        self.unpassed = votes.into();
     }
 
-    pub(super) fn newest(&self) -> Newest {
-        Newest::of(&self.accepted)
-    }
-
-    /// The newest vote as a promise reports it to a candidate. If both have linked votes, the candidate needs only the
-    /// position [V7-17], and with the contents the message could exceed the limit: batches leave no room for the link.
-    pub(super) fn reported_vote(&self, candidate: &Newest) -> Vote {
-        if !(candidate.is_linked && self.accepted.is_linked()) {
-            return self.accepted.clone();
-        }
-        Vote::with_link(*self.accepted.header(), &VoteContent::default(), self.accepted.link())
-            .expect("an empty vote can be encoded in the version of the accepted one")
+    pub(super) const fn permit_pipelining(&mut self, yes: bool) {
+        self.begins = yes;
     }
 
     /// Whether a member with this newest vote has something that this replica needs.
-    pub(super) fn is_ahead(&self, other: &Newest) -> bool {
-        let own = self.newest();
+    pub(super) fn is_ahead(&self, cx: &Context, other: &Newest) -> bool {
+        let own = cx.newest();
         if own.is_linked || other.is_linked {
             // A re-proposal of the last passed decree counts: without it, its acceptors would never promise to this replica.
-            let first = self.flight.last_passed.as_ref().map_or(self.passed.next(), Vote::decree);
+            let first = self.last_passed.as_ref().map_or(cx.passed.next(), Vote::decree);
             other.position.decree >= first && own.is_behind(other)
         } else {
             other.position.is_higher(&own.position)
@@ -145,19 +130,19 @@ impl Engine {
     }
 
     /// The accepted vote of a decree that has not passed, or the newest one.
-    pub(super) fn vote_at(&self, decree: Decree) -> Option<&Vote> {
-        if decree == self.accepted.decree() {
-            return Some(&self.accepted);
+    pub(super) fn vote_at<'a>(&'a self, cx: &'a Context, decree: Decree) -> Option<&'a Vote> {
+        if decree == cx.accepted.decree() {
+            return Some(&cx.accepted);
         }
-        let first = self.flight.unpassed.front()?.decree();
-        self.flight.unpassed.get(usize::try_from(decree.0.checked_sub(first.0)?).ok()?)
+        let first = self.unpassed.front()?.decree();
+        self.unpassed.get(usize::try_from(decree.0.checked_sub(first.0)?).ok()?)
     }
 
     /// Where a received vote belongs [PROTO-77..79] [V7-12].
-    pub(super) fn place_of(&self, vote: &Vote) -> Place {
-        let (position, current) = (vote.position(), self.accepted.position());
+    pub(super) fn place_of(&self, cx: &Context, vote: &Vote) -> Place {
+        let (position, current) = (vote.position(), cx.accepted.position());
         if !vote.is_linked() {
-            return if position.is_lower(&current) || self.accepted.is_linked() {
+            return if position.is_lower(&current) || cx.accepted.is_linked() {
                 Place::Old
             } else if position.is_next(&current) {
                 Place::Next
@@ -165,12 +150,12 @@ impl Engine {
                 Place::Later
             };
         }
-        if position.ballot < self.promised || position.decree < self.passed {
+        if position.ballot < cx.promised || position.decree < cx.passed {
             Place::Old
-        } else if self.newest().includes(position) {
+        } else if cx.newest().includes(position) {
             RareBranch::LateVote.reached();
             Place::Known
-        } else if position.decree <= current.decree.next() && self.log_matches(vote) {
+        } else if position.decree <= current.decree.next() && self.log_matches(cx, vote) {
             Place::Next
         } else {
             Place::Later
@@ -179,121 +164,90 @@ impl Engine {
 
     /// Whether the log of this replica, up to the vote before `vote`, is that of the proposer. What has passed is the same
     /// everywhere.
-    pub(super) fn log_matches(&self, vote: &Vote) -> bool {
+    pub(super) fn log_matches(&self, cx: &Context, vote: &Vote) -> bool {
         let before = vote.decree().previous();
-        before <= self.passed || self.vote_at(before).is_some_and(|before| vote.is_linked_to(before))
+        before <= cx.passed || self.vote_at(cx, before).is_some_and(|before| vote.is_linked_to(before))
     }
 
     pub(super) fn note_passed(&mut self, vote: &Vote) {
-        self.flight.last_passed = vote.is_linked().then(|| vote.clone());
+        self.last_passed = vote.is_linked().then(|| vote.clone());
     }
 
     /// Whether `vote` is known to have the decree and the value that have passed last.
     pub(super) fn repeats_passed(&self, vote: &Vote) -> bool {
-        self.flight
-            .last_passed
-            .as_ref()
-            .is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
+        self.last_passed.as_ref().is_some_and(|own| own.decree() == vote.decree() && own.same_value(vote))
     }
 
     /// The ballot under which the log holds the last passed decree, if that is a re-proposal from after it had passed. No record
     /// says that it has, so a replay would refuse a vote with a lower ballot after it [V7-21].
-    pub(super) fn repeated_ballot(&self) -> Option<Ballot> {
-        self.flight.repeated.filter(|vote| vote.decree == self.passed).map(|vote| vote.ballot)
+    pub(super) fn repeated_ballot(&self, cx: &Context) -> Option<Ballot> {
+        self.repeated.filter(|vote| vote.decree == cx.passed).map(|vote| vote.ballot)
     }
 
     /// Makes room for a linked vote: keeps the newest vote if it has not passed, and drops all that `vote` replaces.
-    pub(super) fn make_room(&mut self, vote: Position) {
+    pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
-        assert!(decree >= self.passed, "what has passed remains");
-        if decree == self.passed {
-            self.flight.repeated = Some(vote);
+        assert!(decree >= cx.passed, "what has passed remains");
+        if decree == cx.passed {
+            self.repeated = Some(vote);
         }
-        let newest = self.accepted.decree();
+        let newest = cx.accepted.decree();
         if decree > newest {
             assert!(decree.follows(newest), "a log has no gaps");
-            if newest > self.passed {
-                self.flight.unpassed.push_back(self.accepted.clone());
+            if newest > cx.passed {
+                self.unpassed.push_back(cx.accepted.clone());
             }
         }
-        while self.flight.unpassed.pop_back_if(|vote| vote.decree() >= decree).is_some() {}
+        while self.unpassed.pop_back_if(|vote| vote.decree() >= decree).is_some() {}
     }
 
-    /// Whether a vote of version 7 takes the place of values that this replica has accepted.
-    pub(super) fn replaces_values(&self, vote: &Vote) -> bool {
-        let (decree, newest) = (vote.decree(), self.accepted.decree());
-        vote.link().is_some()
-            && self.accepted.ballot() != Ballot::EMPTY
-            && (decree < newest || (decree == newest && !vote.same_proposal(&self.accepted)))
-    }
-
-    /// Passes the accepted votes before `decree`, which the newest vote follows.
-    pub(super) fn pass_before(&mut self, decree: Decree) {
-        while let Some(vote) = self.flight.unpassed.pop_front_if(|vote| vote.decree() < decree) {
-            self.pass(vote, Vec::new(), None);
-        }
+    /// Takes the oldest vote that has not passed, if it comes before `decree`.
+    pub(super) fn take_before(&mut self, decree: Decree) -> Option<Vote> {
+        self.unpassed.pop_front_if(|vote| vote.decree() < decree)
     }
 
     /// A primary passes the vote of `decree` itself, together with its requests.
     pub(super) fn take_unpassed(&mut self, decree: Decree) {
-        self.flight.unpassed.pop_front_if(|vote| vote.decree() == decree);
-    }
-
-    /// More bytes of votes than a log can hold without a majority: a full window, and the last vote of either end.
-    pub(super) const fn most_unpassed(&self) -> u64 {
-        self.flight.window.bytes + 2 * self.settings.max_vote_len
+        self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }
 
     /// What the next vote of this primary says about the newest one.
-    pub(super) fn next_link(&self) -> Option<Link> {
-        if self.accepted.link().is_some() {
-            return Some(Link::to(&self.accepted));
+    pub(super) fn next_link(&self, cx: &Context) -> Option<Link> {
+        if cx.accepted.link().is_some() {
+            return Some(Link::to(&cx.accepted));
         }
-        (self.flight.begins && self.version.has_payload()).then_some(Link::Activation)
+        (self.begins && cx.version.has_payload()).then_some(Link::Activation)
     }
 
-    /// Whether this primary may propose another vote now.
-    pub(super) fn has_room(&self) -> bool {
-        let Some(last) = self.proposer.outstanding.back() else { return true };
-        let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
-        let window = self.flight.window;
-        let bytes = last.total - self.proposer.outstanding.front().map_or(0, |first| first.total);
-        // The vote after a change of role is alone: the application hears that this replica is primary when it is chosen.
-        self.proposer.is_primary
-            && self.accepted.is_linked()
-            && !ends
-            && self.proposer.queue.may_follow()
-            && self.proposer.outstanding.len() < window.votes
-            && bytes < window.bytes
-    }
-
-    /// The number that tells the others in which order to compare the newest vote. A linked vote is named by its ballot: its
-    /// number, and the place of its owner among the members. 0: the vote is not linked.
-    pub(super) fn mark_of(&self, newest: &Newest) -> u64 {
-        if !newest.is_linked {
-            return 0;
-        }
-        let place = self.members().position(|member| member == newest.position.ballot.member);
-        (u64::from(newest.position.ballot.id) << 32) | place.map_or(0, |place| place as u64 + 1)
-    }
-
-    /// The newest vote of the sender of a Prepare or StatusResponse.
-    pub(super) fn newest_in(&self, header: &Header) -> Newest {
-        let number = u32::try_from(header.payload >> 32).unwrap_or(u32::MAX);
-        let place = usize::try_from(header.payload & u64::from(u32::MAX)).unwrap_or(usize::MAX);
-        match place.checked_sub(1).and_then(|place| self.members().nth(place)) {
-            Some(member) => Newest {
-                position: Position::new(header.decree, Ballot::new(number, member)),
-                is_linked: true,
-            },
-            None => Newest { position: header.position(), is_linked: false },
+    /// The owner of this ballot says that its vote is chosen. Only the owner counts: a replica that has learned an old vote may hold it
+    /// under another ballot than its own [XFER-16].
+    pub(super) fn hear_chosen(&mut self, chosen: Position) {
+        if self.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree) {
+            self.set_chosen(chosen);
         }
     }
 
-    /// The members of the configuration in the order of their ids.
-    fn members(&self) -> impl Iterator<Item = MemberId> + '_ {
-        let me = self.settings.member;
-        let (before, after): (Vec<_>, Vec<_>) = self.peers.keys().copied().partition(|member| *member < me);
-        before.into_iter().chain([me]).chain(after)
+    pub(super) const fn set_chosen(&mut self, chosen: Position) {
+        self.chosen = Some(chosen);
     }
+
+    /// The last vote that the owner of `ballot` has said to be chosen.
+    pub(super) fn chosen_under(&self, ballot: Ballot) -> Option<Position> {
+        self.chosen.filter(|chosen| chosen.ballot == ballot)
+    }
+
+    /// The first decree that this replica needs from the log of another one. Its linked votes may have to be replaced.
+    pub(super) fn learns_from(&self, cx: &Context) -> Decree {
+        let newest = cx.accepted.decree();
+        let first = if self.repeated_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
+        if cx.accepted.is_linked() { newest.min(first) } else { newest }
+    }
+}
+
+/// Whether a vote of version 7 takes the place of values that this replica has accepted.
+pub(super) fn replaces_values(cx: &Context, vote: &Vote) -> bool {
+    let (decree, newest) = (vote.decree(), cx.accepted.decree());
+    vote.link().is_some()
+        && cx.accepted.ballot() != Ballot::EMPTY
+        && (decree < newest || (decree == newest && !vote.same_proposal(&cx.accepted)))
 }

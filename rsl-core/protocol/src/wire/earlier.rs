@@ -65,28 +65,6 @@ impl Parcel {
         parcel::is_in(prepare)
     }
 
-    pub(crate) fn message(&self, sender: &Header) -> super::Message {
-        let header = *sender;
-        super::Message::from(match self.clone() {
-            Parcel::Pulse(Pulse { at, accepted, chosen, fence, asks_for_lease, may_save }) => {
-                Named::Heartbeat(header, Heartbeat { at, accepted, chosen, fence, asks_for_lease, may_save })
-            }
-            Parcel::Follows(Follows { at, rests_at, lease, wants_to_save, payload }) => {
-                Named::HeartbeatResponse(
-                    header,
-                    HeartbeatResponse { at, durable_decree: rests_at, lease, wants_to_save, payload },
-                )
-            }
-            Parcel::Chosen(decree) => Named::Chosen(header, decree),
-            Parcel::Writes(id, requests) => Named::Forward(header, super::Forward { id, requests }),
-            Parcel::Placed(decree, batches) => {
-                Named::ForwardPlaced(header, super::Placement { decree, batches })
-            }
-            Parcel::Repeated(id) => Named::ForwardRepeated(header, id),
-            Parcel::Refused(id) => Named::ForwardRefused(header, id),
-        })
-    }
-
     /// The number of the primary's ballot, and the parcel. Fields of later releases at the end are ignored.
     ///
     /// # Errors

@@ -39,7 +39,6 @@ mod named;
 mod numbered;
 pub mod packet;
 mod parcel;
-mod signal;
 mod traits;
 mod vote;
 
@@ -60,10 +59,8 @@ pub use message::{
     StatusResponse,
 };
 pub use named::{Kind, Named};
-pub(crate) use numbered::Numbered;
 pub use numbered::{Doubt, InquiryResponse, ReadIndexResponse};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
-pub(crate) use signal::Signal;
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};
 

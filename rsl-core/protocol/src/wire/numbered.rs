@@ -20,7 +20,7 @@ const INITIALIZING: u32 = 4;
 
 /// A numbered question. The numbers are below 2^61.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Numbered {
+pub(super) enum Numbered {
     /// Which decree must a consistent read wait for?
     Read(u64),
     /// What does the member hold, and may it have lost something?
@@ -29,7 +29,7 @@ pub(crate) enum Numbered {
 
 impl Numbered {
     /// The question with this decree and ballot, if it is a numbered one.
-    pub(crate) fn of(query: Position) -> Option<Numbered> {
+    fn of(query: Position) -> Option<Numbered> {
         match query.decree.0 {
             _ if query.ballot != Ballot::EMPTY => None,
             ..READS => None,
@@ -44,10 +44,6 @@ impl Numbered {
             Numbered::Inquiry(number) => INQUIRIES + number,
         };
         Position::new(Decree(decree), Ballot::EMPTY)
-    }
-
-    pub(crate) const fn query(self, version: ProtocolVersion) -> Header {
-        Header { decree: self.position().decree, ..Header::anonymous(version) }
     }
 
     pub(super) const fn pack(self, header: Header) -> Message {
@@ -167,18 +163,18 @@ impl StatusResponse {
         matches!(Numbered::of(self.query), Some(Numbered::Read(_))) && self.last_received_ago == CHOSEN
     }
 
-    pub(crate) const fn set_chosen(&mut self) {
+    const fn set_chosen(&mut self) {
         self.last_received_ago = CHOSEN;
     }
 
     /// `None` if the sender knows of no loss. A legacy replica never does.
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    fn doubt(&self) -> Option<Doubt> {
         let doubt =
             Doubt { run: self.last_received_ago.cast_unsigned(), has_history: self.state == WITH_HISTORY };
         matches!(self.state, WITHOUT_HISTORY | WITH_HISTORY).then_some(doubt)
     }
 
-    pub(crate) const fn set_doubt(&mut self, doubt: Doubt) {
+    const fn set_doubt(&mut self, doubt: Doubt) {
         self.state = if doubt.has_history { WITH_HISTORY } else { WITHOUT_HISTORY };
         self.last_received_ago = doubt.run.cast_signed();
     }

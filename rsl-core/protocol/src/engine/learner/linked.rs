@@ -4,11 +4,12 @@
 //! in `pending`, which continues its own log, and logs those votes only when the last one is newer than its own newest.
 
 use std::collections::VecDeque;
+use std::mem;
 
 use super::Learning;
 use super::records::Learned;
-use crate::engine::core::Engine;
-use crate::engine::window::Newest;
+use crate::engine::context::Context;
+use crate::engine::window::{LogWindow, Newest};
 use crate::types::RareBranch;
 use crate::wire::Vote;
 
@@ -16,112 +17,110 @@ impl Learning {
     fn drop_pending(&mut self, range: impl std::ops::RangeBounds<usize>) {
         self.pending_len -= self.pending.drain(range).map(|vote| vote.encoded().len() as u64).sum::<u64>();
     }
-}
-
-impl Engine {
-    pub(super) fn learn_linked(&mut self, vote: Vote) -> Learned {
-        let decree = vote.decree();
-        let Some(mut learning) = self.learner.learning.take() else { return Learned::Continue };
-        let taken = self.follow_stream(&mut learning, vote);
-        self.learner.learning = Some(learning);
-        match taken {
-            Ok(taken) if taken.is_empty() => Learned::Continue,
-            Ok(taken) => {
-                taken.into_iter().for_each(|vote| self.accept(vote, None));
-                self.learned(decree)
-            }
-            Err(end) => end,
-        }
-    }
 
     /// Adds a vote of the stream. Returns the votes to accept, or why the transfer ends.
-    fn follow_stream(&self, learning: &mut Learning, vote: Vote) -> Result<VecDeque<Vote>, Learned> {
+    pub(super) fn follow_stream(
+        &mut self,
+        cx: &Context,
+        window: &LogWindow,
+        vote: Vote,
+    ) -> Result<VecDeque<Vote>, Learned> {
         let decree = vote.decree();
-        let is_newer = self.newest().is_behind(&Newest::of(&vote));
-        let is_held = self.vote_at(decree).is_some_and(|own| own.position() == vote.position());
-        let has_reached = learning.reached.replace(decree) >= Some(decree.previous());
-        if decree == self.passed {
-            learning.base = Some(vote.clone());
+        let is_newer = cx.newest().is_behind(&Newest::of(&vote));
+        let is_held = window.vote_at(cx, decree).is_some_and(|own| own.position() == vote.position());
+        let has_reached = self.reached.replace(decree) >= Some(decree.previous());
+        if decree == cx.passed {
+            self.base = Some(vote.clone());
         }
         // A newer vote for the last passed decree is a later primary's re-proposal.
-        if is_held || (decree <= self.passed && !(is_newer && self.repeats_passed(&vote))) {
+        if is_held || (decree <= cx.passed && !(is_newer && window.repeats_passed(&vote))) {
             // The logs have the same values up to here.
-            learning.drop_pending(..);
+            self.drop_pending(..);
             return Ok(VecDeque::new());
         }
         // A vote replaces those of its decree and after it.
-        learning.drop_pending(learning.pending.partition_point(|pending| pending.decree() < decree)..);
-        if self.fits_own_log(&vote) {
-            learning.drop_pending(..);
+        self.drop_pending(self.pending.partition_point(|pending| pending.decree() < decree)..);
+        if fits_own_log(cx, window, &vote) {
+            self.drop_pending(..);
         } else {
-            self.check_follows(learning, &vote, has_reached)?;
+            self.check_follows(cx, window, &vote, has_reached)?;
         }
-        learning.pending_len += vote.encoded().len() as u64;
-        learning.pending.push_back(vote);
+        self.pending_len += vote.encoded().len() as u64;
+        self.pending.push_back(vote);
         if !is_newer {
-            let is_full = learning.pending_len > self.most_unpassed();
+            let is_full = self.pending_len > most_unpassed(cx);
             return if is_full {
                 Err(Learned::Failed("more old votes than can be in flight"))
             } else {
                 Ok(VecDeque::new())
             };
         }
-        learning.pending_len = 0;
-        let mut taken = std::mem::take(&mut learning.pending);
-        if let Some(first) = taken.front().filter(|first| self.needs_base(first)) {
+        self.pending_len = 0;
+        let mut taken = mem::take(&mut self.pending);
+        if let Some(first) = taken.front().filter(|first| needs_base(cx, window, first)) {
             let is_proved = |base: &Vote| {
-                base.decree() == self.passed
-                    && (first.is_linked_to(base) || self.passed > learning.checkpoint)
+                base.decree() == cx.passed && (first.is_linked_to(base) || cx.passed > self.checkpoint)
             };
-            taken.push_front(learning.base.take().filter(is_proved).ok_or(Learned::Unproved)?);
+            taken.push_front(self.base.take().filter(is_proved).ok_or(Learned::Unproved)?);
         }
         Ok(taken)
     }
 
-    /// Whether `vote` may follow this replica's own votes, without any pending one.
-    fn fits_own_log(&self, vote: &Vote) -> bool {
-        let decree = vote.decree();
-        // The own vote before may be a re-proposal, under another ballot than both links name.
-        let has_same_link = self.vote_at(decree).is_some_and(|own| own.link() == vote.link())
-            && self.vote_at(decree.previous()).is_some_and(|before| vote.may_follow(before));
-        decree <= self.accepted.decree().next() && (self.log_matches(vote) || has_same_link)
-    }
-
     /// Checks that `vote` follows the last vote of the stream. `has_reached`: the stream has had the decree before it.
-    fn check_follows(&self, learning: &mut Learning, vote: &Vote, has_reached: bool) -> Result<(), Learned> {
+    fn check_follows(
+        &mut self,
+        cx: &Context,
+        window: &LogWindow,
+        vote: &Vote,
+        has_reached: bool,
+    ) -> Result<(), Learned> {
         let before = vote.decree().previous();
-        let is_linked = match learning.pending.back() {
+        let is_linked = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
             // The vote before the first linked one has passed, so it has the same value under every later ballot.
-            None => learning.same_value == Some(before) && vote.chosen_before() == before,
+            None => self.same_value == Some(before) && vote.chosen_before() == before,
         };
         if is_linked {
             return Ok(());
         }
         // A source that had passed the vote before did not need its re-proposal, so its log lacks what the link names.
-        let last = learning.pending.back().or_else(|| self.vote_at(before));
+        let last = self.pending.back().or_else(|| window.vote_at(cx, before));
         if !has_reached || !last.is_some_and(|last| last.decree() == before && vote.may_follow(last)) {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
-        if before <= learning.checkpoint {
+        if before <= self.checkpoint {
             // That checkpoint may be a copy, and the log before it may hold votes that were never chosen.
             return Err(Learned::Unproved);
         }
         RareBranch::LearnedOverReproposal.reached();
         // The pending votes are chosen. Own copies of them may have higher ballots, which a crash in the middle of the pending
         // votes must not take back.
-        let own = |pending: &Vote| self.vote_at(pending.decree()).filter(|own| own.same_value(pending));
-        let after = learning.pending.iter().skip(1).chain([vote]);
-        let held = learning.pending.iter().map_while(own).zip(after).enumerate();
+        let own = |pending: &Vote| window.vote_at(cx, pending.decree()).filter(|own| own.same_value(pending));
+        let after = self.pending.iter().skip(1).chain([vote]);
+        let held = self.pending.iter().map_while(own).zip(after).enumerate();
         let kept = held.filter(|(_, (own, after))| after.may_follow(own)).last().map_or(0, |(at, _)| at + 1);
-        learning.drop_pending(..kept);
+        self.drop_pending(..kept);
         Ok(())
     }
+}
 
-    /// Whether a replay would take `first` only after the source's vote for the decree before it.
-    fn needs_base(&self, first: &Vote) -> bool {
-        first.decree().follows(self.passed)
-            && first.chosen_before() < self.passed
-            && self.repeated_ballot().is_some_and(|own| own > first.ballot())
-    }
+/// Whether `vote` may follow this replica's own votes, without any pending one.
+fn fits_own_log(cx: &Context, window: &LogWindow, vote: &Vote) -> bool {
+    let decree = vote.decree();
+    // The own vote before may be a re-proposal, under another ballot than both links name.
+    let has_same_link = window.vote_at(cx, decree).is_some_and(|own| own.link() == vote.link())
+        && window.vote_at(cx, decree.previous()).is_some_and(|before| vote.may_follow(before));
+    decree <= cx.accepted.decree().next() && (window.log_matches(cx, vote) || has_same_link)
+}
+
+/// Whether a replay would take `first` only after the source's vote for the decree before it.
+fn needs_base(cx: &Context, window: &LogWindow, first: &Vote) -> bool {
+    first.decree().follows(cx.passed)
+        && first.chosen_before() < cx.passed
+        && window.repeated_ballot(cx).is_some_and(|own| own > first.ballot())
+}
+
+/// More bytes of votes than a log can hold without a majority: a full window, and the last vote of either end.
+const fn most_unpassed(cx: &Context) -> u64 {
+    cx.settings.window.bytes + 2 * cx.settings.max_vote_len
 }

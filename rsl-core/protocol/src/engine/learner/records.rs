@@ -1,14 +1,17 @@
 //! Takes the records that a transfer brings from the log of another member [XFER-14].
 
-use crate::engine::core::Engine;
-use crate::engine::effect::{Effect, FetchId};
-use crate::engine::receive::MAX_BALLOT_ID;
+use std::collections::VecDeque;
+
+use super::Learner;
+use crate::engine::acceptor::{Acceptor, MAX_BALLOT_ID};
+use crate::engine::context::Context;
+use crate::engine::window::LogWindow;
 use crate::format::Record;
 use crate::types::{Ballot, Decree, RareBranch};
 use crate::wire::{Header, Vote, VoteContent};
 
 /// The result of handling one learned record.
-pub(super) enum Learned {
+pub(in crate::engine) enum Learned {
     Continue,
     /// The transfer has reached the votes in the cache.
     Done,
@@ -17,89 +20,72 @@ pub(super) enum Learned {
     Failed(&'static str),
 }
 
-impl Engine {
-    pub(in crate::engine) fn on_fetched(&mut self, fetch: FetchId, records: Vec<Record>) {
-        for record in records {
-            if self.stopped || self.learner.learning.as_ref().is_none_or(|learning| learning.fetch != fetch) {
-                return;
-            }
-            match self.learn(record) {
-                Learned::Continue => {}
-                Learned::Done => {
-                    self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(true, false);
-                }
-                Learned::Unproved => {
-                    RareBranch::LearnedOverCheckpoint.reached();
-                    self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(false, true);
-                }
-                Learned::Failed(why) => {
-                    if let Some(left_out) =
-                        self.warning_limit.allows(self.now, (why, std::net::Ipv4Addr::UNSPECIFIED))
-                    {
-                        tracing::warn!(why, left_out, "learning ends");
-                    }
-                    self.out.push(Effect::CancelFetch(fetch));
-                    self.end_learning(false, false);
-                }
-            }
-        }
-    }
-
-    fn learn(&mut self, record: Record) -> Learned {
+impl Learner {
+    /// Why the transfer has to end at this record, if it does.
+    pub(in crate::engine) fn check_record(
+        &mut self,
+        cx: &Context,
+        acceptor: &Acceptor,
+        record: &Record,
+    ) -> Result<(), &'static str> {
         let position = record.position();
-        if record.header().configuration != self.configuration.number {
-            return Learned::Failed("a record of another configuration");
+        if record.header().configuration != cx.configuration.number {
+            return Err("a record of another configuration");
         }
         // A vote was proposed by a primary, so its ballot is valid however high it is. A promised ballot may
         // come from any faulty candidate, so it must be plausible, unless this replica knows no ballot to
         // compare with [HARD-306].
-        let asks = matches!(record, Record::Prepare(_)) && self.promised != Ballot::EMPTY;
-        if position.ballot.id > MAX_BALLOT_ID || asks && !self.is_plausible(position.ballot) {
-            return Learned::Failed("an implausible ballot");
+        let asks = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
+        if position.ballot.id > MAX_BALLOT_ID || asks && !acceptor.is_plausible(cx, position.ballot) {
+            return Err("an implausible ballot");
         }
-        if !self.resolves_conflict(&record) {
-            return Learned::Failed("two values under one ballot");
+        if !self.resolves_conflict(cx, record) {
+            return Err("two values under one ballot");
         }
-        match record {
-            Record::Prepare(prepare) => {
-                if position.ballot > self.promised {
-                    self.log_promise(prepare);
-                }
-                Learned::Continue
-            }
-            Record::Decision(header) => {
-                self.on_decision(&header, false);
-                let accepted = self.accepted.position();
-                if let Some(learning) = &mut self.learner.learning {
-                    learning.last = Some(accepted);
-                }
-                Learned::Continue
-            }
-            Record::Vote(vote) if vote.is_linked() => self.learn_linked(vote),
-            // Votes by the old rules are before the linked ones.
-            Record::Vote(_) if self.accepted.is_linked() => Learned::Continue,
-            Record::Vote(vote) => self.learn_vote(vote),
-        }
+        Ok(())
     }
 
     /// False if the record builds on a vote that contradicts the accepted one: it would pass the wrong value [DEC-21].
-    fn resolves_conflict(&mut self, record: &Record) -> bool {
-        let Some(learning) = &mut self.learner.learning else { return true };
+    fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
+        let Some(learning) = &mut self.learning else { return true };
         if let Record::Vote(vote) = record
-            && vote.decree() == self.accepted.decree()
-            && vote.ballot() > self.accepted.ballot()
+            && vote.decree() == cx.accepted.decree()
+            && vote.ballot() > cx.accepted.ballot()
         {
             learning.conflict = None;
         }
         learning.conflict.is_none() || matches!(record, Record::Prepare(_))
     }
 
-    fn learn_vote(&mut self, vote: Vote) -> Learned {
+    /// The stream has brought a decision. Its next vote follows the newest accepted one.
+    pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
+        if let Some(learning) = &mut self.learning {
+            learning.last = Some(cx.accepted.position());
+        }
+    }
+
+    /// Adds a vote of the stream. Returns the votes to accept, or what to do instead.
+    pub(in crate::engine) fn take_vote(
+        &mut self,
+        cx: &Context,
+        window: &LogWindow,
+        vote: Vote,
+    ) -> Result<VecDeque<Vote>, Learned> {
+        if vote.is_linked() {
+            let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
+            learning.follow_stream(cx, window, vote)
+        } else if cx.accepted.is_linked() {
+            // Votes by the old rules are before the linked ones.
+            Err(Learned::Continue)
+        } else {
+            self.take_unlinked(cx, vote)
+        }
+    }
+
+    fn take_unlinked(&mut self, cx: &Context, vote: Vote) -> Result<VecDeque<Vote>, Learned> {
         let position = vote.position();
-        let current = self.accepted.position();
-        let Some(learning) = &mut self.learner.learning else { return Learned::Continue };
+        let current = cx.accepted.position();
+        let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
             None => position.decree == current.decree || follows_zero,
@@ -109,22 +95,23 @@ impl Engine {
             }
         };
         if !follows {
-            return Learned::Failed("a vote that does not follow the previous one");
+            return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
         if position.ballot == Ballot::EMPTY {
-            return Learned::Failed("a vote without ballot");
+            return Err(Learned::Failed("a vote without ballot"));
         }
         learning.last = Some(position);
         learning.same_value = Some(position.decree);
         if position.ballot < current.ballot {
-            let is_same = position.decree == current.decree && vote.same_value(&self.accepted);
+            let is_same = position.decree == current.decree && vote.same_value(&cx.accepted);
             learning.same_value = is_same.then_some(position.decree);
-            return Learned::Continue; // Older history than ours.
+            return Err(Learned::Continue); // Older history than ours.
         }
-        if position == current && !vote.same_value(&self.accepted) {
+        if position == current && !vote.same_value(&cx.accepted) {
             learning.conflict = Some(vote.header().member);
-            return Learned::Continue;
+            return Err(Learned::Continue);
         }
+        let mut taken = VecDeque::with_capacity(2);
         if !position.is_next(&current) {
             // The next decree comes under a higher ballot than that of the log. A vote in between keeps the log in order.
             // This replica never acknowledges it [XFER-16].
@@ -138,21 +125,18 @@ impl Engine {
                 vote.repropose(Header { ballot: current.ballot, ..*vote.header() }, cookie)
             };
             match filler {
-                Ok(filler) => self.accept(filler, None),
-                Err(_) => return Learned::Failed("a vote that cannot be copied"),
+                Ok(filler) => taken.push_back(filler),
+                Err(_) => return Err(Learned::Failed("a vote that cannot be copied")),
             }
         }
-        self.accept(vote, None);
-        self.learned(position.decree)
+        taken.push_back(vote);
+        Ok(taken)
     }
 
     /// The vote of this decree was learned. The transfer ends when it has reached the votes in the cache.
-    pub(super) fn learned(&mut self, decree: Decree) -> Learned {
-        if self.must_relearn() {
-            return Learned::Continue; // Live votes have to wait.
-        }
-        let first = self.acceptor.cache.first_decree();
-        let Some(learning) = &mut self.learner.learning else { return Learned::Continue };
+    pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
+        let first = acceptor.cache().first_decree();
+        let Some(learning) = &mut self.learning else { return Learned::Continue };
         if learning.need.is_none_or(|need| need <= decree) {
             learning.need = first;
             if first.is_some_and(|first| first <= decree) {

@@ -7,8 +7,8 @@ use super::harness::{
     vote,
 };
 use crate::engine::{
-    Apply, CheckpointInfo, Command, Effect, FetchKind, FetchOutcome, Input, Role, SaveOutcome, SaveRequest,
-    Settings,
+    Apply, CheckpointInfo, Command, Effect, Event, FetchKind, FetchOutcome, Parameters, Role, SaveOutcome,
+    SaveRequest,
 };
 use crate::types::Decree;
 use crate::wire::{LogRange, Message, StatusResponse};
@@ -20,8 +20,8 @@ fn long() -> &'static str {
 }
 
 /// A secondary whose logs hold one long record each.
-fn small_logs(settings: Settings) -> TestReplica {
-    TestReplica::secondary_with(Settings { max_log_len: 1000, ..settings }, at(5, 2, 2), ballot(2, 2))
+fn small_logs(settings: Parameters) -> TestReplica {
+    TestReplica::secondary_with(Parameters { max_log_len: 1000, ..settings }, at(5, 2, 2), ballot(2, 2))
 }
 
 fn accept(replica: &mut TestReplica, decree: u64) {
@@ -41,7 +41,7 @@ fn saves(replica: &TestReplica) -> Vec<&SaveRequest> {
 
 fn done(replica: &mut TestReplica, decree: u64) {
     let outcome = SaveOutcome::Done { decree: Decree(decree), size: 500 };
-    replica.give(vec![Input::Saved(outcome)]);
+    replica.give(vec![Event::Saved(outcome)]);
 }
 
 /// When the log file is full, the next decree starts another one. A checkpoint is saved with the next vote in
@@ -134,7 +134,7 @@ fn a_primary_copies_instead_of_saving() {
     assert_eq!(kind, FetchKind::Checkpoint { decree: Decree(5), size: 9, promised: ballot(4, 1) });
     assert!(replica.fetches.is_empty(), "one copy at a time");
     let outcome = FetchOutcome::CheckpointCopied { decree: Decree(5), size: 9 };
-    replica.give(vec![Input::FetchEnded { fetch, outcome }]);
+    replica.give(vec![Event::FetchEnded { fetch, outcome }]);
     assert_eq!(replica.engine.role(), Role::Primary, "it remains primary");
     assert!(matches!(replica.applied.last(), Some(Apply::StateCopied { decree: Decree(5) })));
     assert_eq!(replica.engine.status().log_range.checkpointed_decree, Decree(5));
@@ -152,7 +152,7 @@ fn a_failed_background_copy_is_asked_for_again() {
     let log = LogRange { checkpointed_decree: Decree(5), checkpoint_size: 9, ..response.log };
     replica.receive(2, Message::StatusResponse(StatusResponse { log, ..response }));
     let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() else { panic!() };
-    replica.give(vec![Input::FetchEnded { fetch, outcome: FetchOutcome::CheckpointFailed }]);
+    replica.give(vec![Event::FetchEnded { fetch, outcome: FetchOutcome::CheckpointFailed }]);
     assert_eq!(replica.engine.status().copy_at, None);
     replica.replicate(2, long());
     assert_eq!(replica.engine.status().copy_at, Some(Decree(6)));
@@ -186,7 +186,7 @@ fn a_primary_whose_copies_fail_pauses_and_saves_itself() {
         let log = LogRange { checkpointed_decree: Decree(1000), checkpoint_size: 9, ..response.log };
         replica.receive(from, Message::StatusResponse(StatusResponse { log, ..response }));
         let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() else { return false };
-        replica.give(vec![Input::FetchEnded { fetch, outcome: FetchOutcome::CheckpointFailed }]);
+        replica.give(vec![Event::FetchEnded { fetch, outcome: FetchOutcome::CheckpointFailed }]);
         true
     };
     propose(&mut replica);
@@ -239,7 +239,7 @@ fn a_refused_save_waits_until_it_is_allowed() {
     assert_eq!(saves(&replica).len(), 0);
     accept(&mut replica, 7);
     assert_eq!(saves(&replica).len(), 1);
-    replica.give(vec![Input::Saved(SaveOutcome::Refused)]);
+    replica.give(vec![Event::Saved(SaveOutcome::Refused)]);
     for decree in 8..=12 {
         accept(&mut replica, decree);
     }
@@ -270,12 +270,12 @@ fn a_later_checkpoint_does_not_hold_the_application() {
     }
     let decree = saves(&replica)[0].at;
     let mut inputs = vec![
-        Input::Executed { decree, save_state: true },
-        Input::Saved(SaveOutcome::Done { decree, size: 500 }),
+        Event::Executed { decree, save_state: true },
+        Event::Saved(SaveOutcome::Done { decree, size: 500 }),
     ];
     let message = |decree| Message::Vote(vote(at(decree, 2, 2), 2, long()));
     inputs
-        .extend((next..next + 4).map(|decree| Input::Message { from: origin(2), message: message(decree) }));
+        .extend((next..next + 4).map(|decree| Event::Message { from: origin(2), message: message(decree) }));
     replica.give(inputs);
     assert!(
         replica.applied.iter().any(|apply| matches!(apply, Apply::Release { decree: of } if *of == decree))
@@ -291,7 +291,7 @@ fn a_failed_save_is_tried_again() {
     for decree in 6..=8 {
         accept(&mut replica, decree);
     }
-    replica.give(vec![Input::Saved(SaveOutcome::Failed)]);
+    replica.give(vec![Event::Saved(SaveOutcome::Failed)]);
     accept(&mut replica, 9);
     assert_eq!((saves(&replica).len(), replica.cleanups.len()), (1, 0));
     replica.now = replica.now + Duration::from_secs(61);
@@ -306,7 +306,7 @@ fn a_retry_that_has_to_wait_does_not_keep_the_loop_busy() {
     for decree in 6..=8 {
         accept(&mut replica, decree);
     }
-    replica.give(vec![Input::Saved(SaveOutcome::Failed)]);
+    replica.give(vec![Event::Saved(SaveOutcome::Failed)]);
     replica.command(Command::AllowSaveState(false));
     replica.now = replica.now + Duration::from_secs(61);
     accept(&mut replica, 9);
@@ -342,7 +342,7 @@ fn an_election_cancels_automatic_saves_only() {
 /// [STOR-25].
 #[test]
 fn checkpoints_are_due_by_time() {
-    let timed = Settings { max_checkpoint_interval: Duration::from_secs(100), ..settings(1) };
+    let timed = Parameters { max_checkpoint_interval: Duration::from_secs(100), ..settings(1) };
     let disk = crate::engine::Recovered {
         checkpoint: Some(CheckpointInfo { decree: Decree(4), size: 1 }),
         ..recovered(&configuration(1..=3), at(5, 2, 2), ballot(2, 2))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::harness::Cluster;
-use crate::engine::{AbortReason, Command, Notice, Role};
+use crate::engine::{AbortReason, Command, Event, Role};
 use crate::types::ProtocolVersion;
 
 const LONG: Duration = Duration::from_secs(120);
@@ -122,8 +122,8 @@ fn a_relinquishing_primary_steps_down_in_place() {
     for (members, pipelining) in [(2, false), (3, false), (2, true), (3, true)] {
         let (mut cluster, mut primary) = elected(members);
         for replica in cluster.replicas.values_mut() {
-            replica.engine.proposer.steps_down_in_place = true;
-            replica.engine.notice(Notice::MayPipeline(pipelining));
+            replica.engine.cx.settings.steps_down_in_place = true;
+            replica.queued.push(Event::MayPipeline(pipelining));
         }
         for _ in 0..4 {
             let last = primary;

@@ -9,7 +9,7 @@ use super::harness::{
     status_response, vote,
 };
 use crate::engine::{
-    BootstrapResult, BootstrapToken, ChangeToken, Command, Input, Request, RequestToken, Role, Settings,
+    BootstrapResult, BootstrapToken, ChangeToken, Command, Event, Parameters, Request, RequestToken, Role,
 };
 use crate::types::{Ballot, Configuration, Decree, Position, ProtocolVersion};
 use crate::wire::{Join, LogRange, Message};
@@ -39,7 +39,7 @@ fn a_member_is_known_by_id_and_address() {
         let name = format!("{:?} of {} from {}", message.id(), message.header().member, from.address);
         let mut replica = TestReplica::secondary(held, ballot(2, 2));
         let before = replica.engine.status();
-        replica.give(vec![Input::Message { from, message }]);
+        replica.give(vec![Event::Message { from, message }]);
         assert_eq!(replica.sent_messages(), [""; 0], "{name}");
         assert_eq!(replica.log, [], "{name}");
         assert_eq!(replica.disconnected, [from.connection], "{name}");
@@ -57,14 +57,14 @@ fn a_member_is_known_by_id_and_address() {
     assert_eq!(replica.disconnected, []);
 
     let mut replica = TestReplica::secondary(held, ballot(2, 2));
-    replica.give(vec![Input::Message { from: origin(9), message: Message::StatusQuery(header(held, 9)) }]);
+    replica.give(vec![Event::Message { from: origin(9), message: Message::StatusQuery(header(held, 9)) }]);
     assert_eq!(replica.sent_messages(), ["9: StatusResponse 5@2.2"]);
     for message in [
         Message::DefunctConfiguration(crate::wire::Header { configuration: 0, ..header(held, 9) }),
         Message::JoinRequest(header(held, 9)),
         Message::Join(Join { header: header(held, 9), learn_port: 1, log: LogRange::default() }),
     ] {
-        replica.give(vec![Input::Message { from: origin(9), message }]);
+        replica.give(vec![Event::Message { from: origin(9), message }]);
         assert_eq!(replica.disconnected, []);
     }
 }
@@ -103,7 +103,7 @@ fn a_cookie_lasts_until_the_next_yes() {
     let sent = cookies(&mut replica);
     assert!(sent.len() >= 3 && sent.iter().all(|cookie| cookie == "second"), "{sent:?}");
 
-    let old = Settings { version: ProtocolVersion::V1, ..settings(1) };
+    let old = Parameters { version: ProtocolVersion::V1, ..settings(1) };
     let mut replica =
         TestReplica::secondary_with(old, Position::new(Decree::ZERO, Ballot::EMPTY), Ballot::EMPTY);
     replica.lead_cookie = Bytes::from_static(b"first");
@@ -168,7 +168,7 @@ fn bootstrap_is_one_call_of_version_4() {
         replica.command(Command::Bootstrap { members, timeout, token });
     };
     let fresh = Position::new(Decree::ZERO, Ballot::EMPTY);
-    let old = Settings { version: ProtocolVersion::V3, ..settings(1) };
+    let old = Parameters { version: ProtocolVersion::V3, ..settings(1) };
     let mut replica = TestReplica::new(old, recovered(&configuration(1..=3), fresh, Ballot::EMPTY), 1);
     call(&mut replica, 1, &[1, 2, 4], 60);
     assert_eq!(replica.bootstraps, [(1, BootstrapResult::Failed)], "at once");

@@ -6,7 +6,7 @@ use super::harness::{
     Cluster, TestReplica, at, ballot, configuration, header, link, prepare, promise, recovered, settings,
     status_response, vote,
 };
-use crate::engine::{Command, Input, Role, Settings};
+use crate::engine::{Command, Event, Parameters, Role};
 use crate::format::Record;
 use crate::types::{Ballot, Decree, Instant, Position, ProtocolVersion};
 use crate::wire::Message;
@@ -90,7 +90,7 @@ fn joins_do_not_keep_a_prepare_from_being_repeated() {
         replica.now = Instant(start.0 + second * 1_000_000);
         let just_before = Some(Instant(replica.now.0 - 500_000));
         let links = [2, 3].map(|peer| link(peer, just_before));
-        replica.give(vec![Input::Links(links.to_vec())]);
+        replica.give(vec![Event::Links(links.to_vec())]);
         let prepares = replica.sent.drain(..).filter(|(_, message)| matches!(message, Message::Prepare(_)));
         repeated.push(prepares.count());
     }
@@ -298,7 +298,7 @@ fn two_candidates_settle_quickly() {
 #[test]
 fn the_accept_gate_silences_answers() {
     for global in [true, false] {
-        let settings = Settings { use_global_accept_flag: global, ..settings(1) };
+        let settings = Parameters { use_global_accept_flag: global, ..settings(1) };
         let mut replica = TestReplica::secondary_with(settings, at(5, 2, 2), ballot(2, 2));
         let gate = |replica: &mut TestReplica, open: bool| {
             replica.accept = open;
@@ -359,7 +359,7 @@ fn reproposals_keep_the_version_of_their_value() {
         Some(Record::Vote(vote)) => vote.version(),
         other => panic!("{other:?}"),
     };
-    let settings = Settings { version: ProtocolVersion::V3, ..settings(1) };
+    let settings = Parameters { version: ProtocolVersion::V3, ..settings(1) };
     let mut replica = TestReplica::secondary_with(settings.clone(), at(5, 2, 2), ballot(2, 2));
     replica.become_primary();
     assert_eq!(version(&replica), ProtocolVersion::V6, "the held vote is of version 6");
@@ -378,7 +378,7 @@ fn reproposals_keep_the_version_of_their_value() {
 #[test]
 fn execution_holds_during_a_promotion() {
     use crate::engine::Apply;
-    let settings = Settings { promote_while_catching_up: true, ..settings(1) };
+    let settings = Parameters { promote_while_catching_up: true, ..settings(1) };
     let mut replica = TestReplica::secondary_with(settings, at(5, 2, 2), ballot(2, 2));
     replica.hold_execution = true;
     replica.receive(2, Message::Vote(vote(at(6, 2, 2), 2, "x")));
@@ -405,7 +405,7 @@ fn a_dead_peer_does_not_keep_the_prepare_from_a_live_one() {
     replica.sent.clear();
     for _ in 0..12 {
         let dead = crate::engine::PeerLink { connected: false, ..link(3, None) };
-        replica.give(vec![Input::Links(vec![link(2, Some(replica.now)), dead])]);
+        replica.give(vec![Event::Links(vec![link(2, Some(replica.now)), dead])]);
         replica.wait(Duration::from_secs(1));
     }
     assert!(replica.sent_messages().iter().any(|said| said.starts_with("peer 2: Prepare")));

@@ -3,7 +3,7 @@
 use super::harness::{
     TestReplica, at, ballot, configuration, header, recovered, settings, status_response, vote,
 };
-use crate::engine::{Effect, FetchKind, FetchOutcome, Input, Settings};
+use crate::engine::{Effect, Event, FetchKind, FetchOutcome, Parameters};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Link, Message, Vote, VoteContent};
@@ -20,8 +20,8 @@ fn logged_votes(held: Position, stream: Vec<Vote>) -> Vec<(Position, bool)> {
     assert_eq!(request.header().decree, Decree(1));
     let records = stream.into_iter().map(Record::Vote).collect();
     replica.give(vec![
-        Input::Fetched { fetch, records },
-        Input::FetchEnded { fetch, outcome: FetchOutcome::VotesEnded { empty: false } },
+        Event::Fetched { fetch, records },
+        Event::FetchEnded { fetch, outcome: FetchOutcome::VotesEnded { empty: false } },
     ]);
     let votes = replica.log.iter().filter_map(|record| match record {
         Record::Vote(vote) => Some((vote.position(), vote.is_empty())),
@@ -65,7 +65,7 @@ fn an_activation_at_decree_one_is_learned_without_decree_zero() {
 /// A legacy member needs the log of decree 0, so decree 1 remains in the file of decree 0 [HARD-397].
 #[test]
 fn no_log_file_begins_at_decree_one() {
-    let settings = Settings { max_log_len: 1, ..settings(1) };
+    let settings = Parameters { max_log_len: 1, ..settings(1) };
     let mut replica = TestReplica::secondary_with(settings, at(0, 2, 2), ballot(2, 2));
     for decree in 1..=2 {
         replica.receive(2, Message::Vote(vote(at(decree, 2, 2), 2, "x")));

@@ -1,6 +1,10 @@
 //! The fixture of the engine tests: messages, one engine whose effects are performed in memory, and a cluster
 //! of such engines.
 
+mod cluster;
+
+pub(super) use cluster::Cluster;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
@@ -8,16 +12,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::engine::learner::Source;
+use crate::engine::window::{Newest, Place};
 use crate::engine::{
     AbortReason, Answer, AppendSeq, Apply, BootstrapResult, ChangeToken, Command, ConnectionId, Destination,
-    Direction, Effect, Engine, FetchKind, FetchOutcome, Input, LogFileInfo, Origin, Outbox, PeerLink, Prng,
-    Question, Recovered, Report, Request, RequestToken, Settings, StopReason,
+    Direction, Effect, Engine, Event, FetchId, FetchKind, FetchOutcome, LogFileInfo, Origin, Outbox, Output,
+    Parameters, PeerLink, Prng, Question, Recovered, Report, Request, RequestToken, StopReason, Window,
 };
 use crate::format::Record;
 use crate::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
-use crate::wire::{Header, Message, Prepare, PrepareAccepted, Vote, VoteContent};
+use crate::wire::{Header, LogRange, Message, Prepare, PrepareAccepted, Vote, VoteContent};
 
 pub(super) fn id(number: u64) -> MemberId {
     MemberId::from_number(number)
@@ -51,8 +57,8 @@ pub(super) fn configuration(numbers: impl IntoIterator<Item = u64>) -> Configura
     Configuration { number: 1, initial_decree: Decree::ZERO, members: members(numbers) }
 }
 
-pub(super) fn settings(member: u64) -> Settings {
-    Settings {
+pub(super) fn settings(member: u64) -> Parameters {
+    Parameters {
         member: id(member),
         learn_port: 20001,
         version: ProtocolVersion::V6,
@@ -76,6 +82,15 @@ pub(super) fn settings(member: u64) -> Settings {
         promote_while_catching_up: false,
         remote_bootstrap: true,
         use_global_accept_flag: true,
+        majority_timeout: None,
+        steps_down_in_place: false,
+        window: Window::default(),
+        spare_logs: 0,
+        prefers_to_lead: false,
+        fast_failover: false,
+        read_lease: None,
+        saves_in_turn: false,
+        stores_state: false,
     }
 }
 
@@ -127,6 +142,10 @@ pub(super) struct TestReplica {
     pub(super) engine: Engine,
     pub(super) now: Instant,
     me: u64,
+    /// Events that come first in the next turn.
+    pub(super) queued: Vec<Event>,
+    /// What the turns have returned beside their effects.
+    pub(super) output: Output,
     pub(super) may_lead: bool,
     pub(super) lead_cookie: Bytes,
     /// The messages that it has sent, after their log records are durable.
@@ -156,14 +175,16 @@ pub(super) struct TestReplica {
 }
 
 impl TestReplica {
-    pub(super) fn new(settings: Settings, disk: Recovered, seed: u64) -> TestReplica {
+    pub(super) fn new(settings: Parameters, disk: Recovered, seed: u64) -> TestReplica {
         let now = Instant(1_000_000_000);
         let me = settings.member.as_number().unwrap();
-        let engine = Engine::recover(settings, disk, seed, now);
+        let engine = Engine::open(settings, disk.into(), seed, now);
         let mut replica = TestReplica {
             engine,
             now,
             me,
+            queued: Vec::new(),
+            output: Output::default(),
             may_lead: true,
             lead_cookie: Bytes::new(),
             sent: Vec::new(),
@@ -194,7 +215,7 @@ impl TestReplica {
         TestReplica::secondary_with(settings(1), accepted, promised)
     }
 
-    pub(super) fn secondary_with(settings: Settings, accepted: Position, promised: Ballot) -> TestReplica {
+    pub(super) fn secondary_with(settings: Parameters, accepted: Position, promised: Ballot) -> TestReplica {
         let set = configuration([1, 2, 3]);
         let mut replica = TestReplica::new(settings, recovered(&set, accepted, promised), 1);
         // A status round with a recent answer: no member is ahead, and no election is due.
@@ -206,16 +227,16 @@ impl TestReplica {
     }
 
     pub(super) fn receive(&mut self, from: u64, message: Message) {
-        self.give(vec![Input::Message { from: origin(from), message }]);
+        self.give(vec![Event::Message { from: origin(from), message }]);
     }
 
     pub(super) fn receive_all(&mut self, messages: Vec<(u64, Message)>) {
-        let input = |(from, message)| Input::Message { from: origin(from), message };
+        let input = |(from, message)| Event::Message { from: origin(from), message };
         self.give(messages.into_iter().map(input).collect());
     }
 
     pub(super) fn command(&mut self, command: Command) {
-        self.give(vec![Input::Command(command)]);
+        self.give(vec![Event::Command(command)]);
     }
 
     pub(super) fn replicate(&mut self, token: u64, request: &'static str) {
@@ -229,19 +250,36 @@ impl TestReplica {
         }]));
     }
 
+    /// Starts a transfer of votes from member 2. Returns it with its request.
+    pub(super) fn start_learning(&mut self, log: LogRange) -> (FetchId, Message) {
+        self.engine.start_learning(Source { member: id(2), learn: SocketAddrV4::new(ip(2), 20001), log });
+        let mut effects = Vec::new();
+        self.engine.out.swap(&mut effects);
+        let Some(Effect::Fetch { fetch, request, .. }) = effects.pop() else { panic!("it learns") };
+        (fetch, request)
+    }
+
+    pub(super) fn place_of(&self, vote: &Vote) -> Place {
+        self.engine.window.place_of(&self.engine.cx, vote)
+    }
+
+    pub(super) fn is_ahead(&self, other: &Newest) -> bool {
+        self.engine.window.is_ahead(&self.engine.cx, other)
+    }
+
     /// Makes all appends durable.
     pub(super) fn sync(&mut self) {
         self.sent.extend(self.outbox.appended(self.appended));
-        self.give(vec![Input::Appended { through: self.appended }]);
+        self.give(vec![Event::Appended { through: self.appended }]);
     }
 
     /// Reports everything up to `decree` as executed.
     pub(super) fn execute(&mut self, decree: u64, save_state: bool) {
-        self.give(vec![Input::Executed { decree: Decree(decree), save_state }]);
+        self.give(vec![Event::Executed { decree: Decree(decree), save_state }]);
     }
 
     /// Member 1 of three, as primary with ballot 4.1. It has proposed decree 5 again.
-    pub(super) fn primary(adjust: impl FnOnce(&mut Settings)) -> TestReplica {
+    pub(super) fn primary(adjust: impl FnOnce(&mut Parameters)) -> TestReplica {
         let mut settings = settings(1);
         adjust(&mut settings);
         let mut replica = TestReplica::secondary_with(settings, at(5, 3, 2), ballot(3, 2));
@@ -265,6 +303,9 @@ impl TestReplica {
     /// Lets time pass up to `by`, with a turn at every deadline.
     pub(super) fn wait(&mut self, by: Duration) {
         let end = self.now + by;
+        if !self.queued.is_empty() {
+            self.give(vec![]);
+        }
         while let Some(due) = self.engine.deadline().filter(|due| *due <= end) {
             self.now = self.now.max(due);
             self.give(vec![]);
@@ -273,13 +314,12 @@ impl TestReplica {
         self.give(vec![]);
     }
 
-    pub(super) fn give(&mut self, inputs: Vec<Input>) {
-        let mut inputs = inputs;
+    pub(super) fn give(&mut self, inputs: Vec<Event>) {
+        let mut inputs: Vec<Event> = self.queued.drain(..).chain(inputs).collect();
         for turn in 0.. {
             assert!(turn < 100, "the engine comes to rest");
-            let mut effects = Vec::new();
-            self.engine.turn(self.now, std::mem::take(&mut inputs), &mut effects);
-            for effect in effects {
+            self.engine.handle(self.now, std::mem::take(&mut inputs), &mut self.output);
+            for effect in std::mem::take(&mut self.output.effects) {
                 self.perform(effect, &mut inputs);
             }
             let pending = self.engine.deadline().is_some_and(|due| due <= self.now);
@@ -289,14 +329,14 @@ impl TestReplica {
         }
     }
 
-    fn perform(&mut self, effect: Effect, inputs: &mut Vec<Input>) {
+    fn perform(&mut self, effect: Effect, inputs: &mut Vec<Event>) {
         match effect {
             Effect::Append { seq, record, new_log } => {
                 self.new_logs.extend(new_log);
                 self.log.push(record);
                 self.appended = seq;
                 if !self.hold_disk {
-                    inputs.push(Input::Appended { through: seq });
+                    inputs.push(Event::Appended { through: seq });
                     self.sent.extend(self.outbox.appended(seq));
                 }
             }
@@ -309,13 +349,13 @@ impl TestReplica {
                     }
                     Question::AcceptMessage { .. } => Answer::Accept(self.accept),
                 };
-                inputs.push(Input::Answered { question, answer });
+                inputs.push(Event::Answered { question, answer });
             }
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, .. } = &apply
                     && !self.hold_execution
                 {
-                    inputs.push(Input::Executed { decree: vote.decree(), save_state: false });
+                    inputs.push(Event::Executed { decree: vote.decree(), save_state: false });
                 }
                 self.applied.push(apply);
             }
@@ -323,7 +363,7 @@ impl TestReplica {
             Effect::Stop(reason) => self.stopped = Some(reason),
             Effect::PersistMembers(request) => {
                 let members = request.configuration.members;
-                inputs.push(Input::MembersPersisted { members, written: self.writes_members });
+                inputs.push(Event::MembersPersisted { members, written: self.writes_members });
             }
             Effect::BootstrapEnded { token, result } => self.bootstraps.push((token.0, result)),
             Effect::Peers(configuration) => {
@@ -381,179 +421,6 @@ pub(super) fn status_response(position: Position, query: Position, member: u64, 
         max_ballot: position.ballot,
         state: 2,
     })
-}
-
-/// Engines on a network without faults and with a delay of one tick. Disconnected members neither send nor
-/// receive.
-pub(super) struct Cluster {
-    pub(super) replicas: BTreeMap<u64, TestReplica>,
-    pub(super) cut: Vec<u64>,
-    /// Duplicates and swaps messages.
-    pub(super) unruly: Option<Prng>,
-    /// A member whose messages are changed on their way.
-    pub(super) liar: Option<(u64, Lie)>,
-}
-
-/// How a message is changed.
-pub(super) type Lie = Box<dyn Fn(&mut Message)>;
-
-impl Cluster {
-    pub(super) fn new(count: u64, adjust: impl Fn(u64, &mut Settings)) -> Cluster {
-        Cluster::with(&configuration(1..=count), 1..=count, adjust)
-    }
-
-    /// The replicas `present`, which all start with the member set `set`. They need not be in it.
-    pub(super) fn with(
-        set: &Configuration,
-        present: impl IntoIterator<Item = u64>,
-        adjust: impl Fn(u64, &mut Settings),
-    ) -> Cluster {
-        let replica = |member| {
-            let mut settings = settings(member);
-            adjust(member, &mut settings);
-            let disk = recovered(set, Position::new(Decree::ZERO, Ballot::EMPTY), Ballot::EMPTY);
-            (member, TestReplica::new(settings, disk, member))
-        };
-        Cluster::of(present.into_iter().map(replica))
-    }
-
-    pub(super) fn of(replicas: impl IntoIterator<Item = (u64, TestReplica)>) -> Cluster {
-        Cluster { replicas: replicas.into_iter().collect(), cut: Vec::new(), unruly: None, liar: None }
-    }
-
-    /// Asks member `on` to change to another set.
-    pub(super) fn change(&mut self, on: u64, token: u64, set: impl IntoIterator<Item = u64>) {
-        let token = ChangeToken(token);
-        let command = Command::ChangeConfiguration { members: members(set), token };
-        self.replicas.get_mut(&on).unwrap().command(command);
-    }
-
-    /// Runs for `time`, in steps of 10 ms.
-    pub(super) fn run(&mut self, time: Duration) {
-        for _ in 0..time.as_millis() / 10 {
-            self.step();
-        }
-    }
-
-    pub(super) fn run_until(&mut self, limit: Duration, done: impl Fn(&Cluster) -> bool) {
-        for _ in 0..limit.as_millis() / 10 {
-            if done(self) {
-                return;
-            }
-            self.step();
-        }
-        assert!(done(self), "not reached within {limit:?}: {:?}", self.roles());
-    }
-
-    pub(super) fn roles(&self) -> Vec<(u64, crate::engine::Role)> {
-        self.replicas.iter().map(|(member, replica)| (*member, replica.engine.role())).collect()
-    }
-
-    /// The only primary that is not disconnected.
-    pub(super) fn primary(&self) -> Option<u64> {
-        let mut leads = self
-            .replicas
-            .iter()
-            .filter(|(member, replica)| replica.engine.is_primary() && !self.cut.contains(member))
-            .map(|(member, _)| *member);
-        let first = leads.next();
-        if leads.next().is_some() { None } else { first }
-    }
-
-    /// The only primary among these members.
-    pub(super) fn primary_among(&self, members: &[u64]) -> Option<u64> {
-        let mut leads = members.iter().filter(|member| self.replicas[member].engine.is_primary());
-        let first = leads.next();
-        if leads.next().is_some() { None } else { first.copied() }
-    }
-
-    fn step(&mut self) {
-        let mut mail: Vec<(u64, u64, Message)> = Vec::new();
-        let everyone: Vec<u64> = self.replicas.keys().copied().collect();
-        for (&member, replica) in &mut self.replicas {
-            for (to, message) in std::mem::take(&mut replica.sent) {
-                match to {
-                    Destination::AllPeers => {
-                        mail.extend(replica.peers.iter().map(|other| (member, *other, message.clone())));
-                    }
-                    Destination::Peer(peer) => {
-                        let peer = peer.as_number().unwrap();
-                        mail.push((member, peer, message));
-                    }
-                    Destination::Connection(connection) => mail.push((member, connection.0, message)),
-                }
-            }
-        }
-        if let Some((liar, lie)) = &self.liar {
-            mail.iter_mut().filter(|(from, ..)| from == liar).for_each(|(.., message)| lie(message));
-        }
-        mail.retain(|(from, to, _)| !self.cut.contains(from) && !self.cut.contains(to));
-        let mut inbox: BTreeMap<u64, Vec<(u64, Message)>> = BTreeMap::new();
-        mail.retain(|(_, to, _)| self.replicas.contains_key(to));
-        if let Some(chance) = &mut self.unruly {
-            for _ in 0..mail.len() {
-                let from = usize::try_from(chance.below(mail.len() as u64)).unwrap();
-                let to = usize::try_from(chance.below(mail.len() as u64)).unwrap();
-                mail.swap(from, to);
-            }
-            let again: Vec<_> = mail.iter().filter(|_| chance.below(3) == 0).cloned().collect();
-            mail.extend(again);
-        }
-        for (from, to, message) in mail {
-            // Encodes and decodes the message.
-            let bytes = message.encode().unwrap();
-            inbox.entry(to).or_default().push((from, Message::decode(&bytes).unwrap()));
-        }
-        for member in everyone {
-            self.serve_fetches(member);
-            let replica = self.replicas.get_mut(&member).unwrap();
-            replica.now = replica.now + Duration::from_millis(10);
-            replica.receive_all(inbox.remove(&member).unwrap_or_default());
-        }
-    }
-
-    /// Answers FetchVotes from the log of the source. It has no checkpoints.
-    fn serve_fetches(&mut self, member: u64) {
-        let fetches = std::mem::take(&mut self.replicas.get_mut(&member).unwrap().fetches);
-        for fetch in fetches {
-            let Effect::Fetch { fetch, from, request, kind } = fetch else { continue };
-            let source = u64::from(from.ip().octets()[3]);
-            let cut = self.cut.contains(&source) || self.cut.contains(&member);
-            let reachable = !cut && self.replicas.contains_key(&source);
-            let mut records = Vec::new();
-            if reachable && matches!(kind, FetchKind::Votes) {
-                let log = &self.replicas[&source].log;
-                let decree = request.header().decree;
-                let is_it = |record: &Record| matches!(record, Record::Vote(vote) if vote.decree() == decree);
-                if let Some(first) = log.iter().rposition(is_it) {
-                    records = log[first..].to_vec();
-                }
-            }
-            let empty = records.is_empty();
-            let outcome = match kind {
-                FetchKind::Votes => FetchOutcome::VotesEnded { empty },
-                FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
-            };
-            let replica = self.replicas.get_mut(&member).unwrap();
-            replica.give(vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]);
-        }
-    }
-
-    /// Each pair of replicas has executed the same values, as far as both have executed [PROTO-12].
-    pub(super) fn check_agreement(&self) {
-        let mut chosen: BTreeMap<Decree, Vote> = BTreeMap::new();
-        for (member, replica) in &self.replicas {
-            let mut last = None;
-            for apply in &replica.applied {
-                let Apply::Execute { vote, .. } = apply else { continue };
-                let decree = vote.decree();
-                assert!(last.is_none_or(|last| decree.follows(last)), "member {member} skips to {decree}");
-                last = Some(decree);
-                let first = chosen.entry(decree).or_insert_with(|| vote.clone());
-                assert!(first.same_value(vote), "member {member} executes another value at {decree}");
-            }
-        }
-    }
 }
 
 /// A link that works.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::harness::{TestReplica, at, ballot, header, status_response, vote};
-use crate::engine::{AbortReason, Apply, Command, Input, Report, Role};
+use crate::engine::{AbortReason, Apply, Command, Event, Report, Role};
 use crate::types::{Decree, Instant};
 use crate::wire::Message;
 
@@ -76,7 +76,7 @@ fn a_primary_that_nobody_answers_steps_down() {
     for (limit, earliest, latest) in [(None, 9, 12), (Some(3), 3, 4), (Some(100), 99, 101)] {
         let mut replica = TestReplica::primary(|_| {});
         if let Some(limit) = limit {
-            replica.engine.proposer.leadership.limit = Some(SECOND * limit);
+            replica.engine.cx.settings.majority_timeout = Some(SECOND * limit);
         }
         replica.replicate(1, "a");
         replica.wait(SECOND * earliest - Duration::from_millis(100));
@@ -179,7 +179,7 @@ fn a_slow_disk_deposes_nobody() {
 #[test]
 fn a_secondary_whose_disk_hangs_disturbs_nobody() {
     let mut replica = TestReplica::secondary_with(
-        crate::engine::Settings { max_cache_len: 2000, ..super::harness::settings(1) },
+        crate::engine::Parameters { max_cache_len: 2000, ..super::harness::settings(1) },
         at(5, 3, 2),
         ballot(3, 2),
     );
@@ -191,7 +191,7 @@ fn a_secondary_whose_disk_hangs_disturbs_nobody() {
     replica.wait(SECOND * 100);
     assert_eq!(replica.sent_messages(), [""; 0]);
     assert_eq!((replica.engine.role(), replica.engine.deadline()), (Role::Secondary, None));
-    replica.give(vec![Input::Message {
+    replica.give(vec![Event::Message {
         from: super::harness::origin(3),
         message: Message::StatusQuery(header(at(5, 3, 2), 3)),
     }]);

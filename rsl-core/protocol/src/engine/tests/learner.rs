@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::harness::{
     TestReplica, at, ballot, configuration, header, link, prepare, recovered, settings, status_response, vote,
 };
-use crate::engine::{Effect, FetchId, FetchKind, FetchOutcome, Input, PeerLink, Report, Role, StopReason};
+use crate::engine::{Effect, Event, FetchId, FetchKind, FetchOutcome, PeerLink, Report, Role, StopReason};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{LogRange, Message, StatusResponse, Vote};
@@ -102,7 +102,7 @@ fn a_new_replica_learns_under_high_ballots() {
 fn the_resolved_learn_port_is_asked() {
     let held = at(5, 2, 2);
     let mut replica = initializing(3, held);
-    replica.give(vec![Input::Links(vec![PeerLink { learn_port: 7, ..link(2, None) }])]);
+    replica.give(vec![Event::Links(vec![PeerLink { learn_port: 7, ..link(2, None) }])]);
     replica.receive(2, answer(at(9, 2, 2), held, 2, 0, 0));
     let Some(Effect::Fetch { from, .. }) = replica.fetches.pop_front() else { panic!("it learns") };
     assert_eq!(from.port(), 7);
@@ -147,8 +147,8 @@ fn stream(replica: &mut TestReplica, records: Vec<Record>) {
     let (id, ..) = fetch(replica).expect("it learns");
     let empty = records.is_empty();
     replica.give(vec![
-        Input::Fetched { fetch: id, records },
-        Input::FetchEnded { fetch: id, outcome: FetchOutcome::VotesEnded { empty } },
+        Event::Fetched { fetch: id, records },
+        Event::FetchEnded { fetch: id, outcome: FetchOutcome::VotesEnded { empty } },
     ]);
 }
 
@@ -232,7 +232,7 @@ fn the_cache_is_bounded() {
     let text = std::str::from_utf8(&LONG).unwrap();
     let disk = recovered(&configuration(1..=3), at(5, 2, 2), ballot(2, 2));
     let mut replica =
-        TestReplica::new(crate::engine::Settings { max_cache_len: 3000, ..settings(1) }, disk, 1);
+        TestReplica::new(crate::engine::Parameters { max_cache_len: 3000, ..settings(1) }, disk, 1);
     for decree in 6..=9 {
         replica.receive(2, Message::Vote(vote(at(decree, 2, 2), 2, text)));
     }
@@ -333,7 +333,7 @@ fn an_empty_source_is_remembered() {
         let (id, _, checkpoint) = fetch(&mut replica).unwrap();
         assert_eq!(checkpoint, None, "round {round}");
         replica
-            .give(vec![Input::FetchEnded { fetch: id, outcome: FetchOutcome::VotesEnded { empty: true } }]);
+            .give(vec![Event::FetchEnded { fetch: id, outcome: FetchOutcome::VotesEnded { empty: true } }]);
         replica.receive(2, answer(at(9, 2, 2), held, 2, 0, 7));
         if round == 0 {
             assert!(replica.fetches.is_empty(), "not again in this round");
@@ -356,7 +356,7 @@ fn an_empty_source_is_not_given_up() {
         if let Some((id, ..)) = fetch(&mut replica) {
             asked += 1;
             let outcome = FetchOutcome::VotesEnded { empty: true };
-            replica.give(vec![Input::FetchEnded { fetch: id, outcome }]);
+            replica.give(vec![Event::FetchEnded { fetch: id, outcome }]);
         }
         replica.wait(Duration::from_millis(1_100));
     }
@@ -372,7 +372,7 @@ fn a_copied_checkpoint_ends_the_replica() {
     let (id, _, checkpoint) = fetch(&mut replica).unwrap();
     assert_eq!(checkpoint, Some(8));
     let outcome = FetchOutcome::CheckpointCopied { decree: Decree(8), size: 1000 };
-    replica.give(vec![Input::FetchEnded { fetch: id, outcome }]);
+    replica.give(vec![Event::FetchEnded { fetch: id, outcome }]);
     assert_eq!(replica.stopped, Some(StopReason::CheckpointCopied));
     assert!(matches!(replica.applied.last(), Some(crate::engine::Apply::StateCopied { decree: Decree(8) })));
 }
@@ -385,7 +385,7 @@ fn a_failed_copy_is_tried_again() {
     let mut replica = initializing(3, held);
     replica.receive(2, answer(at(9, 2, 2), held, 2, 6, 8));
     let (id, ..) = fetch(&mut replica).unwrap();
-    replica.give(vec![Input::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed }]);
+    replica.give(vec![Event::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed }]);
     assert_eq!((replica.stopped.clone(), replica.engine.role()), (None, Role::Initializing));
     replica.receive(3, answer(at(9, 2, 2), held, 3, 6, 8));
     assert_eq!(fetch(&mut replica).map(|(_, source, _)| source), Some(3));
@@ -464,8 +464,11 @@ fn a_secondary_that_accepts_no_vote_starts_another_round() {
     replica.receive(2, Message::Vote(vote(at(5, 3, 2), 2, "a")));
     replica.receive(2, answer(at(6, 3, 2), held, 2, 0, 0));
     let (fetch, ..) = fetch(&mut replica).unwrap();
-    replica.give(vec![Input::Fetched { fetch, records: vec![Record::Vote(vote(at(5, 3, 2), 2, "a"))] }]);
-    assert_eq!((replica.engine.role(), replica.engine.accepted.position()), (Role::Secondary, at(5, 3, 2)));
-    replica.wait(replica.engine.election.delay);
+    replica.give(vec![Event::Fetched { fetch, records: vec![Record::Vote(vote(at(5, 3, 2), 2, "a"))] }]);
+    assert_eq!(
+        (replica.engine.role(), replica.engine.cx.accepted.position()),
+        (Role::Secondary, at(5, 3, 2))
+    );
+    replica.wait(replica.engine.cx.election_delay);
     assert_eq!(replica.engine.role(), Role::Initializing);
 }

@@ -1,8 +1,8 @@
 //! Learning from a log of linked votes that has taken another way than the learner's own [V7-18].
 
-use super::harness::{TestReplica, at, ballot, header, id, status_response, vote};
+use super::harness::{TestReplica, at, ballot, header, status_response, vote};
 use crate::engine::window::Newest;
-use crate::engine::{Effect, Input};
+use crate::engine::{Effect, Event};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Link, LogRange, Message, Vote, VoteContent};
@@ -27,11 +27,10 @@ fn secondary(held: &[&Vote]) -> TestReplica {
 /// Learns from a log with these votes. Returns the votes that it logs, each once.
 fn learn(replica: &mut TestReplica, source: &[&Vote]) -> Vec<Position> {
     replica.log.clear();
-    replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap(), &LogRange::default());
-    let Some(Effect::Fetch { fetch, request, .. }) = replica.engine.out.pop() else { panic!("it learns") };
+    let (fetch, request) = replica.start_learning(LogRange::default());
     let served = source.iter().filter(|vote| vote.decree() >= request.header().decree);
     let records = served.map(|&vote| Record::Vote(vote.clone())).collect();
-    replica.give(vec![Input::Fetched { fetch, records }]);
+    replica.give(vec![Event::Fetched { fetch, records }]);
     let mut logged: Vec<Position> = replica.log.iter().map(Record::position).collect();
     logged.dedup();
     logged
@@ -82,10 +81,10 @@ fn the_reproposal_of_a_passed_decree_is_learned() {
     else {
         unreachable!()
     };
-    answer.header.payload = replica.engine.mark_of(&Newest::of(&again));
+    answer.header = replica.engine.cx.with_newest(answer.header, &Newest::of(&again));
     replica.receive(2, Message::StatusResponse(answer));
     let Some(Effect::Fetch { fetch, request, .. }) = replica.fetches.pop_front() else { panic!("it learns") };
     assert_eq!(request.header().decree, Decree(6));
-    replica.give(vec![Input::Fetched { fetch, records: vec![Record::Vote(again.clone())] }]);
-    assert_eq!(replica.engine.accepted.position(), again.position());
+    replica.give(vec![Event::Fetched { fetch, records: vec![Record::Vote(again.clone())] }]);
+    assert_eq!(replica.engine.cx.accepted.position(), again.position());
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::harness::{
     TestReplica, at, ballot, configuration, header, id, prepare, recovered, settings, vote,
 };
-use crate::engine::{AppendSeq, Destination, Outbox, Role, Settings};
+use crate::engine::{AppendSeq, Destination, Outbox, Parameters, Role};
 use crate::format::Record;
 use crate::types::{Decree, ProtocolVersion};
 use crate::wire::{Header, Message, MessageId};
@@ -124,7 +124,7 @@ fn votes_are_logged_as_they_are_sent() {
 fn log_lengths_are_drawn_anew() {
     static LONG: [u8; 1000] = [b'x'; 1000];
     let long = std::str::from_utf8(&LONG).unwrap();
-    let settings = Settings { max_log_len: 20_000, log_len_randomize_percent: 50, ..settings(1) };
+    let settings = Parameters { max_log_len: 20_000, log_len_randomize_percent: 50, ..settings(1) };
     let mut replica = TestReplica::secondary_with(settings, at(5, 2, 2), ballot(2, 2));
     let record = Record::Vote(vote(at(6, 2, 2), 2, long)).padded_len();
     let mut length = 512;
@@ -142,7 +142,7 @@ fn log_lengths_are_drawn_anew() {
     assert!(lengths.iter().all(|length| (10_001..=30_000 + record).contains(length)), "{lengths:?}");
     assert!(lengths.iter().collect::<BTreeSet<_>>().len() > 3, "{lengths:?}");
 
-    let full = Settings { max_log_len: 1, ..super::harness::settings(1) };
+    let full = Parameters { max_log_len: 1, ..super::harness::settings(1) };
     let mut replica = TestReplica::secondary_with(full, at(5, 2, 2), ballot(2, 2));
     replica.receive(3, prepare(at(5, 3, 3), 3));
     replica.receive(3, Message::Vote(vote(at(5, 3, 3), 3, "held")));
@@ -160,7 +160,7 @@ fn a_log_file_is_started_once() {
     let set = configuration([1, 2, 3]);
     let mut disk = recovered(&set, at(5, 2, 2), ballot(2, 2));
     disk.logs.push(LogFileInfo { name: Decree(6), votes: None, len: 0 });
-    let mut replica = TestReplica::new(Settings { max_log_len: 1, ..settings(1) }, disk, 1);
+    let mut replica = TestReplica::new(Parameters { max_log_len: 1, ..settings(1) }, disk, 1);
     replica.receive(2, super::harness::status_response(at(5, 2, 2), at(5, 2, 2), 2, 0));
     replica.receive(3, Message::Vote(vote(at(5, 3, 3), 3, "held")));
     replica.receive(3, Message::Vote(vote(at(6, 3, 3), 3, "a")));

@@ -388,7 +388,7 @@ fn strangers_do_not_bootstrap() {
     let mut locked = {
         let disk =
             recovered(&Configuration::empty(0), Position::new(Decree::ZERO, Ballot::EMPTY), Ballot::EMPTY);
-        TestReplica::new(crate::engine::Settings { remote_bootstrap: false, ..settings(1) }, disk, 1)
+        TestReplica::new(crate::engine::Parameters { remote_bootstrap: false, ..settings(1) }, disk, 1)
     };
     locked.receive(2, message([1, 2, 3]));
     assert_eq!(locked.engine.role(), Role::Inactive, "switched off");
@@ -417,7 +417,7 @@ fn a_member_that_is_needed_for_a_majority_is_invited_again() {
     let set = Configuration { number: 2, ..configuration(1..=3) };
     let disk = crate::engine::Recovered { defunct: 1, ..recovered(&set, at(7, 5, 2), ballot(5, 2)) };
     let mut replica = TestReplica::new(settings(1), disk, 1);
-    let delay = replica.engine.election.delay;
+    let delay = replica.engine.cx.election_delay;
     for (member, wait, expected) in [(3, 0, 0), (3, 1, 0), (3, 1, 1), (77, 1, 0), (3, 0, 1)] {
         replica.wait(delay * wait);
         replica.receive(member, super::harness::status_response(at(3, 1, 2), at(7, 5, 2), member, 0));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::harness::{
     Cluster, TestReplica, at, ballot, configuration, header, id, recovered, settings, status_response, vote,
 };
-use crate::engine::{Claim, Command, Destination, Recovered, Report, Role, Settings};
+use crate::engine::{Claim, Command, Destination, Parameters, Recovered, Report, Role};
 use crate::types::{Ballot, Decree, ProtocolVersion};
 use crate::wire::{Header, Join, LogRange, Message, MessageId, StatusResponse};
 
@@ -104,9 +104,9 @@ fn header_of(message: &mut Message) -> Option<&mut Header> {
 }
 
 /// Short timers, so that a case takes a few seconds.
-fn quick(_: u64, settings: &mut Settings) {
+fn quick(_: u64, settings: &mut Parameters) {
     let millis = Duration::from_millis;
-    *settings = Settings {
+    *settings = Parameters {
         new_leader_grace_period: millis(600),
         heartbeat_interval: millis(200),
         election_delay: millis(800),

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::harness::*;
-use crate::engine::lease::Lease;
-use crate::engine::{Command, Fate, Input, Notice, RequestToken, Settings, Write};
+
+use crate::engine::{Command, Event, Fate, Parameters, RequestToken, Write};
 use crate::wire::Message;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -13,24 +13,29 @@ const DELAY: Duration = Duration::from_millis(700);
 /// Three members with fast fail-over, and the one that leads.
 fn fast(lease: Option<Duration>) -> (Cluster, u64) {
     let mut cluster = Cluster::new(3, |_, settings| {
-        (settings.election_delay, settings.heartbeat_interval) = (DELAY, SECOND)
+        (settings.election_delay, settings.heartbeat_interval) = (DELAY, SECOND);
+        (settings.fast_failover, settings.read_lease) = (true, lease);
     });
-    for replica in cluster.replicas.values_mut() {
-        (replica.engine.election.is_fast, replica.engine.lease) = (true, Lease::new(lease, replica.now));
-    }
     cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
     cluster.run(5 * SECOND);
     let primary = cluster.primary().unwrap();
     (cluster, primary)
 }
 
+/// How long ago the replica has heard a primary, as it tells a member that asks.
+fn heard_ago(replica: &mut TestReplica) -> Duration {
+    replica.receive(3, Message::StatusQuery(header(at(0, 0, 3), 3)));
+    let Some((_, Message::StatusResponse(status))) = replica.sent.pop() else { panic!("it answers") };
+    Duration::from_millis(status.last_received_ago.unsigned_abs())
+}
+
 fn others(primary: u64) -> [u64; 2] {
     [primary % 3 + 1, (primary + 1) % 3 + 1]
 }
 
-fn notice(cluster: &mut Cluster, member: u64, notice: Notice<'_>) {
+fn notice(cluster: &mut Cluster, member: u64, notice: Event) {
     let replica = cluster.replicas.get_mut(&member).unwrap();
-    replica.engine.notice(notice);
+    replica.queued.push(notice);
     replica.give(Vec::new());
 }
 
@@ -40,7 +45,7 @@ fn forward(cluster: &mut Cluster, member: u64, token: u64, payload: &'static str
         token: RequestToken(token),
         until: cluster.replicas[&member].now + 60 * SECOND,
     };
-    notice(cluster, member, Notice::Forward(vec![write]));
+    notice(cluster, member, Event::Forward(vec![write]));
 }
 
 #[test]
@@ -64,7 +69,7 @@ fn a_closed_connection_begins_an_election_and_silence_takes_the_delay() {
         let (mut cluster, primary) = fast(None);
         cluster.cut = vec![primary];
         for member in others(primary).into_iter().filter(|_| is_closed) {
-            notice(&mut cluster, member, Notice::Closed(id(primary)));
+            notice(&mut cluster, member, Event::Closed(id(primary)));
         }
         let begun = cluster.replicas[&primary].now;
         cluster.run_until(most, |cluster| cluster.primary_among(&others(primary)).is_some());
@@ -76,7 +81,7 @@ fn a_closed_connection_begins_an_election_and_silence_takes_the_delay() {
 fn one_member_alone_causes_no_election() {
     let (mut cluster, primary) = fast(None);
     let (ballot, member) = (cluster.replicas[&primary].engine.promised(), others(primary)[0]);
-    notice(&mut cluster, member, Notice::Closed(id(primary)));
+    notice(&mut cluster, member, Event::Closed(id(primary)));
     cluster.run(5 * SECOND);
     cluster.cut = vec![member];
     cluster.run(30 * SECOND);
@@ -89,15 +94,19 @@ fn one_member_alone_causes_no_election() {
 #[test]
 fn a_member_that_catches_up_has_not_lost_the_primary() {
     let disk = recovered(&configuration([1, 2, 3]), at(5, 1, 2), ballot(1, 2));
-    let mut replica = TestReplica::new(Settings { heartbeat_interval: SECOND, ..settings(1) }, disk, 1);
-    replica.engine.election.is_fast = true;
-    assert!(replica.engine.primary_heard_ago() > DELAY);
+    let mut replica = TestReplica::new(
+        Parameters { heartbeat_interval: SECOND, fast_failover: true, ..settings(1) },
+        disk,
+        1,
+    );
+
+    assert!(heard_ago(&mut replica) > DELAY);
     replica.receive(2, Message::Vote(vote(at(900, 1, 2), 2, "far ahead")));
     replica.wait(SECOND);
-    assert_eq!(replica.engine.primary_heard_ago(), Duration::ZERO);
-    replica.engine.notice(Notice::Closed(id(2)));
+    assert_eq!(heard_ago(&mut replica), Duration::ZERO);
+    replica.queued.push(Event::Closed(id(2)));
     replica.give(Vec::new());
-    assert!(replica.engine.primary_heard_ago() > DELAY);
+    assert!(heard_ago(&mut replica) > DELAY);
 }
 
 #[test]
@@ -106,7 +115,7 @@ fn nobody_else_leads_during_a_lease_unless_it_is_handed_over() {
     let has_lease = |cluster: &Cluster, member: u64| cluster.replicas[&member].engine.lease_until().is_some();
     let second = others(first)[0];
     assert!(has_lease(&cluster, first));
-    notice(&mut cluster, first, Notice::HandOver(id(second)));
+    notice(&mut cluster, first, Event::HandOver(id(second)));
     assert!(!has_lease(&cluster, first));
     cluster.run_until(DELAY / 2, |cluster| has_lease(cluster, second));
 
@@ -121,7 +130,7 @@ fn nobody_else_leads_during_a_lease_unless_it_is_handed_over() {
 fn a_promotion_ends_the_lease() {
     let (mut cluster, first) = fast(Some(3 * SECOND));
     let second = others(first)[0];
-    cluster.replicas.get_mut(&second).unwrap().give(vec![Input::Command(Command::AttemptPromotion)]);
+    cluster.replicas.get_mut(&second).unwrap().give(vec![Event::Command(Command::AttemptPromotion)]);
     cluster.run_until(DELAY, |cluster| cluster.primary_among(&[second]).is_some());
 }
 
@@ -138,10 +147,7 @@ fn a_forwarded_request_goes_to_the_next_primary_unless_its_bytes_have_passed() {
     cluster.cut = vec![primary];
     cluster.run(5 * SECOND);
     let replica = &cluster.replicas[&member];
-    assert!(matches!(
-        &replica.engine.forwarder.returned[..],
-        [(Write { token: RequestToken(2), .. }, Fate::Unknown)]
-    ));
+    assert!(matches!(&replica.output.returned[..], [(Write { token: RequestToken(2), .. }, Fate::Unknown)]));
     assert_eq!(replica.ended(), [(3, None)]);
 }
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::harness::*;
-use crate::engine::{Absence, CheckpointInfo, Command, Notice, Report, Role, Unready};
+use crate::engine::{Absence, CheckpointInfo, Command, Event, Report, Role, Unready};
 use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
-use crate::wire::{Message, Numbered, Signal, StatusResponse};
+use crate::wire::{Kind, Message, Named, StatusResponse};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -64,12 +64,12 @@ fn leadership_goes_to_the_named_member_and_returns_to_the_preferred_one() {
     let first = cluster.primary().unwrap();
     let (second, third) = (first % 5 + 1, (first + 1) % 5 + 1);
     for (told, next) in [(first, second), (third, third)] {
-        cluster.replicas.get_mut(&told).unwrap().engine.notice(Notice::HandOver(id(next)));
+        cluster.replicas.get_mut(&told).unwrap().queued.push(Event::HandOver(id(next)));
         cluster.run_until(SECOND / 2, |cluster| cluster.primary() == Some(next));
         cluster.run(SECOND);
     }
     assert!(cluster.replicas.values().all(|replica| replica.stopped.is_none()));
-    cluster.replicas.get_mut(&first).unwrap().engine.handover.is_preferred = true;
+    cluster.replicas.get_mut(&first).unwrap().engine.cx.settings.prefers_to_lead = true;
     cluster.run(9 * SECOND);
     assert_eq!(cluster.primary(), Some(third));
     cluster.run_until(4 * SECOND, |cluster| cluster.primary() == Some(first));
@@ -82,7 +82,7 @@ fn requests_wait_one_second_for_a_successor_that_declines() {
     let primary = cluster.primary().unwrap();
     cluster.replicas.get_mut(&(primary % 3 + 1)).unwrap().may_lead = false;
     let replica = cluster.replicas.get_mut(&primary).unwrap();
-    replica.engine.notice(Notice::HandOver(id(primary % 3 + 1)));
+    replica.queued.push(Event::HandOver(id(primary % 3 + 1)));
     replica.replicate(1, "held");
     cluster.run(SECOND / 2);
     assert!(!is_executed(&cluster, primary, 1));
@@ -99,12 +99,12 @@ fn timers_wait_while_a_long_message_moves() {
     primary.sent.clear();
     for _ in 0..600 {
         for replica in [&mut primary, &mut secondary] {
-            replica.engine.notice(Notice::Traffic(id(2)));
-            replica.engine.notice(Notice::Traffic(id(3)));
+            replica.queued.push(Event::Traffic(id(2)));
+            replica.queued.push(Event::Traffic(id(3)));
             replica.give(Vec::new());
             replica.wait(SECOND);
         }
-        idle.receive(2, Message::StatusQuery(Signal::Busy.mark(header(at(5, 3, 2), 2))));
+        idle.receive(2, Named::Busy(header(at(5, 3, 2), 2)).into());
         idle.wait(SECOND);
     }
     let roles = |replicas: [&TestReplica; 3]| replicas.map(|replica| replica.engine.role());
@@ -113,7 +113,7 @@ fn timers_wait_while_a_long_message_moves() {
         primary.sent.iter().all(|(_, message)| matches!(message, Message::StatusQuery(_))),
         "it is not sent again"
     );
-    assert!(primary.sent.iter().any(|(_, message)| Signal::of(message.header()) == Some(Signal::Busy)));
+    assert!(primary.sent.iter().any(|(_, message)| message.kind() == Kind::Busy));
     [&mut primary, &mut secondary, &mut idle].into_iter().for_each(|replica| replica.wait(13 * SECOND));
     assert_eq!(roles([&primary, &secondary, &idle]), [Role::Initializing; 3]);
 }
@@ -130,7 +130,7 @@ fn a_member_is_ready_while_it_acknowledges_votes() {
 }
 
 fn answer(member: u64, configuration: u32, state: Role) -> StatusResponse {
-    let query = Numbered::Inquiry(0).query(crate::types::ProtocolVersion::V6).position();
+    let query = Message::inquiry(crate::types::ProtocolVersion::V6, 0).header().position();
     let Message::StatusResponse(mut answer) =
         status_response(Position::new(Decree::ZERO, Ballot::EMPTY), query, member, 0)
     else {
@@ -168,7 +168,7 @@ fn a_primary_names_the_proposed_members_that_would_not_vote() {
 fn logs_stay_for_a_member_that_catches_up_until_it_follows_or_they_grow_too_large() {
     for follows in [true, false] {
         let mut replica = TestReplica::secondary_with(
-            crate::engine::Settings { max_log_len: 1, ..settings(1) },
+            crate::engine::Parameters { max_log_len: 1, ..settings(1) },
             at(5, 3, 2),
             ballot(3, 2),
         );

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::harness::{TestReplica, at, ballot, header, link, origin, prepare, vote};
 use crate::engine::{
-    AbortReason, Apply, ChangeToken, Command, Input, Report, Request, RequestToken, Role, StopReason,
+    AbortReason, Apply, ChangeToken, Command, Event, Report, Request, RequestToken, Role, StopReason,
 };
 use crate::format::Record;
 use crate::types::{Decree, Instant};
@@ -225,7 +225,7 @@ fn a_request_in_the_turn_of_the_demotion_is_aborted_first() {
     replica.replicate(1, "a");
     let request = Command::Replicate(vec![request(2, b"late")]);
     let message = Message::Vote(vote(at(6, 9, 2), 2, "other"));
-    replica.give(vec![Input::Message { from: origin(2), message }, Input::Command(request)]);
+    replica.give(vec![Event::Message { from: origin(2), message }, Event::Command(request)]);
     let refused = Some(AbortReason::NotPrimary);
     assert_eq!(replica.ended(), [(1, refused), (2, refused)]);
     let status = |apply: &Apply| matches!(apply, Apply::Status { is_primary: false });
@@ -315,7 +315,7 @@ fn votes_are_sent_again() {
         links[0].connected = connected;
         links[0].unsent = unsent;
         replica.now = Instant(start.0 + after * 1_000_000);
-        replica.give(vec![Input::Links(links.to_vec())]);
+        replica.give(vec![Event::Links(links.to_vec())]);
         for (_, message) in &replica.sent {
             if let Message::Vote(vote) = message
                 && vote.decree() == Decree(6)
@@ -419,7 +419,7 @@ fn relinquishing_needs_version_5_and_a_successor() {
     let fresh = crate::types::Position::new(Decree::ZERO, crate::types::Ballot::EMPTY);
     let sole = |version| {
         let disk = super::harness::recovered(&set, fresh, crate::types::Ballot::EMPTY);
-        let settings = crate::engine::Settings { version, ..super::harness::settings(1) };
+        let settings = crate::engine::Parameters { version, ..super::harness::settings(1) };
         TestReplica::new(settings, disk, 1)
     };
     let mut alone = sole(crate::types::ProtocolVersion::V6);

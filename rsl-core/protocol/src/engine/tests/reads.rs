@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::harness::{Cluster, TestReplica, at, id, status_response, vote};
-use crate::engine::{Destination, Notice, ReadToken, Role};
+use crate::engine::{Destination, Event, ReadToken, Role};
 use crate::types::{Ballot, Decree, MemberId, Position};
-use crate::wire::Message;
+use crate::wire::{Header, Message, Named};
 
 /// Begins a read and returns the number of the question that it causes.
 fn ask(replica: &mut TestReplica, read: u64) -> Position {
     replica.sent.clear();
-    replica.engine.notice(Notice::Read(ReadToken(read)));
+    replica.queued.push(Event::Read(ReadToken(read)));
     replica.give(vec![]);
     let questions: Vec<Position> = replica
         .sent
@@ -37,13 +37,13 @@ fn answer(replica: &mut TestReplica, question: Position, member: u64, decree: u6
 fn a_read_needs_the_newest_vote_of_a_majority() {
     let mut replica = TestReplica::secondary(at(5, 4, 2), at(5, 4, 2).ballot);
     let question = ask(&mut replica, 1);
-    assert!(replica.engine.reads.found.take().is_none());
+    assert!(replica.output.reads.take().is_none());
     answer(&mut replica, question, 2, 6);
-    assert!(replica.engine.reads.found.take().is_none(), "decree 6 has not passed here");
+    assert!(replica.output.reads.take().is_none(), "decree 6 has not passed here");
     replica.receive(2, Message::Vote(vote(at(6, 4, 2), 2, "x")));
-    assert!(replica.engine.reads.found.take().is_none());
+    assert!(replica.output.reads.take().is_none());
     replica.receive(2, Message::Vote(vote(at(7, 4, 2), 2, "y")));
-    assert_eq!(replica.engine.reads.found.take(), Some((ReadToken(1), Decree(6))));
+    assert_eq!(replica.output.reads.take(), Some((ReadToken(1), Decree(6))));
 }
 
 /// Late answers to an earlier question, and answers of members that may have lost their history, do not count.
@@ -53,19 +53,19 @@ fn only_answers_to_the_question_count() {
     replica.receive(2, Message::Vote(vote(at(6, 4, 2), 2, "x")));
     let first = ask(&mut replica, 1);
     answer(&mut replica, first, 2, 5);
-    assert_eq!(replica.engine.reads.found.take(), None, "the own vote is newer");
+    assert_eq!(replica.output.reads.take(), None, "the own vote is newer");
     let second = ask(&mut replica, 2);
     assert_ne!(first, second);
     replica.receive(2, Message::Vote(vote(at(7, 4, 2), 2, "y")));
-    assert_eq!(replica.engine.reads.found.take(), Some((ReadToken(1), Decree(6))));
+    assert_eq!(replica.output.reads.take(), Some((ReadToken(1), Decree(6))));
     answer(&mut replica, first, 3, 5);
     answer(&mut replica, Position::new(Decree(5), Ballot::EMPTY), 3, 5);
     let Message::StatusResponse(mut starting) = status_response(at(5, 4, 2), second, 3, 0) else { panic!() };
     starting.state = Role::Initializing as u32;
     replica.receive(3, Message::StatusResponse(starting));
-    assert!(replica.engine.reads.found.take().is_none());
+    assert!(replica.output.reads.take().is_none());
     answer(&mut replica, second, 3, 5);
-    assert_eq!(replica.engine.reads.found.take(), Some((ReadToken(2), Decree(6))));
+    assert_eq!(replica.output.reads.take(), Some((ReadToken(2), Decree(6))));
 }
 
 /// Reads that begin during a question share the next one. A question without a majority is repeated.
@@ -76,7 +76,7 @@ fn reads_share_questions() {
     let first = ask(&mut replica, 1);
     replica.sent.clear();
     for read in 2..=4 {
-        replica.engine.notice(Notice::Read(ReadToken(read)));
+        replica.queued.push(Event::Read(ReadToken(read)));
         replica.give(vec![]);
     }
     assert!(replica.sent.is_empty());
@@ -102,15 +102,15 @@ fn a_primary_first_asks_its_last_majority() {
     let first = ask(&mut primary, 1);
     answer(&mut primary, first, 3, 0);
     for (read, quickest, other) in [(2, 3, 2), (3, 2, 3)] {
-        assert_eq!(primary.engine.reads.found.take().unwrap().0, ReadToken(read - 1));
+        assert_eq!(primary.output.reads.take().unwrap().0, ReadToken(read - 1));
         primary.sent.clear();
-        primary.engine.notice(Notice::Read(ReadToken(read)));
+        primary.queued.push(Event::Read(ReadToken(read)));
         primary.give(vec![]);
         let [(to, question)] = questions(&mut primary)[..] else { panic!("one question") };
         assert_eq!(to, Destination::Peer(id(quickest)));
         primary.wait(Duration::from_millis(10));
         assert_eq!(questions(&mut primary), [(Destination::AllPeers, question)]);
-        assert!(primary.engine.reads.found.is_none());
+        assert!(primary.output.reads.is_none());
         answer(&mut primary, question, other, 0);
     }
 }
@@ -123,10 +123,10 @@ fn one_wrong_report_delays_no_read() {
     replica.receive(2, Message::Vote(vote(at(7, 4, 2), 2, "y")));
     let question = ask(&mut replica, 1);
     answer(&mut replica, question, 3, 1_000_000);
-    assert!(replica.engine.reads.found.take().is_none());
+    assert!(replica.output.reads.take().is_none());
     replica.receive(2, Message::Vote(vote(at(8, 4, 2), 2, "z")));
     answer(&mut replica, question, 2, 7);
-    assert_eq!(replica.engine.reads.found.take(), Some((ReadToken(1), Decree(7))));
+    assert_eq!(replica.output.reads.take(), Some((ReadToken(1), Decree(7))));
 }
 
 /// The answer of the primary passes the newest vote of a secondary, if it is that vote and the primary's own.
@@ -135,12 +135,12 @@ fn the_primary_says_what_is_chosen() {
     let chosen = |says: Position, by: u64| {
         let mut replica = TestReplica::secondary(at(5, 4, 2), at(5, 4, 2).ballot);
         let question = ask(&mut replica, 1);
-        let Message::StatusResponse(mut answer) = status_response(says, question, by, 0) else {
+        let Named::ReadIndexResponse(mut answer) = status_response(says, question, by, 0).into() else {
             unreachable!()
         };
-        answer.set_chosen();
-        replica.receive(by, Message::StatusResponse(answer));
-        (replica.engine.status().passed, replica.engine.reads.found.take().is_some())
+        answer.is_chosen = true;
+        replica.receive(by, Named::ReadIndexResponse(answer).into());
+        (replica.engine.status().passed, replica.output.reads.take().is_some())
     };
     assert_eq!(chosen(at(5, 4, 2), 2), (Decree(5), true));
     assert_eq!(chosen(at(5, 3, 2), 2).0, Decree(4), "another ballot");
@@ -151,7 +151,7 @@ fn the_primary_says_what_is_chosen() {
 #[test]
 fn an_answer_describes_one_moment() {
     let question =
-        || (3, Message::StatusQuery(crate::wire::Numbered::Read(1).query(crate::types::ProtocolVersion::V6)));
+        || (3, Named::ReadIndexQuery(Header::anonymous(crate::types::ProtocolVersion::V6), 1).into());
     let says_chosen = |primary: &mut TestReplica| {
         let sent = std::mem::take(&mut primary.sent);
         sent.iter()
@@ -179,11 +179,11 @@ fn reads_of_whole_sets() {
         cluster.run(Duration::from_millis(100));
         let written = cluster.replicas[&primary].engine.status().passed;
         for member in 1..=count {
-            cluster.replicas.get_mut(&member).unwrap().engine.notice(Notice::Read(ReadToken(member)));
+            cluster.replicas.get_mut(&member).unwrap().queued.push(Event::Read(ReadToken(member)));
         }
         cluster.run(Duration::from_secs(4));
         for (member, replica) in &mut cluster.replicas {
-            let found = replica.engine.reads.found.take();
+            let found = replica.output.reads.take();
             assert!(
                 matches!(found, Some((ReadToken(read), at)) if read == *member && at >= written),
                 "{found:?}"

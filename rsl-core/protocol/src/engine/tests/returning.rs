@@ -7,11 +7,11 @@ use super::harness::{
     status_response, vote,
 };
 use crate::engine::{
-    ChangeToken, Command, Effect, Engine, FetchOutcome, Input, LogFileInfo, Notice, Recovered, Role, Wait,
+    ChangeToken, Command, Effect, Engine, Event, FetchOutcome, LogFileInfo, Recovered, Role, Wait,
 };
 use crate::format::{Progress, Promise, Record};
 use crate::types::{Ballot, Configuration, Decree, Position, ProtocolVersion};
-use crate::wire::{Doubt, Message, Numbered, StatusResponse, Vote, VoteContent};
+use crate::wire::{Doubt, InquiryResponse, Message, Named, StatusResponse, Vote, VoteContent};
 
 const LONG: Duration = Duration::from_secs(120);
 const SECOND: Duration = Duration::from_secs(1);
@@ -32,20 +32,22 @@ fn marked(set: &Configuration, held: Position) -> TestReplica {
     replica(1, Recovered { relearn: Some(Promise::all_lost(0)), ..recovered(set, held, held.ballot) })
 }
 
-/// The last inquiry that the replica has sent.
-fn last_inquiry(replica: &TestReplica) -> Position {
-    let mut sent = replica.sent.iter().rev().map(|(_, message)| message.header().position());
-    sent.find(|query| matches!(Numbered::of(*query), Some(Numbered::Inquiry(_)))).expect("an inquiry")
+/// The number of the last inquiry that the replica has sent.
+fn last_inquiry(replica: &TestReplica) -> u64 {
+    let number = |message: &Message| match message.clone().into() {
+        Named::Inquiry(_, number) => Some(number),
+        _ => None,
+    };
+    replica.sent.iter().rev().find_map(|(_, message)| number(message)).expect("an inquiry")
 }
 
 /// The answer of a member that holds `held` to the last inquiry of `replica`.
 fn answer_of(replica: &TestReplica, member: u64, held: Position, doubt: Option<Doubt>) -> StatusResponse {
-    let Message::StatusResponse(mut answer) = status_response(held, last_inquiry(replica), member, 0) else {
-        unreachable!()
-    };
+    let Message::StatusResponse(mut answer) = status_response(held, held, member, 0) else { unreachable!() };
     answer.header.configuration = replica.engine.status().configuration;
-    doubt.into_iter().for_each(|doubt| answer.set_doubt(doubt));
-    answer
+    let response = InquiryResponse { number: last_inquiry(replica), status: answer, doubt };
+    let Message::StatusResponse(packed) = Named::InquiryResponse(response).into() else { unreachable!() };
+    packed
 }
 
 fn answer(replica: &mut TestReplica, member: u64, held: Position, doubt: Option<Doubt>) {
@@ -118,7 +120,7 @@ fn a_returning_member_remembers_that_it_returns() {
     let Some(Effect::Fetch { fetch, .. }) = member.fetches.pop_front() else { panic!("nothing is fetched") };
     let records = (0..=3).map(|decree| Record::Vote(vote(at(decree, 2, 2), 2, "kept"))).collect();
     let outcome = FetchOutcome::VotesEnded { empty: false };
-    member.give(vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]);
+    member.give(vec![Event::Fetched { fetch, records }, Event::FetchEnded { fetch, outcome }]);
     assert_eq!(member.engine.return_mark(), Some(Promise::all_lost(1)));
     member.receive(2, prepare(at(3, 3, 2), 2));
     member.receive(2, Message::Vote(vote(at(4, 2, 2), 2, "next")));
@@ -207,12 +209,12 @@ fn every_majority_needs_a_sound_member() {
         (proved(2, Some(held)), None),
     ] {
         let mut member = marked(&set, held);
-        member.engine.note_proved(progress);
+        member.engine.admission.note_proved(progress);
         answer(&mut member, 2, held, WIPED);
         member.wait(SECOND);
         answer(&mut member, 3, held, None);
         assert_eq!(member.engine.waits_for(), wait, "{progress:?}");
-        member.engine.notice(Notice::Vouched);
+        member.queued.push(Event::Vouched);
         member.wait(SECOND);
         assert_eq!(member.engine.waits_for(), None);
     }
@@ -312,7 +314,7 @@ fn a_founder_that_was_promised_has_a_history() {
 #[test]
 fn a_sole_member_waits_for_what_it_has_held() {
     let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
-    member.engine.note_proved(Progress { chosen: Decree(20), ..Progress::default() });
+    member.engine.admission.note_proved(Progress { chosen: Decree(20), ..Progress::default() });
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
 }
@@ -324,7 +326,10 @@ fn a_used_directory_does_not_begin_again() {
         let checkpoint = Some(crate::engine::CheckpointInfo { decree: Decree(4), size: 512 });
         let disk = recovered(&configuration([1]), at(5, 2, 1), ballot(2, 1));
         let mut member = replica(1, Recovered { checkpoint, relearn: Some(Promise::all_lost(1)), ..disk });
-        member.engine.note_proved(Progress { configuration: configuration_noted, ..Progress::default() });
+        member
+            .engine
+            .admission
+            .note_proved(Progress { configuration: configuration_noted, ..Progress::default() });
         member.wait(LONG);
         assert_eq!(member.engine.is_primary(), begins);
     }
@@ -340,11 +345,11 @@ fn a_known_directory_votes_at_once() {
         let Some((_, Message::StatusResponse(said))) = new.sent.pop() else { panic!("no answer") };
         let mut primary = TestReplica::primary(|_| {});
         if is_early {
-            primary.engine.notice(Notice::Newcomer(&said));
+            primary.queued.push(Event::Newcomer(Box::new(said)));
         }
         primary.command(Command::ChangeConfiguration { members: members([1, 2, 4]), token: ChangeToken(1) });
         if !is_early {
-            primary.engine.notice(Notice::Newcomer(&said));
+            primary.queued.push(Event::Newcomer(Box::new(said)));
         }
         primary.receive(2, Message::VoteAccepted(header(at(6, 4, 1), 2)));
         let joins = primary.sent.iter().filter(|(_, message)| matches!(message, Message::Join(_)));

@@ -9,7 +9,7 @@ use super::harness::{
     settings, status_response, vote,
 };
 use crate::engine::{
-    Apply, Command, ConnectionId, Destination, Direction, Effect, Input, Origin, Prng, Role, Settings,
+    Apply, Command, ConnectionId, Destination, Direction, Effect, Event, Origin, Parameters, Prng, Role,
 };
 use crate::format::Record;
 use crate::types::{Ballot, Configuration, Decree, Position};
@@ -247,7 +247,7 @@ fn outbound_connections_carry_answers_only() {
     let on = |member: u64, direction, message| {
         let address = std::net::SocketAddrV4::new(ip(member), 20000);
         let from = Origin { connection: ConnectionId(70 + member), direction, address };
-        vec![Input::Message { from, message }]
+        vec![Event::Message { from, message }]
     };
     replica.give(on(9, Direction::Outbound, Message::VoteAccepted(header(at(5, 2, 2), 9))));
     assert!(replica.disconnected.is_empty());
@@ -410,7 +410,7 @@ fn no_election_in_the_middle_of_a_stream() {
     let decision = |position: Position, number: u32| {
         Record::Decision(Header { configuration: number, ..header(position, 2) })
     };
-    replica.give(vec![Input::Fetched {
+    replica.give(vec![Event::Fetched {
         fetch,
         records: vec![
             Record::Vote(vote(held, 2, "held")),
@@ -420,12 +420,12 @@ fn no_election_in_the_middle_of_a_stream() {
     }]);
     assert_eq!(replica.engine.status().configuration, 2);
     assert_eq!((replica.engine.role(), replica.engine.is_primary()), (Role::Initializing, false));
-    replica.give(vec![Input::Fetched {
+    replica.give(vec![Event::Fetched {
         fetch,
         records: vec![change(at(7, 4, 1), 2, &[2, 3, 4]), decision(at(7, 4, 1), 2)],
     }]);
     assert_eq!(replica.engine.status().configuration, 3);
-    replica.give(vec![Input::FetchEnded {
+    replica.give(vec![Event::FetchEnded {
         fetch,
         outcome: crate::engine::FetchOutcome::VotesEnded { empty: false },
     }]);
@@ -472,7 +472,7 @@ fn a_demotion_does_not_wait_for_execution() {
 /// replica are aborted [HARD-329] [HARD-330].
 #[test]
 fn an_end_during_a_promotion_releases_execution() {
-    let settings = Settings { promote_while_catching_up: true, ..settings(1) };
+    let settings = Parameters { promote_while_catching_up: true, ..settings(1) };
     let mut replica = TestReplica::secondary_with(settings, at(5, 2, 2), ballot(2, 2));
     replica.hold_execution = true;
     replica.receive(2, Message::Vote(vote(at(6, 2, 2), 2, "x")));
@@ -488,7 +488,7 @@ fn an_end_during_a_promotion_releases_execution() {
     }
     let Some(Effect::Fetch { fetch, .. }) = replica.fetches.pop_front() else { panic!() };
     let outcome = crate::engine::FetchOutcome::CheckpointCopied { decree: Decree(60), size: 1 };
-    replica.give(vec![Input::FetchEnded { fetch, outcome }]);
+    replica.give(vec![Event::FetchEnded { fetch, outcome }]);
     assert_eq!(replica.stopped, Some(crate::engine::StopReason::CheckpointCopied));
     assert!(replica.applied.iter().any(|apply| matches!(apply, Apply::Hold(false))));
     assert_eq!(replica.ended(), []);
@@ -582,7 +582,7 @@ fn headers_follow_the_table() {
 /// [XFER-49] [PROTO-43] [API-123].
 #[test]
 fn a_restart_speaks_the_configured_version() {
-    let old = Settings { version: crate::types::ProtocolVersion::V4, ..settings(1) };
+    let old = Parameters { version: crate::types::ProtocolVersion::V4, ..settings(1) };
     let mut replica = TestReplica::secondary_with(old, at(5, 2, 2), ballot(2, 2));
     let version = |replica: &TestReplica| replica.engine.status().version.number();
     assert_eq!(version(&replica), 4, "the vote of version 6 in the log has not passed");

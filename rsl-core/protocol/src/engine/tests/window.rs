@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::harness::{Cluster, TestReplica, at, ballot, header, id, status_response, vote};
+use super::harness::{Cluster, TestReplica, at, ballot, header, status_response, vote};
 use crate::engine::window::{Newest, Place};
-use crate::engine::{AbortReason, Apply, Effect, Input, Notice, ReadToken, Role, Window};
+use crate::engine::{AbortReason, Apply, Event, ReadToken, Role, Window};
 use crate::format::Record;
 use crate::types::{Decree, Position};
 use crate::wire::{Header, Join, Link, LogRange, Message, Prepare, Vote, VoteContent};
@@ -29,7 +29,7 @@ fn linked(position: Position, before: &Vote, chosen: u64) -> Vote {
 #[test]
 fn votes_do_not_wait_for_each_other() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.notice(Notice::MayPipeline(true));
+    replica.queued.push(Event::MayPipeline(true));
     for token in 1..=3 {
         replica.replicate(token, "request");
     }
@@ -45,7 +45,7 @@ fn votes_do_not_wait_for_each_other() {
     replica.receive(2, accepted(7));
     assert_eq!(replica.engine.status().passed, Decree(8));
     // Without the setting, the set continues in the same way.
-    replica.engine.notice(Notice::MayPipeline(false));
+    replica.queued.push(Event::MayPipeline(false));
     replica.replicate(6, "request");
     assert_eq!(replica.sent_messages(), ["all: Vote 10@4.1"]);
 }
@@ -54,7 +54,7 @@ fn votes_do_not_wait_for_each_other() {
 #[test]
 fn a_refusal_of_any_vote_in_flight_counts() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.notice(Notice::MayPipeline(true));
+    replica.queued.push(Event::MayPipeline(true));
     replica.replicate(1, "request");
     replica.receive(2, accepted(6));
     replica.replicate(2, "request");
@@ -72,8 +72,8 @@ fn a_refusal_of_any_vote_in_flight_counts() {
 #[test]
 fn the_window_is_limited() {
     let mut replica = TestReplica::primary(|_| {});
-    replica.engine.notice(Notice::MayPipeline(true));
-    replica.engine.flight.window = Window { votes: 2, bytes: 1 << 20 };
+    replica.queued.push(Event::MayPipeline(true));
+    replica.engine.cx.settings.window = Window { votes: 2, bytes: 1 << 20 };
     replica.replicate(1, "request");
     replica.receive(2, accepted(6));
     replica.sent.clear();
@@ -101,22 +101,22 @@ fn a_secondary_takes_linked_votes_in_order() {
     let seven = linked(at(7, 3, 2), &six, 5);
     let other = linked(at(6, 4, 2), &first, 5);
     let passed = |replica: &TestReplica| replica.engine.status().passed.0;
-    assert_eq!(replica.engine.place_of(&seven), Place::Later, "a vote is missing");
+    assert_eq!(replica.place_of(&seven), Place::Later, "a vote is missing");
     replica.receive_all(vec![(2, Message::Vote(six.clone())), (2, Message::Vote(seven.clone()))]);
     assert_eq!(replica.sent_messages(), ["2: VoteAccepted 7@3.2"], "one answer for both");
     assert_eq!(passed(&replica), 5);
-    assert_eq!(replica.engine.place_of(&six), Place::Known);
+    assert_eq!(replica.place_of(&six), Place::Known);
     // Another primary proposes something else instead of both.
-    assert_eq!(replica.engine.place_of(&other), Place::Next);
+    assert_eq!(replica.place_of(&other), Place::Next);
     replica.receive(2, Message::Vote(other.clone()));
     assert_eq!(replica.sent_messages(), ["2: VoteAccepted 6@4.2"]);
-    assert_eq!(replica.engine.place_of(&seven), Place::Old, "its ballot is below the promise");
+    assert_eq!(replica.place_of(&seven), Place::Old, "its ballot is below the promise");
     let after = linked(at(7, 4, 2), &other, 6);
     replica.receive(2, Message::Vote(after));
     assert_eq!(passed(&replica), 6);
-    assert_eq!(replica.engine.place_of(&linked(at(9, 4, 2), &other, 6)), Place::Later);
+    assert_eq!(replica.place_of(&linked(at(9, 4, 2), &other, 6)), Place::Later);
     let passed_before = linked(at(5, 5, 2), &first, 4);
-    assert_eq!(replica.engine.place_of(&passed_before), Place::Old, "what has passed remains");
+    assert_eq!(replica.place_of(&passed_before), Place::Old, "what has passed remains");
 }
 
 /// Among linked votes, the later ballot counts; otherwise the later decree [V7-5] [V7-16].
@@ -144,7 +144,7 @@ fn an_earlier_vote_that_was_proposed_again_is_not_ahead() {
     replica
         .receive_all(vec![(2, Message::Vote(six.clone())), (2, Message::Vote(linked(at(7, 3, 2), &six, 6)))]);
     let newest = |decree| Newest { position: at(decree, 4, 2), is_linked: true };
-    assert_eq!([5, 6, 7].map(|decree| replica.engine.is_ahead(&newest(decree))), [false, true, true]);
+    assert_eq!([5, 6, 7].map(|decree| replica.is_ahead(&newest(decree))), [false, true, true]);
 }
 
 /// A candidate names the ballot of its newest vote. If that is older than this member's, more votes do not help it [V7-16].
@@ -172,7 +172,7 @@ fn an_older_log_gets_no_promise() {
 
 fn elected(count: u64) -> (Cluster, u64) {
     let mut cluster = Cluster::new(count, |_, _| {});
-    cluster.replicas.values_mut().for_each(|replica| replica.engine.notice(Notice::MayPipeline(true)));
+    cluster.replicas.values_mut().for_each(|replica| replica.queued.push(Event::MayPipeline(true)));
     cluster.run_until(LONG, |cluster| cluster.primary().is_some());
     cluster.run(Duration::from_secs(5));
     let primary = cluster.primary().unwrap();
@@ -222,10 +222,10 @@ fn reads_see_what_was_answered() {
     cluster.run(Duration::from_millis(100));
     let passed = cluster.replicas[&primary].engine.status().passed;
     let reader = cluster.replicas.get_mut(&other).unwrap();
-    reader.engine.notice(Notice::Read(ReadToken(1)));
+    reader.queued.push(Event::Read(ReadToken(1)));
     reader.give(vec![]);
     cluster.run(Duration::from_secs(5));
-    let (read, decree) = cluster.replicas.get_mut(&other).unwrap().engine.reads.found.take().unwrap();
+    let (read, decree) = cluster.replicas.get_mut(&other).unwrap().output.reads.take().unwrap();
     assert!(read == ReadToken(1) && decree >= passed, "{decree} {passed}");
 }
 
@@ -257,7 +257,7 @@ fn a_checkpoint_has_the_next_vote() {
         last = linked(at(decree, 3, 2), &last, 5);
         replica.receive(2, Message::Vote(last.clone()));
     }
-    replica.engine.notice(Notice::CopyCheckpoint(Decree(5)));
+    replica.queued.push(Event::CopyCheckpoint(Decree(5)));
     replica.give(vec![]);
     let saved = replica.applied.iter().find_map(|apply| match apply {
         Apply::Save(request) => Some((request.at, request.next_vote.as_ref().map(Vote::decree))),
@@ -270,20 +270,19 @@ fn a_checkpoint_has_the_next_vote() {
 #[test]
 fn old_votes_of_a_source_are_limited() {
     let mut replica = TestReplica::secondary(at(5, 3, 2), ballot(3, 2));
-    replica.engine.flight.window = Window { votes: 2, bytes: 1_000_000 };
-    replica.engine.settings.max_vote_len = 1_000_000;
+    replica.engine.cx.settings.window = Window { votes: 2, bytes: 1_000_000 };
+    replica.engine.cx.settings.max_vote_len = 1_000_000;
     let first = vote(at(5, 3, 2), 9, "held");
     let own = linked(at(6, 5, 2), &first, 5);
     replica.receive(2, Message::Vote(own));
-    replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap(), &LogRange::default());
-    let Some(Effect::Fetch { fetch, .. }) = replica.engine.out.pop() else { panic!("it learns") };
+    let (fetch, _) = replica.start_learning(LogRange::default());
     let content = VoteContent { requests: vec![vec![7; 800_000].into()], ..VoteContent::default() };
     let mut before = first;
     for decree in 6..11 {
         let header = Header { payload: 5, ..header(at(decree, 4, 2), 2) };
         before = Vote::with_link(header, &content, Some(Link::to(&before))).unwrap();
         let record = Record::Vote(before.clone());
-        replica.give(vec![Input::Fetched { fetch, records: vec![record] }]);
+        replica.give(vec![Event::Fetched { fetch, records: vec![record] }]);
         // The limit is a window and two votes: 3 MB.
         assert_eq!(replica.engine.learner.is_busy(), decree < 9, "{decree}");
     }
@@ -310,11 +309,10 @@ fn a_source_may_lack_the_reproposal_that_its_votes_are_linked_to() {
             replica.receive(2, Message::Vote(vote.clone()));
         }
         let log = LogRange { checkpointed_decree: Decree(checkpoint), ..LogRange::default() };
-        replica.engine.start_learning(id(2), "10.0.0.2:20001".parse().unwrap(), &log);
-        let Some(Effect::Fetch { fetch, .. }) = replica.engine.out.pop() else { panic!("it learns") };
+        let (fetch, _) = replica.start_learning(log);
         let records = [&old_six, &seven, &eight].map(|vote| Record::Vote(vote.clone())).to_vec();
-        replica.give(vec![Input::Fetched { fetch, records }]);
-        assert_eq!(replica.engine.accepted.position(), reached.position(), "from {held:?}");
+        replica.give(vec![Event::Fetched { fetch, records }]);
+        assert_eq!(replica.engine.cx.accepted.position(), reached.position(), "from {held:?}");
         assert_eq!(
             replica.log.contains(&Record::Vote(old_six.clone())),
             held.is_empty(),
@@ -331,13 +329,13 @@ fn a_late_vote_keeps_those_after_it() {
     let seven = linked(at(7, 3, 2), &six, 6);
     replica.receive_all(vec![(2, Message::Vote(six.clone())), (2, Message::Vote(seven.clone()))]);
     replica.receive(2, Message::Vote(six));
-    assert_eq!((replica.engine.accepted.position(), replica.log.len()), (seven.position(), 2));
+    assert_eq!((replica.engine.cx.accepted.position(), replica.log.len()), (seven.position(), 2));
 }
 
 /// The limit of the cache is for votes that have to wait [PROTO-50].
 #[test]
 fn a_secondary_keeps_all_votes_of_a_turn() {
-    let settings = crate::engine::Settings { max_cache_len: 100, ..super::harness::settings(1) };
+    let settings = crate::engine::Parameters { max_cache_len: 100, ..super::harness::settings(1) };
     let mut replica = TestReplica::secondary_with(settings, at(5, 3, 2), ballot(3, 2));
     let first = linked(at(6, 3, 2), &vote(at(5, 3, 2), 9, "held"), 5);
     let votes =
@@ -352,17 +350,17 @@ fn a_secondary_keeps_all_votes_of_a_turn() {
 fn a_longer_log_learns_from_a_newer_one() {
     let mut replica = TestReplica::secondary(at(5, 2, 2), ballot(2, 2));
     for decree in 6..=9 {
-        let next = linked(at(decree, 2, 2), &replica.engine.accepted, 5);
+        let next = linked(at(decree, 2, 2), &replica.engine.cx.accepted, 5);
         replica.receive(2, Message::Vote(next));
     }
     let newer = linked(at(7, 3, 2), &vote(at(6, 3, 2), 2, "other"), 5);
     replica.receive(2, Message::Vote(newer.clone()));
     let mut answer = status_response(newer.position(), at(9, 2, 2), 2, 0);
     if let Message::StatusResponse(response) = &mut answer {
-        response.header.payload = replica.engine.mark_of(&Newest::of(&newer));
+        response.header = replica.engine.cx.with_newest(response.header, &Newest::of(&newer));
     }
     replica.receive(2, answer);
-    assert!(replica.engine.is_learning());
+    assert!(replica.engine.learner.is_learning());
 }
 
 /// The loss of one record must not bring replaced votes back [V7-21].

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::core::Engine;
+use super::Admission;
+use crate::engine::context::Context;
 use crate::format::Progress;
 use crate::types::Instant;
 
@@ -12,23 +13,22 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// The last note, and its time.
 pub(super) type Noted = Option<(Progress, Instant)>;
 
-impl Engine {
+impl Admission {
     /// What the driver writes to the progress file once all appends so far are durable.
-    pub(super) fn progress_to_note(&mut self) -> Option<Progress> {
-        let log = self.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
+    pub(in crate::engine) fn progress_to_note(&mut self, cx: &Context) -> Option<Progress> {
+        let log = cx.log.files().filter(|file| file.len > 0).last().map(|file| file.name);
         let is_recent = |(last, at): (Progress, Instant)| {
-            (last.log, last.configuration) == (log, self.configuration.number)
-                && self.now.since(at) < INTERVAL
+            (last.log, last.configuration) == (log, cx.configuration.number) && cx.now.since(at) < INTERVAL
         };
         // While something is missing, the file says how much.
-        if self.must_relearn() || self.returning.noted.is_some_and(is_recent) {
+        if self.is_pending() || self.noted.is_some_and(is_recent) {
             return None;
         }
         // The newest record does not count: a start drops a torn one, and cannot always tell it from a damaged one.
-        let chosen = self.passed.min(self.accepted.decree().previous());
-        let configuration = self.configuration.number;
+        let chosen = cx.passed.min(cx.accepted.decree().previous());
+        let configuration = cx.configuration.number;
         let progress = Progress { configuration, chosen, log, ..Progress::default() };
-        self.returning.noted = Some((progress, self.now));
+        self.noted = Some((progress, cx.now));
         Some(progress)
     }
 }

@@ -1,31 +1,36 @@
-//! A directory that may have lost promises or votes: when it may vote [HARD-395].
+//! Admission: when a directory that may have lost promises or votes may vote [HARD-395].
 //!
 //! An acceptor that forgets can break consensus, and an empty directory cannot tell whether it is new or wiped. The rule:
 //! **a directory votes in a configuration only when nothing that its member may have promised or accepted there is missing.**
-//! `returning/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
+//! `admission/rule.rs` lists the evidence for that, and ADR 0023 has the argument. Until then the replica only learns.
 //!
 //! What it learns must not pass for its own history after a restart. So the driver marks the directory first
 //! (`promise.dat`), and the replica votes only after the mark is gone.
 
+mod newcomers;
+mod progress;
 mod rule;
 mod wait;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use wait::Wait;
-
-use super::core::{Engine, Role};
-use super::effect::{AppendSeq, Destination, Effect};
+use self::newcomers::Newcomers;
+use self::progress::Noted;
+use super::acceptor::Acceptor;
+use super::context::{Context, Role};
+use super::effect::{AppendSeq, Destination};
+use super::emitter::Emitter;
 use super::input::{Direction, Origin};
-use super::prng::Prng;
-use super::progress::Noted;
 use super::recovered::Recovered;
 use super::report::Report;
-use super::window::Newest;
+use super::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
-use crate::wire::{Doubt, Header, Join, Message, Numbered, Prepare, PrimaryCookie, StatusResponse};
+use crate::wire::{Doubt, Header, InquiryResponse, Join, Named, Prepare, PrimaryCookie};
+
+pub(super) use rule::Circumstances;
+pub use wait::Wait;
 
 /// A wait is reported after this time, and again after each interval.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
@@ -47,7 +52,7 @@ struct Answer {
 
 /// A directory that may have lost something, and what it has found out.
 #[derive(Debug)]
-pub(super) struct Loss {
+struct Loss {
     /// Whether the directory is marked. An empty one needs no mark.
     is_marked: bool,
     /// What its files prove.
@@ -110,92 +115,87 @@ impl Loss {
 
 /// The records that the directory may have lost, and the progress that it has recorded.
 #[derive(Debug)]
-pub(super) struct Returning {
+pub(super) struct Admission {
     /// A part of the history is missing: the newest vote that this replica is known to have accepted. It does not vote
     /// before it has learned that decree again.
     relearn: Option<Position>,
     /// The directory may have lost any promise or vote, so this replica does not vote yet.
-    pub(super) loss: Option<Loss>,
-    /// A random number of this run, above 0 and below 2^56. Numbered questions count from it, so that an answer to an earlier
-    /// run does not match.
-    pub(super) run: u64,
+    loss: Option<Loss>,
+    newcomers: Newcomers,
     /// What the progress file was told last.
-    pub(super) noted: Noted,
+    noted: Noted,
 }
 
-impl Returning {
-    pub(super) fn recover(disk: &mut Recovered, seed: u64, now: Instant) -> Returning {
-        let run = (Prng::new(!seed).next_u64() >> 8).max(1);
+impl Admission {
+    pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Admission {
         let loss = Loss::recover(disk, run, now);
-        Returning { relearn: disk.relearn, loss, run, noted: None }
+        Admission { relearn: disk.relearn, loss, newcomers: Newcomers::default(), noted: None }
     }
-}
 
-impl Engine {
-    /// The position that the driver has to record as missing in the directory; a restart gets it as
-    /// [`Recovered::relearn`]. The driver records a change before it performs the effects of the turn. `None`:
-    /// nothing is missing.
-    #[must_use]
-    pub fn return_mark(&self) -> Option<Position> {
-        let loss = self.returning.loss.as_ref().filter(|loss| loss.is_marked)?;
+    /// Whether the directory may lack something, so that this replica does not vote yet.
+    pub(super) const fn is_pending(&self) -> bool {
+        self.loss.is_some() || self.relearn.is_some()
+    }
+
+    /// The position that the directory has to record as missing.
+    pub(super) fn mark(&self) -> Option<Position> {
+        let loss = self.loss.as_ref().filter(|loss| loss.is_marked)?;
         Some(loss.known_from.map_or(Promise::all_lost(loss.heard_of), Promise::lost_before))
     }
 
     /// Takes what the progress file proves, before the first turn.
     pub(super) const fn note_proved(&mut self, progress: Progress) {
-        if let Some(loss) = &mut self.returning.loss {
+        if let Some(loss) = &mut self.loss {
             loss.proved = progress;
         }
     }
 
     pub(super) const fn on_vouched(&mut self) {
-        self.returning.relearn = None;
-        if let Some(loss) = &mut self.returning.loss {
+        self.relearn = None;
+        if let Some(loss) = &mut self.loss {
             loss.is_vouched = true;
         }
     }
 
-    /// Whether the directory may lack something, so that this replica does not vote. [`waits_for`](Self::waits_for) has the
-    /// reason.
-    #[must_use]
-    pub const fn must_relearn(&self) -> bool {
-        self.returning.loss.is_some() || self.returning.relearn.is_some()
-    }
-
     /// Marks the directory before the first learned record or checkpoint is written to it.
     pub(super) const fn mark_directory(&mut self) {
-        if let Some(loss) = &mut self.returning.loss {
+        if let Some(loss) = &mut self.loss {
             loss.is_marked = true;
         }
     }
 
     /// Asks members what they hold. It tells nothing about this replica, so it does not wait for the log.
-    pub(super) fn inquire(&mut self, to: Destination) {
-        let Some(loss) = &mut self.returning.loss else { return };
+    pub(super) fn inquire(&mut self, cx: &Context, out: &mut Emitter, to: Destination) {
+        let Some(loss) = &mut self.loss else { return };
         loss.asked += 1;
-        let message = Message::StatusQuery(Numbered::Inquiry(loss.asked).query(self.version));
-        self.out.push(Effect::Send { to, message, after: None });
+        let message = Named::Inquiry(Header::anonymous(cx.version), loss.asked);
+        out.send(cx, to, message);
     }
 
     /// What this replica says about its directory in answer to an inquiry.
-    pub(super) fn doubt(&self) -> Option<Doubt> {
-        let has_history = match &self.returning.loss {
-            Some(loss) if self.holds_all(loss) => return None,
-            Some(loss) => self.has_history(loss),
-            None => self.returning.relearn.map(|_| true)?,
+    pub(super) fn doubt(&self, cx: &Context) -> Option<Doubt> {
+        let has_history = match &self.loss {
+            Some(loss) if loss.holds_all(cx) => return None,
+            Some(loss) => loss.has_history(cx),
+            None => self.relearn.map(|_| true)?,
         };
-        Some(Doubt { run: self.returning.run, has_history })
+        Some(Doubt { run: cx.run, has_history })
     }
 
-    /// Notes the answer to the inquiry with this number.
-    pub(super) fn note_inquiry_answer(&mut self, number: u64, response: &StatusResponse) {
-        let header = &response.header;
-        let (newest, doubt) = (self.newest_in(header), response.doubt());
-        let (promised, version) = (response.max_ballot, header.version);
-        let answer = Answer { newest, promised, version, doubt, heard_at: self.now };
-        let first = self.returning.run;
-        let Some(loss) = self.returning.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number))
-        else {
+    /// Notes the answer to an inquiry.
+    pub(super) fn note_inquiry_answer(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        response: &InquiryResponse,
+    ) {
+        let InquiryResponse { number, status, doubt } = *response;
+        let header = &status.header;
+        let newest = cx.newest_in(header);
+        let (promised, version) = (status.max_ballot, header.version);
+        let answer = Answer { newest, promised, version, doubt, heard_at: cx.now };
+        let first = cx.run;
+        let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;
         };
         let known = loss.answers.get(&header.member).copied();
@@ -208,7 +208,7 @@ impl Engine {
             return;
         }
         if doubt.is_none() && number < loss.valid_from {
-            return self.inquire(Destination::Peer(header.member));
+            return self.inquire(cx, out, Destination::Peer(header.member));
         }
         loss.answers.insert(header.member, answer);
         let run = |doubt: Option<Doubt>| doubt.map(|doubt| doubt.run);
@@ -219,26 +219,25 @@ impl Engine {
             let void: Vec<_> = loss.answers.extract_if(.., |_, answer| answer.doubt.is_none()).collect();
             for (member, _) in void {
                 RareBranch::AskedAgain.reached();
-                self.inquire(Destination::Peer(member));
+                self.inquire(cx, out, Destination::Peer(member));
             }
         }
     }
 
     /// A member that asks for a status runs, so it need not wait for the next round to be asked in turn.
-    pub(super) fn note_query(&mut self, from: &Origin, query: &Header) {
-        self.note_caller(from, query);
-        let is_missing =
-            self.returning.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
-        if is_missing && self.role == Role::Initializing && self.peers.contains_key(&query.member) {
-            self.inquire(Destination::Peer(query.member));
+    pub(super) fn note_query(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, query: &Header) {
+        self.note_caller(cx, from, query);
+        let is_missing = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
+        if is_missing && cx.role == Role::Initializing && cx.peers.contains_key(&query.member) {
+            self.inquire(cx, out, Destination::Peer(query.member));
         }
     }
 
     /// Remembers who sends messages to a directory that might found a set.
-    pub(super) fn note_caller(&mut self, from: &Origin, header: &Header) {
-        let Some(loss) = &mut self.returning.loss else { return };
+    pub(super) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
+        let Some(loss) = &mut self.loss else { return };
         if from.direction != Direction::Learn && !header.member.is_empty() {
-            loss.callers.insert(header.member, self.now);
+            loss.callers.insert(header.member, cx.now);
             loss.heard_of = loss.heard_of.max(header.configuration);
             if loss.callers.len() > MAX_CALLERS {
                 loss.callers.pop_first();
@@ -247,106 +246,102 @@ impl Engine {
     }
 
     /// An invitation that names this run says that its configuration began after the loss.
-    pub(super) fn note_invitation(&mut self, join: &Join) {
-        if let Some(loss) =
-            self.returning.loss.as_mut().filter(|_| join.header.checksum == self.returning.run)
-        {
+    pub(super) fn note_invitation(&mut self, cx: &Context, join: &Join) {
+        if let Some(loss) = self.loss.as_mut().filter(|_| join.known_run() == cx.run) {
             loss.known_from.get_or_insert(join.header.configuration);
             loss.is_marked = true;
         }
     }
 
     /// The answers so far are about another configuration.
-    pub(super) fn forget_answers(&mut self) {
-        let number = self.configuration.number;
-        if let Some(loss) = self.returning.loss.as_mut().filter(|loss| loss.configuration != number) {
+    pub(super) fn forget_answers(&mut self, cx: &Context) {
+        let number = cx.configuration.number;
+        if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
             loss.prepare = None;
             loss.configuration = number;
             // A sole founder has listened for callers since its start.
-            if number > 1 || self.configuration.members.nodes.len() > 1 {
+            if number > 1 || cx.configuration.members.nodes.len() > 1 {
                 loss.listened = Duration::ZERO;
             }
         }
     }
 
-    /// Ends the loss when nothing is missing any more, and that is durable. Otherwise says why not.
-    pub(super) fn review_loss(&mut self) {
-        if !self.must_relearn() || self.stopped {
-            return;
-        }
-        self.returning.loss.iter_mut().for_each(|loss| loss.listen(self.now));
-        let durable = self.durable_acceptor_state().newest;
-        self.returning.relearn.take_if(|missing| durable.covers(*missing));
-        if self.returning.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
-            match self.judge_loss() {
-                Ok(reason) => self.end_loss(reason),
-                Err(wait) => self.report_wait(wait),
-            }
-        }
-        let ended =
-            self.returning.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| self.log.is_durable(seq)));
-        if self.must_relearn() || self.role != Role::Initializing || self.learner.is_busy() {
-            return;
-        }
-        let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.promised;
-        match ended.and_then(|loss| loss.prepare).filter(is_open) {
-            Some((from, prepare)) => {
-                self.become_secondary();
-                self.on_prepare(&from, prepare);
-            }
-            None => self.continue_round(),
-        }
-    }
-
     /// Keeps a Prepare until the directory may vote.
     pub(super) fn keep_prepare(&mut self, from: &Origin, prepare: Prepare) {
-        if let Some(loss) = &mut self.returning.loss {
+        if let Some(loss) = &mut self.loss {
             loss.prepare = Some((*from, prepare));
         }
     }
 
-    /// When [`review_loss`](Self::review_loss) may come to another result without an input.
-    pub(super) fn loss_deadline(&self) -> Option<Instant> {
-        self.returning.loss.as_ref()?.listens_at()
-    }
-
-    fn end_loss(&mut self, reason: RareBranch) {
-        reason.reached();
-        self.promise_highest_reported();
-        tracing::info!(?reason, accepted = %self.accepted.position(), promised = %self.promised, "this directory may vote");
-        if let Some(loss) = &mut self.returning.loss {
-            loss.ends_at = Some(self.log.last());
+    /// Returns the evidence when it first shows that nothing is missing. Until then it tells the operator why not.
+    pub(super) fn review(
+        &mut self,
+        cx: &Context,
+        window: &LogWindow,
+        circumstances: Circumstances,
+    ) -> Option<RareBranch> {
+        self.loss.iter_mut().for_each(|loss| loss.listen(cx.now));
+        let durable = cx.durable_acceptor_state().newest;
+        self.relearn.take_if(|missing| durable.covers(*missing));
+        if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
+            match self.judge_loss(cx, window, circumstances) {
+                Ok(reason) => return Some(reason),
+                Err(wait) => self.report_wait(cx, wait),
+            }
         }
+        None
     }
 
-    /// Promises the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
-    fn promise_highest_reported(&mut self) {
-        let answers = self.returning.loss.iter().flat_map(|loss| &loss.answers);
+    /// When [`review`](Self::review) may come to another result without an input.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.loss.as_ref()?.listens_at()
+    }
+
+    /// A promise of the highest ballot in the answers: a candidate may still count a promise that this member has forgotten.
+    pub(super) fn promise_to_restore(
+        &self,
+        cx: &Context,
+        out: &mut Emitter,
+        acceptor: &Acceptor,
+    ) -> Option<Prepare> {
+        let answers = self.loss.iter().flat_map(|loss| &loss.answers);
         // A ballot without a member comes from a change of configuration. Nobody owns it.
         let (honest, absurd): (Vec<_>, Vec<_>) = answers
             .map(|(member, answer)| (*member, *answer))
-            .filter(|(_, answer)| answer.promised > self.promised && !answer.promised.member.is_empty())
-            .partition(|(_, answer)| self.is_plausible(answer.promised));
+            .filter(|(_, answer)| answer.promised > cx.promised && !answer.promised.member.is_empty())
+            .partition(|(_, answer)| acceptor.is_plausible(cx, answer.promised));
         for (member, _) in absurd {
-            self.report(Report::AbsurdBallot(member));
+            out.report(Report::AbsurdBallot(member));
         }
-        if let Some((_, highest)) = honest.into_iter().max_by_key(|(_, answer)| answer.promised) {
-            let version = highest.version.max(self.version);
-            let header = Header { version, ..self.own_header(highest.promised) };
-            self.log_promise(Prepare { header, cookie: PrimaryCookie::new() });
+        let (_, highest) = honest.into_iter().max_by_key(|(_, answer)| answer.promised)?;
+        let version = highest.version.max(cx.version);
+        let header = Header { version, ..cx.own_header(highest.promised) };
+        Some(Prepare { header, cookie: PrimaryCookie::new() })
+    }
+
+    /// Nothing is missing once the present end of the log is durable.
+    pub(super) const fn admit_when_durable(&mut self, cx: &Context) {
+        if let Some(loss) = &mut self.loss {
+            loss.ends_at = Some(cx.log.last());
         }
     }
 
-    fn report_wait(&mut self, wait: Wait) {
-        let Some(loss) = &mut self.returning.loss else { return };
+    /// Ends the loss if all that makes up for it is durable. Returns the Prepare that has waited for that, if any.
+    pub(super) fn admit_if_durable(&mut self, cx: &Context) -> Option<(Origin, Prepare)> {
+        let ended = self.loss.take_if(|loss| loss.ends_at.is_some_and(|seq| cx.log.is_durable(seq)));
+        ended?.prepare
+    }
+
+    fn report_wait(&mut self, cx: &Context, wait: Wait) {
+        let Some(loss) = &mut self.loss else { return };
         if wait.ends_by_itself() {
             return;
         }
         if loss.reported.as_ref().is_some_and(|last| *last != wait) {
-            loss.report_at = loss.report_at.min(self.now + REPORT_AFTER);
+            loss.report_at = loss.report_at.min(cx.now + REPORT_AFTER);
         }
-        if self.now < loss.report_at {
+        if cx.now < loss.report_at {
             return;
         }
         match wait {
@@ -359,6 +354,17 @@ impl Engine {
             Wait::Change => RareBranch::AwaitedChange.reached(),
             _ => {}
         }
-        (loss.report_at, loss.reported) = (self.now + REPORT_INTERVAL, Some(wait));
+        (loss.report_at, loss.reported) = (cx.now + REPORT_INTERVAL, Some(wait));
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        assert!(
+            self.loss.as_ref().is_none_or(|loss| loss.is_marked) || cx.log.last() == AppendSeq(0),
+            "the directory is marked before a returning member learns"
+        );
+        assert!(
+            !self.is_pending() || matches!(cx.role, Role::Inactive | Role::Initializing),
+            "a directory that may lack something does not vote [HARD-395]"
+        );
     }
 }

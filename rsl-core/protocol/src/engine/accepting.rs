@@ -1,0 +1,345 @@
+//! The procedures of an acceptor: accept a vote, promise a ballot, log both, and pass what is chosen.
+
+use super::acceptor::PositiveAnswer;
+use super::claims::{Claim, Subject};
+use super::context::Role;
+use super::core::Engine;
+use super::effect::{AppendSeq, Apply, ChangeToken, Effect, Question, RequestToken};
+use super::input::Origin;
+use super::leadership::Reason;
+use super::report::Report;
+use super::vote_cache::CachedVote;
+use super::window::{Place, replaces_values};
+use crate::format::Record;
+use crate::types::{Ballot, Decree, Instant, RareBranch};
+use crate::wire::{Header, Prepare, Vote};
+
+impl Engine {
+    /// Accepts or refuses the cached votes, as one batch [PROTO-77..84].
+    pub(super) fn on_cached_votes(&mut self) {
+        if self.has_log_backlog() {
+            return;
+        }
+        match self.cx.role {
+            Role::Initializing => return,
+            Role::Inactive => return self.acceptor.drop_cached_votes(),
+            Role::Secondary | Role::Preparing | Role::Primary => {}
+        }
+        let batch = self.acceptor.take_cached_votes();
+        if self.proposer.is_relinquishing() || self.cx.stopped {
+            return;
+        }
+        // The connection of the last accepted vote. Of several votes on one connection only the last one is
+        // answered [PROTO-80] [HARD-327].
+        let mut unanswered: Option<Origin> = None;
+        let mut accepted_any = false;
+        for CachedVote { from, at, vote } in batch {
+            if let Some(origin) = unanswered.take_if(|origin| origin.connection != from.connection)
+                && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
+            {
+                return self.elect_after_relinquish();
+            }
+            let position = vote.position();
+            let current = self.cx.accepted.position();
+            let place = self.window.place_of(&self.cx, &vote);
+            if place == Place::Known {
+                // The newest one is acknowledged again.
+                unanswered = Some(from);
+            } else if place == Place::Old {
+                if position.ballot < self.cx.promised || position.decree.next() < current.decree {
+                    self.out.answer_not_accepted(&self.cx, &from, 0);
+                }
+            } else if place == Place::Next {
+                if position.is_same(&current) && !vote.same_value(&self.cx.accepted) {
+                    if position.ballot < self.cx.promised {
+                        // The accepted vote may be a synthetic one, with the value of a later primary [XFER-16].
+                        self.out.answer_not_accepted(&self.cx, &from, self.acceptor.payload());
+                    } else {
+                        // The sender has proposed two values under one ballot [DEC-21].
+                        self.out.report(Report::ConflictingVote(vote.header().member));
+                    }
+                    continue;
+                }
+                if self.cx.role == Role::Primary {
+                    self.become_secondary();
+                    self.propose_or_demote();
+                }
+                self.accept(vote, Some(at));
+                accepted_any = true;
+                unanswered = Some(from);
+            } else {
+                // Votes before this one are missing, so this replica is behind [PROTO-79].
+                if unanswered
+                    .is_some_and(|origin| self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin))
+                {
+                    self.leadership.force_election();
+                }
+                return self.initialize();
+            }
+        }
+        if let Some(origin) = unanswered
+            && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
+        {
+            return self.elect_after_relinquish();
+        }
+        if accepted_any {
+            self.become_secondary();
+        }
+    }
+
+    /// The replica accepts and proposes no vote until its log has caught up. Otherwise the waiting records
+    /// would fill the memory, or a checkpoint that is due would never find the vote after its state durable
+    /// [XFER-34].
+    pub(super) fn has_log_backlog(&self) -> bool {
+        self.cx.log.pending_len() > self.cx.settings.max_cache_len
+            || self.checkpoints.save_waits_for_log(&self.cx, &self.subscription)
+    }
+
+    /// The primary has given up leadership, so this replica calls an election at once [PROTO-84]. A candidate
+    /// starts again, because its Prepare names a decree that is no longer the newest [PROTO-96].
+    fn elect_after_relinquish(&mut self) {
+        if self.cx.role == Role::Preparing {
+            self.become_secondary();
+        }
+        self.leadership.force_election();
+    }
+
+    /// Handles a Prepare (phase 1a): promises its ballot, or refuses [PROTO-87..91].
+    pub(super) fn on_prepare(&mut self, from: &Origin, prepare: Prepare) {
+        let position = prepare.header.position();
+        let decree = self.cx.accepted.decree();
+        let both_vote = self.cx.votes && self.cx.is_voter(prepare.header.member);
+        if self.proposer.is_relinquishing()
+            || position.ballot == Ballot::EMPTY
+            || !both_vote
+            || self.lease.bound_until(&self.cx).is_some()
+        {
+            return;
+        }
+        let newest = self.cx.newest_in(&prepare.header);
+        if position.ballot < self.cx.promised || newest.is_behind(&self.cx.newest()) {
+            // A candidate that is exactly one decree behind gets no answer [HARD-326].
+            if position.decree.next() < decree || position.ballot < self.cx.promised || newest.is_linked {
+                self.out.answer_not_accepted(&self.cx, from, 0);
+            }
+            return;
+        }
+        // Only this replica may ask for promises of its own ballots [PROTO-7].
+        if position.ballot.member == self.cx.settings.member {
+            return;
+        }
+        if self.cx.role == Role::Initializing {
+            return self.admission.keep_prepare(from, prepare);
+        }
+        let question =
+            Question::AcceptMessage { from: prepare.header.member, cookie: prepare.cookie.clone() };
+        self.log_promise(prepare);
+        self.acceptor.answer_positively(
+            &self.cx,
+            &mut self.out,
+            PositiveAnswer::Promise { to: *from, prepare: position, newest },
+            question,
+        );
+        if position.decree > decree { self.initialize() } else { self.become_secondary() }
+    }
+
+    /// Handles a refusal of this replica's vote or Prepare: the sender has promised a higher ballot, or is
+    /// ahead [PROTO-92] [HARD-325].
+    pub(super) fn on_not_accepted(&mut self, header: &Header) {
+        let position = header.position();
+        if self.cx.role == Role::Initializing {
+            return;
+        }
+        let claim = Claim::Position(position);
+        // With several votes in flight a member that refuses may never reach the newest one, yet be needed for a majority.
+        let is_in_flight =
+            self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
+        if position.is_lower(&self.cx.accepted.position()) && !is_in_flight {
+            if self.cx.role == Role::Preparing
+                && position.ballot > self.cx.promised
+                && self.claims.may_act_on(&self.cx, header.member, Subject::Refusal)
+            {
+                self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Refusal, claim);
+                self.leadership.retry_candidacy_soon(&self.cx, &mut self.prng);
+            }
+            return;
+        }
+        if position.decree <= self.cx.accepted.decree() && position.ballot <= self.cx.promised {
+            return;
+        }
+        // The first refusal of a member is enough to step down or to raise the promise. After a refusal that
+        // proved wrong, the engine ignores that member as long as a majority answers [HARD-391].
+        if self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal) {
+            if matches!(self.cx.role, Role::Primary | Role::Preparing) {
+                self.on_objection(header.member, claim);
+            }
+            return;
+        }
+        self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Refusal, claim);
+        if position.decree > self.cx.accepted.decree() {
+            self.initialize();
+        } else {
+            // Promises the ballot to its owner, as if its Prepare had arrived, in the version of the message
+            // [WIRE-108].
+            let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*header };
+            self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
+            self.become_secondary();
+        }
+    }
+
+    /// ACCEPT: accepts a vote for the same decree or the next one. A vote for the next decree proves that the
+    /// previous one has passed (is committed) [PROTO-66]. A linked vote says what has passed [V7-15].
+    pub(super) fn accept(&mut self, vote: Vote, received_at: Option<Instant>) {
+        let is_linked = vote.is_linked();
+        assert!(
+            is_linked || vote.position().is_next(&self.cx.accepted.position()),
+            "an accepted vote is next to the previous one"
+        );
+        assert_eq!(
+            vote.header().configuration,
+            self.cx.configuration.number,
+            "votes are of the voting configuration"
+        );
+        if vote.decree() > self.cx.accepted.decree() {
+            if !is_linked {
+                self.pass(self.cx.accepted.clone(), Vec::new(), None);
+            }
+            self.leadership.set_timer(
+                &self.cx,
+                &self.subscription,
+                Reason::NextVote { received_at: received_at.unwrap_or(self.cx.now) },
+            );
+        }
+        let chosen = vote.chosen_before();
+        if is_linked {
+            self.window.make_room(&self.cx, vote.position());
+        }
+        self.log_vote(vote, received_at);
+        if is_linked {
+            self.pass_before(chosen.next());
+        }
+    }
+
+    /// LOGV: appends a vote to the log, unless it is the accepted one again. Returns the number of the append
+    /// that holds it [PROTO-67].
+    pub(super) fn log_vote(&mut self, vote: Vote, received_at: Option<Instant>) -> AppendSeq {
+        let current = self.cx.accepted.position();
+        if vote.position() == current {
+            // The vote differs only in version and checksum [PROTO-6]. The record in the log remains valid.
+            assert!(vote.same_value(&self.cx.accepted), "one value per decree and ballot");
+            self.cx.accepted = vote;
+            self.acceptor.note_accepted(received_at);
+            return self.cx.log.last();
+        }
+        let follows = vote.is_linked() || vote.position().is_next(&current);
+        assert!(follows, "records of a log follow each other [PROTO-18]");
+        let new_log = self.start_log_if_due(vote.decree(), current.decree);
+        let mut seq = self.append(Record::Vote(vote.clone()), new_log);
+        if replaces_values(&self.cx, &vote) {
+            RareBranch::ValuesReplaced.reached();
+            // Only this record says that the votes before it in the log are void, so it must outlive the loss of a page [V7-21].
+            seq = self.append(Record::Vote(vote.clone()), None);
+        }
+        self.membership.note_defunct(
+            &self.cx,
+            &mut self.out,
+            vote.header().configuration.saturating_sub(1),
+            Some(seq),
+        );
+        let ballot = vote.ballot();
+        self.cx.accepted = vote;
+        self.acceptor.note_accepted(received_at);
+        self.raise_promise(ballot);
+        self.checkpoints.start_if_due(&self.cx);
+        seq
+    }
+
+    /// Starts a new log file with the vote for `decree` if the current file is full or a checkpoint is due.
+    /// Returns its name [XFER-28] [STOR-23].
+    fn start_log_if_due(&mut self, decree: Decree, accepted: Decree) -> Option<Decree> {
+        if !self.checkpoints.new_log_is_due(&self.cx, decree, accepted) {
+            return None;
+        }
+        self.cx.log.rotate(decree, self.cx.settings.random_log_limit(&mut self.prng));
+        Some(decree)
+    }
+
+    /// LOGP: promises the ballot of `prepare` and logs that, unless the ballot is promised already [PROTO-68].
+    pub(super) fn log_promise(&mut self, mut prepare: Prepare) {
+        let ballot = prepare.header.ballot;
+        assert!(ballot >= self.cx.promised, "promises never fall [PROTO-14]");
+        if ballot > self.cx.promised {
+            let checkpoint = self.checkpoints.current().0;
+            if checkpoint >= self.cx.accepted.decree() && checkpoint > Decree::ZERO {
+                // A checkpoint that is ahead of the log was copied [XFER-27]. A legacy replica would crash at
+                // every start if a record covered by that checkpoint had a higher ballot [HARD-368].
+                prepare.header.decree = prepare.header.decree.max(checkpoint.next());
+            }
+            self.append(Record::Prepare(prepare), None);
+            self.raise_promise(ballot);
+        }
+    }
+
+    pub(super) fn append(&mut self, record: Record, new_log: Option<Decree>) -> AppendSeq {
+        let seq = self.cx.log.append(&record, self.cx.now, self.cx.acceptor_state());
+        self.admission.mark_directory();
+        self.out.push(Effect::Append { seq, record, new_log });
+        seq
+    }
+
+    /// RAISE: raises the promised ballot, and gives its owner time before the next election [PROTO-69].
+    fn raise_promise(&mut self, ballot: Ballot) {
+        if ballot > self.cx.promised {
+            self.cx.promised = ballot;
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::HigherPromise);
+        }
+    }
+
+    /// PASS: `vote` is chosen (committed), and the application executes it. A decree may pass twice; decree 0
+    /// is not executed [PROTO-70] [PROTO-134].
+    pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
+        let decree = vote.decree();
+        let version = vote.version();
+        if decree == self.cx.passed {
+            assert!(tokens.is_empty() && change.is_none(), "a decree with local requests passes once");
+        } else {
+            assert!(decree.follows(self.cx.passed), "decrees pass in order [PROTO-12]");
+            self.cx.passed = decree;
+            self.window.note_passed(&vote);
+            self.forwarder.claim_requests(&self.cx, &vote, &mut tokens);
+            self.membership.note_passed(&self.cx, &vote);
+            self.out.apply(Apply::Execute { vote, tokens, change });
+        }
+        if version > self.cx.version {
+            tracing::info!(from = %self.cx.version, to = %version, "protocol version rises");
+            self.cx.version = version;
+        }
+    }
+
+    /// Passes the accepted votes before `decree`, which the newest vote follows.
+    pub(super) fn pass_before(&mut self, decree: Decree) {
+        while let Some(vote) = self.window.take_before(decree) {
+            self.pass(vote, Vec::new(), None);
+        }
+    }
+
+    /// Passes the votes of a secondary that their primary has said to be chosen. Votes that end a configuration or a leadership take
+    /// their usual course. A checkpoint that is due goes first, because it needs a vote after its state.
+    pub(super) fn pass_chosen(&mut self) {
+        let position = self.cx.accepted.position();
+        let Some(chosen) = self.window.chosen_under(position.ballot) else {
+            return;
+        };
+        if self.cx.role != Role::Secondary || self.cx.stopped || chosen.decree <= self.cx.passed {
+            return;
+        }
+        let is_plain = self.cx.accepted.reconfiguration().is_none() && !self.cx.accepted.relinquish();
+        if chosen.decree <= position.decree && self.cx.accepted.is_linked() {
+            self.pass_before(chosen.decree.next());
+        }
+        if chosen == position && is_plain && !self.checkpoints.save_is_due(&self.cx, &self.subscription) {
+            RareBranch::ChosenByAnswer.reached();
+            self.pass(self.cx.accepted.clone(), Vec::new(), None);
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! The state of the protocol that every part reads. Parts borrow it immutably; only the engine's procedures change it.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use super::input::{Origin, PeerLink};
+use super::log_book::{AcceptorState, LogBook};
+use super::settings::Parameters;
+use super::status::PeerVote;
+use super::window::Newest;
+use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node, Position, ProtocolVersion};
+use crate::wire::{Header, Vote, VoteContent};
+
+/// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
+pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Members that lose their primary at the same moment stand one after the other, this far apart.
+const STAGGER: Duration = Duration::from_millis(15);
+
+/// The log hangs if a record waits longer than this for stable storage. No election starts meanwhile.
+const LOG_HANG_TIME: Duration = Duration::from_secs(1);
+
+pub(super) fn is_due(deadline: Option<Instant>, now: Instant) -> bool {
+    deadline.is_some_and(|deadline| now >= deadline)
+}
+
+/// What a replica does at present. StatusResponse carries these numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[repr(u32)]
+pub enum Role {
+    /// Not a member of the current configuration.
+    Inactive = 0,
+    /// Owns the promised ballot and proposes votes (the leader).
+    Primary = 1,
+    /// Accepts the votes of a primary (a follower).
+    Secondary = 2,
+    /// Candidate: has sent a Prepare and collects promises.
+    Preparing = 3,
+    /// Asks the others for their status, and learns from them if it is behind.
+    Initializing = 4,
+}
+
+/// Another member of the voting configuration.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) node: Node,
+    /// Whether it counts for majorities.
+    pub(super) votes: bool,
+    /// When a long message to it or from it has last advanced.
+    pub(super) moved_at: Option<Instant>,
+    /// The state of the connection to it, as the driver reported it last.
+    pub(super) link: Option<PeerLink>,
+    /// What its last VoteAccepted contained, if this replica has been primary.
+    pub(super) vote: Option<PeerVote>,
+}
+
+impl Peer {
+    pub(super) fn new(node: &Node) -> Peer {
+        Peer { node: node.clone(), votes: node.is_voting(), moved_at: None, link: None, vote: None }
+    }
+
+    /// The address its messages come from: what its host name resolves to, else the configured one.
+    pub(super) fn ip(&self) -> Ipv4Addr {
+        self.link.map_or(self.node.ip, |link| link.ip)
+    }
+
+    /// Where it serves its log.
+    pub(super) fn learn_port(&self) -> u16 {
+        self.link.map_or(self.node.effective_learn_port(), |link| link.learn_port)
+    }
+}
+
+/// The time of one primary: a configuration and a ballot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Term {
+    pub(super) configuration: u32,
+    pub(super) ballot: Ballot,
+}
+
+/// What this replica is, has accepted and has promised, and the time.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) settings: Parameters,
+    /// How long a secondary waits for a vote before it starts an election. Randomized at the start and by
+    /// ChangeElectionDelay [PROTO-123].
+    pub(super) election_delay: Duration,
+    /// A random number of this run, above 0 and below 2^56. Numbered queries count from it, so that an answer to an earlier
+    /// run does not match.
+    pub(super) run: u64,
+    /// Time of the current turn.
+    pub(super) now: Instant,
+    /// The replica has ended. The engine refuses commands and ignores messages.
+    pub(super) stopped: bool,
+    /// What this replica does at present.
+    pub(super) role: Role,
+    /// The protocol version of the messages that this replica sends. Never falls while the process runs [PROTO-43].
+    pub(super) version: ProtocolVersion,
+    /// The newest accepted vote. It is in the log, unless it is the empty vote that stands for the first decree of a
+    /// configuration before anybody has proposed one.
+    pub(super) accepted: Vote,
+    /// The highest ballot that this replica has promised or accepted. Never falls, and is never below `accepted.ballot()`
+    /// [PROTO-14]. Its log record may not be durable yet, so `send` holds back every message that depends on it.
+    pub(super) promised: Ballot,
+    /// The configuration that votes on the next decree.
+    pub(super) configuration: Configuration,
+    /// The other members of `configuration`.
+    pub(super) peers: BTreeMap<MemberId, Peer>,
+    /// Whether this replica is a voting member of it, and how many of the peers are.
+    pub(super) votes: bool,
+    pub(super) voting_peers: usize,
+    /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
+    /// so its acknowledgements do not count.
+    pub(super) lacks_state: bool,
+    /// The last decree that has passed (is committed) and was handed to the application.
+    pub(super) passed: Decree,
+    /// The last decree that the application has executed.
+    pub(super) executed: Decree,
+    pub(super) log: LogBook,
+}
+
+impl Context {
+    pub(super) fn is_member(&self) -> bool {
+        self.configuration.members.contains(self.settings.member)
+    }
+
+    /// The size of a majority of the voting members.
+    pub(super) fn quorum(&self) -> usize {
+        (self.voting_peers + usize::from(self.votes)) / 2 + 1
+    }
+
+    /// How many voting peers make a majority together with this replica.
+    pub(super) fn others_needed(&self) -> usize {
+        self.quorum() - usize::from(self.votes)
+    }
+
+    /// This replica is the only voting member.
+    pub(super) const fn decides_alone(&self) -> bool {
+        self.votes && self.voting_peers == 0
+    }
+
+    /// The peers that vote.
+    pub(super) fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.peers.iter().filter(|(_, peer)| peer.votes).map(|(member, _)| *member)
+    }
+
+    /// Whether this is a peer that votes.
+    pub(super) fn is_voter(&self, member: MemberId) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.votes)
+    }
+
+    /// A peer is known by its id and source address together.
+    pub(super) fn is_peer(&self, member: MemberId, from: &Origin) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.ip() == *from.address.ip())
+    }
+
+    /// The members of the configuration in the order of their ids.
+    fn members(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let me = self.settings.member;
+        let (before, after): (Vec<_>, Vec<_>) = self.peers.keys().copied().partition(|member| *member < me);
+        before.into_iter().chain([me]).chain(after)
+    }
+
+    /// Whether this primary has heard an acknowledgement of this member lately.
+    pub(super) fn follows(&self, member: MemberId) -> bool {
+        let vote = self.peers.get(&member).and_then(|peer| peer.vote);
+        vote.is_some_and(|vote| self.now.since(vote.at) < self.lately())
+    }
+
+    /// Notes how far a peer has acknowledged the votes of this primary.
+    pub(super) fn note_peer_vote(&mut self, member: MemberId, decree: Decree, payload: u64) {
+        if let Some(peer) = self.peers.get_mut(&member) {
+            // The primary has proposed nothing above its newest vote, so the peer cannot have accepted more.
+            let decree = peer.vote.unwrap_or_default().decree.max(decree.min(self.accepted.decree()));
+            peer.vote = Some(PeerVote { at: self.now, decree, payload });
+        }
+    }
+
+    pub(super) const fn term(&self) -> Term {
+        Term { configuration: self.configuration.number, ballot: self.promised }
+    }
+
+    pub(super) fn newest(&self) -> Newest {
+        Newest::of(&self.accepted)
+    }
+
+    /// What this replica has accepted and promised.
+    pub(super) fn acceptor_state(&self) -> AcceptorState {
+        AcceptorState {
+            newest: self.newest(),
+            configuration: self.configuration.number,
+            promised: self.promised,
+        }
+    }
+
+    /// What this replica has accepted and promised durably.
+    pub(super) fn durable_acceptor_state(&self) -> AcceptorState {
+        self.log.durable_acceptor_state().unwrap_or_else(|| self.acceptor_state())
+    }
+
+    /// The first log record has waited so long for the disk that nothing should start that needs the log.
+    pub(super) fn log_hangs(&self) -> bool {
+        self.log.first_pending().is_some_and(|(_, since)| self.now.since(since) >= LOG_HANG_TIME)
+    }
+
+    pub(super) fn execution_is_idle(&self) -> bool {
+        self.executed == self.passed
+    }
+
+    /// How old the last acknowledgement of a member may be that takes part.
+    pub(super) fn lately(&self) -> Duration {
+        self.election_delay.max(2 * self.settings.heartbeat_interval)
+    }
+
+    /// The time between two heartbeats. The setting `heartbeat_interval` is that between two empty votes.
+    pub(super) fn heartbeat_period(&self) -> Duration {
+        let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
+        self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(Duration::from_millis(1))
+    }
+
+    /// The wait of this replica when `lost` is gone.
+    pub(super) fn stagger(&self, lost: MemberId) -> Duration {
+        let before = self.voters().filter(|member| *member < self.settings.member && *member != lost).count();
+        (STAGGER * u32::try_from(before).unwrap_or(u32::MAX)).min(self.election_delay)
+    }
+
+    /// Whether the current protocol version can encode this member id in an answer [HARD-13].
+    pub(super) fn can_encode(&self, member: MemberId) -> bool {
+        self.version.has_string_ids() || member.is_canonical_number()
+    }
+
+    /// The header of a message about the newest accepted vote.
+    pub(super) fn own_header(&self, ballot: Ballot) -> Header {
+        Header::new(
+            self.version,
+            self.settings.member,
+            self.accepted.decree(),
+            self.configuration.number,
+            ballot,
+        )
+    }
+
+    /// The header of a message that counts only in the present term.
+    pub(super) fn term_header(&self) -> Header {
+        self.own_header(self.promised)
+    }
+
+    /// Adds the ballot of a linked vote to a header, which tells the receiver in which order to compare that vote.
+    pub(super) fn with_newest(&self, header: Header, newest: &Newest) -> Header {
+        if !newest.is_linked {
+            return header;
+        }
+        let ballot = newest.position.ballot;
+        header.with_linked_ballot(ballot.id, self.members().position(|member| member == ballot.member))
+    }
+
+    /// The newest vote of the sender of a Prepare or StatusResponse.
+    pub(super) fn newest_in(&self, header: &Header) -> Newest {
+        match header.linked_ballot().and_then(|(id, owner)| Some(Ballot::new(id, self.members().nth(owner)?)))
+        {
+            Some(ballot) => Newest { position: Position::new(header.decree, ballot), is_linked: true },
+            None => Newest { position: header.position(), is_linked: false },
+        }
+    }
+
+    /// The empty vote that stands for the first decree of a configuration until the first primary proposes one.
+    /// It is never logged [PROTO-148].
+    pub(super) fn placeholder(&self) -> Vote {
+        let header = Header::new(
+            self.version,
+            self.settings.member,
+            self.configuration.initial_decree,
+            0,
+            Ballot::EMPTY,
+        );
+        Vote::new(header, &VoteContent::default())
+            .expect("the current version can encode an empty vote of this member")
+    }
+}

@@ -1,0 +1,266 @@
+//! The procedures that change the role: status round, admission, election and transfer of leadership.
+
+use super::acceptor::MAX_BALLOT_ID;
+use super::admission::Circumstances;
+use super::claims::Claim;
+use super::context::Role;
+use super::core::Engine;
+use super::effect::{Destination, QuestionId};
+use super::heartbeats::Heartbeats;
+use super::input::Origin;
+use super::leadership::Reason;
+use super::proposer::Proposal;
+use super::report::Report;
+use crate::types::{Ballot, Decree, MemberId, RareBranch};
+use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
+
+impl Engine {
+    /// Lets an inactive replica start when it is a member of the configuration [PROTO-59] [PROTO-162].
+    pub(super) fn enter_configuration(&mut self) {
+        if self.cx.role != Role::Inactive || self.cx.stopped {
+            return;
+        }
+        self.bootstrap.persist_members(&self.cx, &mut self.out);
+        if self.cx.is_member() {
+            self.rebuild_peers();
+            self.initialize();
+        } else if self.membership.invites_members(&self.cx) && self.cx.peers.is_empty() {
+            // It has left the set and was restarted: the new members may know of their configuration from nobody else.
+            self.rebuild_peers();
+        }
+    }
+
+    /// INIT: starts a status round, which finds out whether this replica is behind [PROTO-60].
+    pub(super) fn initialize(&mut self) {
+        assert!(self.cx.is_member(), "only members run status rounds [HARD-334]");
+        self.set_role(Role::Initializing);
+        self.learner.start_round();
+        if self.asks_others() {
+            self.admission.inquire(&self.cx, &mut self.out, Destination::AllPeers);
+        }
+        if self.learner.is_busy() {
+            // The round starts when the running transfer has ended [XFER-21] [HARD-341].
+            return;
+        }
+        self.leadership.start_round_timer(&self.cx);
+        if self.asks_others() {
+            self.out.query_status(&self.cx);
+        } else {
+            self.continue_round();
+        }
+    }
+
+    /// A sole voter needs no answers, unless non-voting members may have what its directory has lost.
+    fn asks_others(&self) -> bool {
+        !self.cx.peers.is_empty() && (!self.cx.decides_alone() || self.must_relearn())
+    }
+
+    /// Acts on the answers of the status round.
+    fn continue_round(&mut self) {
+        if self.asks_others() {
+            self.decide_round();
+        } else if !self.must_relearn() {
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::SoleVoter);
+            self.consider_candidacy();
+        }
+    }
+
+    /// Ends the loss when nothing is missing any more, and that is durable. Otherwise says why not.
+    pub(super) fn review_admission(&mut self) {
+        if !self.must_relearn() || self.cx.stopped {
+            return;
+        }
+        let circumstances = self.circumstances();
+        if let Some(reason) = self.admission.review(&self.cx, &self.window, circumstances) {
+            self.end_loss(reason);
+        }
+        let kept = self.admission.admit_if_durable(&self.cx);
+        if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_busy() {
+            return;
+        }
+        let is_open = |(_, prepare): &(Origin, Prepare)| prepare.header.ballot >= self.cx.promised;
+        match kept.filter(is_open) {
+            Some((from, prepare)) => {
+                self.become_secondary();
+                self.on_prepare(&from, prepare);
+            }
+            None => self.continue_round(),
+        }
+    }
+
+    /// What the other parts contribute to the rule of admission.
+    pub(super) fn circumstances(&self) -> Circumstances {
+        let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
+            // The first vote of a configuration makes the one before it defunct.
+            self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
+        } else {
+            let checkpoint = self.checkpoints.current().0;
+            checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint)
+        };
+        Circumstances {
+            is_at_start,
+            has_cached_votes: !self.acceptor.cache().is_empty(),
+            silence: self.subscription.silence(&self.cx),
+        }
+    }
+
+    fn end_loss(&mut self, reason: RareBranch) {
+        reason.reached();
+        if let Some(prepare) = self.admission.promise_to_restore(&self.cx, &mut self.out, &self.acceptor) {
+            self.log_promise(prepare);
+        }
+        tracing::info!(?reason, accepted = %self.cx.accepted.position(), promised = %self.cx.promised, "this directory may vote");
+        self.admission.admit_when_durable(&self.cx);
+    }
+
+    /// SEC: follows the votes of a primary [PROTO-61].
+    pub(super) fn become_secondary(&mut self) {
+        self.set_role(Role::Secondary);
+    }
+
+    /// Leaves the current role and enters `role`, which may be the same one. Drops the answers, the candidacy, the
+    /// question and the timers that belong to the old role; the caller sets those of the new one.
+    pub(super) fn set_role(&mut self, role: Role) {
+        if self.cx.role != role {
+            self.claims.role_changed();
+            self.handover.role_changed();
+            self.membership.role_changed();
+            tracing::info!(from = ?self.cx.role, to = ?role, accepted = %self.cx.accepted.position(), promised = %self.cx.promised, "role changes");
+        }
+        self.cx.role = role;
+        self.leadership.enter_role(&self.cx);
+        self.proposer.enter_role(&self.cx);
+    }
+
+    /// ELECT?: no member is ahead of this replica. Stands for election if an election is due and nothing
+    /// prevents it [PROTO-62].
+    pub(super) fn consider_candidacy(&mut self) {
+        let own_ballot = self.cx.promised.member == self.cx.settings.member;
+        if self.leadership.election_is_due(&self.cx) || own_ballot {
+            // A replica that takes no more requests leaves leadership to the others [HARD-322].
+            let draining = self.proposer.is_draining() && !self.cx.decides_alone();
+            let is_led = self.leadership.pre_vote_fails(&self.cx, &self.learner);
+            if is_led {
+                RareBranch::StillLed.reached();
+            }
+            let is_able = self.cx.votes && !self.cx.lacks_state && !self.checkpoints.stops_execution();
+            if is_able && !draining && !is_led && self.lease.bound_until(&self.cx).is_none() {
+                self.checkpoints.cancel_automatic_save();
+                if self.execution_is_ready() {
+                    return self.leadership.ask_to_lead(&mut self.out);
+                }
+            }
+            self.leadership.defer_election(&self.cx, &self.subscription, self.lease.bound_until(&self.cx));
+        }
+        self.become_secondary();
+    }
+
+    /// Whether this replica may stand for election. By default it has to execute all passed decrees first
+    /// [PROTO-120]. It must not stand while its disk hangs: its own promise would never count, and it would
+    /// only disturb the other members.
+    fn execution_is_ready(&self) -> bool {
+        if self.cx.log_hangs() {
+            return false;
+        }
+        let succeeds = self.proposer.is_primary() && self.cx.decides_alone();
+        self.cx.settings.promote_while_catching_up || succeeds || self.cx.execution_is_idle()
+    }
+
+    /// The application has answered whether this replica may become primary [PROTO-121] [PROTO-124].
+    pub(super) fn on_may_lead(&mut self, question: QuestionId, verdict: Option<PrimaryCookie>) {
+        if !self.leadership.take_question(question) {
+            return;
+        }
+        assert_eq!(self.cx.role, Role::Initializing, "a change of role voids the question");
+        match verdict {
+            Some(cookie) => {
+                self.proposer.adopt_cookie(cookie);
+                if self.acceptor.cache().is_empty() || self.leadership.is_forced() {
+                    self.prepare();
+                } else {
+                    // Another primary has sent votes meanwhile. Handle them first.
+                    self.become_secondary();
+                }
+            }
+            None => {
+                self.leadership.on_declined(&self.cx, &self.subscription);
+                self.become_secondary();
+            }
+        }
+    }
+
+    /// PREP: sends a Prepare with a new ballot to the other members (phase 1a) [PROTO-63].
+    pub(super) fn prepare(&mut self) {
+        assert!(self.cx.votes, "only a voting member stands for election");
+        let ballot = self.acceptor.next_ballot(&self.cx);
+        if ballot.id > MAX_BALLOT_ID {
+            self.out.report(Report::BallotsExhausted);
+            self.leadership.set_timer(&self.cx, &self.subscription, Reason::Declined);
+            return self.become_secondary();
+        }
+        assert!(ballot > self.cx.promised, "a new ballot is above the promise");
+        self.set_role(Role::Preparing);
+        let header = self.cx.with_newest(self.cx.own_header(ballot), &self.cx.newest());
+        let prepare = Prepare { header, cookie: self.proposer.cookie().clone() };
+        if !self.cx.decides_alone() {
+            // The Prepare leaves before it is durable here [PROTO-9], without a message checksum [PROTO-31].
+            self.out.send(&self.cx, Destination::AllPeers, Named::Prepare(prepare.clone()));
+        }
+        self.log_promise(prepare.clone());
+        self.leadership.begin_candidacy(&self.cx, prepare);
+    }
+
+    pub(super) fn check_promises(&mut self) {
+        if let Some(freshest) = self.leadership.take_victory(&self.cx) {
+            self.become_primary(&freshest);
+        }
+    }
+
+    /// PRIM: becomes primary, and proposes the freshest vote again under the new ballot [PROTO-64].
+    fn become_primary(&mut self, freshest: &Vote) {
+        assert_eq!(
+            freshest.decree(),
+            self.cx.accepted.decree(),
+            "nothing is accepted while preparing [PROTO-96]"
+        );
+        self.set_role(Role::Primary);
+        self.proposer.begin_term(&self.cx, &mut self.out);
+        self.heartbeats = Heartbeats::default();
+        match self.proposer.reproposal(&self.cx, &self.window, freshest) {
+            Ok(vote) => self.propose(vote, Proposal::default()),
+            Err(error) => {
+                // The vote arrived in a message, so it should fit into one. If not, start another round instead
+                // of crashing.
+                tracing::error!(%error, "the freshest vote cannot be proposed");
+                self.initialize();
+            }
+        }
+    }
+
+    /// A member reports that this primary or candidate is out of date. If that is true, a majority no longer
+    /// answers. Only that ends the role, not the report of one member.
+    pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
+        if self.claims.note_objection(&self.cx, member, claim)
+            || self.claims.objections_are_confirmed(&self.cx, self.proposer.waits_since())
+        {
+            self.initialize();
+        }
+    }
+
+    pub(super) fn run_handover(&mut self) {
+        match self.handover.take_named() {
+            Some(member) if member == self.cx.settings.member => {
+                self.out.ask_for_leadership(&self.cx, Named::TransferRequest)
+            }
+            Some(member) => self.hand_over_to(member),
+            None => {}
+        }
+        self.handover.advance(&self.cx, &mut self.out, &self.proposer, &self.checkpoints);
+    }
+
+    pub(super) fn hand_over_to(&mut self, member: MemberId) {
+        if self.handover.begin(&self.cx, &self.proposer, member) {
+            self.give_up_lease();
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Collects the effects of a turn. Every message leaves through here, and is packed here.
+
+use std::mem;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use super::acceptor::MAX_BALLOT_ID;
+use super::context::{Context, Role};
+use super::effect::{
+    AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, Destination, Effect, FetchId, FetchKind,
+    Question, QuestionId,
+};
+use super::input::{Command, Origin};
+use super::report::Report;
+use crate::types::{Ballot, Decree, Instant, LogLimit, MemberId};
+use crate::wire::{Header, LogRange, Message, Named};
+
+#[derive(Debug, Default)]
+pub(super) struct Emitter {
+    effects: Vec<Effect>,
+    /// The numbers of the last question to the application, and of the last transfer.
+    next_question: u64,
+    next_fetch: u64,
+    /// Limits the warnings that messages of other replicas can cause, by text and address [HARD-101].
+    warning_limit: LogLimit<(&'static str, Ipv4Addr)>,
+}
+
+impl Emitter {
+    /// A turn borrows the driver's list at its start, and returns it at its end.
+    pub(super) const fn swap(&mut self, effects: &mut Vec<Effect>) {
+        mem::swap(&mut self.effects, effects);
+    }
+
+    pub(super) fn push(&mut self, effect: Effect) {
+        self.effects.push(effect);
+    }
+
+    pub(super) fn apply(&mut self, apply: Apply) {
+        self.push(Effect::Apply(apply));
+    }
+
+    pub(super) fn report(&mut self, report: Report) {
+        self.push(Effect::Report(report));
+    }
+
+    pub(super) fn ask(&mut self, ask: Question) -> QuestionId {
+        self.next_question += 1;
+        let question = QuestionId(self.next_question);
+        self.push(Effect::Ask { question, ask });
+        question
+    }
+
+    /// Sends a message. One that tells the current state leaves when all log records of that state are durable; see
+    /// [`MessageTraits::waits_for_log`](crate::wire::MessageTraits) [PROTO-27].
+    pub(super) fn send(&mut self, cx: &Context, to: Destination, message: Named) {
+        let after = cx.log.gate().filter(|_| message.traits().waits_for_log);
+        self.send_after(to, message, after);
+    }
+
+    /// Sends a message when the append `after` is durable, whatever holds for its kind.
+    #[inline]
+    pub(super) fn send_after(&mut self, to: Destination, message: Named, after: Option<AppendSeq>) {
+        self.push(Effect::Send { to, message: message.into(), after });
+    }
+
+    pub(super) fn answer(&mut self, cx: &Context, from: &Origin, message: Named) {
+        self.send(cx, Destination::Connection(from.connection), message);
+    }
+
+    pub(super) fn answer_not_accepted(&mut self, cx: &Context, to: &Origin, payload: u64) {
+        if cx.promised.id > MAX_BALLOT_ID {
+            // A legacy primary would adopt this ballot, and each replica that outbids it would crash
+            // [HARD-306].
+            return self.report(Report::BallotsExhausted);
+        }
+        let header = Header { payload, ..cx.own_header(cx.promised) };
+        self.answer(cx, to, Named::NotAccepted(header));
+    }
+
+    pub(super) fn answer_join_request(&mut self, cx: &Context, from: &Origin, configuration: u32) {
+        let header = Header::new(cx.version, cx.settings.member, Decree::ZERO, configuration, Ballot::EMPTY);
+        self.answer(cx, from, Named::JoinRequest(header));
+    }
+
+    pub(super) fn query_status(&mut self, cx: &Context) {
+        if cx.log_hangs() {
+            // While the log hangs, the replica can use no answer. The next round asks again.
+            return;
+        }
+        let query = cx.own_header(cx.accepted.ballot());
+        self.send(cx, Destination::AllPeers, Named::StatusQuery(query));
+    }
+
+    pub(super) fn ask_for_leadership(&mut self, cx: &Context, request: fn(Header) -> Named) {
+        if cx.role == Role::Secondary && cx.votes && cx.peers.contains_key(&cx.promised.member) {
+            self.send(cx, Destination::Peer(cx.promised.member), request(cx.term_header()));
+        }
+    }
+
+    /// Resends a message to each voting peer that has not answered it, and to which nothing was sent for a while
+    /// [PROTO-106]. `waits_since` is when this message was last sent to all; that time counts too.
+    pub(super) fn resend(
+        &mut self,
+        cx: &Context,
+        message: &Named,
+        retry: Duration,
+        waits_since: Instant,
+        has_answered: impl Fn(&MemberId) -> bool,
+    ) {
+        let waited = |since: Instant, interval| cx.now.since(since) >= interval;
+        let due: Vec<_> = cx
+            .peers
+            .iter()
+            .filter(|(id, _)| !has_answered(id))
+            .filter(|(_, peer)| {
+                let link = peer.link;
+                let connected = link.is_some_and(|link| link.connected);
+                let interval = if connected { cx.settings.receive_timeout } else { retry };
+                let is_moving = peer.moved_at.is_some_and(|at| !waited(at, interval));
+                peer.votes
+                    && !is_moving
+                    && link.is_none_or(|link| link.unsent == 0)
+                    && (link.and_then(|link| link.last_send).is_none_or(|at| waited(at, interval))
+                        || waited(waits_since, interval))
+            })
+            .map(|(id, _)| *id)
+            .collect();
+        for peer in due {
+            self.send(cx, Destination::Peer(peer), message.clone());
+        }
+    }
+
+    /// Sends a Prepare again to the voting peers that have not promised, unless packets wait for them.
+    pub(super) fn resend_to_idle(
+        &mut self,
+        cx: &Context,
+        prepare: &Named,
+        has_promised: impl Fn(&MemberId) -> bool,
+    ) {
+        let is_idle = |member: &MemberId| cx.peers[member].link.is_none_or(|link| link.unsent == 0);
+        let silent = cx.voters().filter(|member| !has_promised(member)).filter(is_idle);
+        for member in silent {
+            self.send(cx, Destination::Peer(member), prepare.clone());
+        }
+    }
+
+    pub(super) fn new_fetch(&mut self) -> FetchId {
+        self.next_fetch += 1;
+        FetchId(self.next_fetch)
+    }
+
+    pub(super) fn fetch_checkpoint(&mut self, cx: &Context, from: SocketAddrV4, log: &LogRange) -> FetchId {
+        let fetch = self.new_fetch();
+        let decree = log.checkpointed_decree;
+        // The request names configuration 1 and no ballot, whatever the current ones are [WIRE-38].
+        let header = Header::new(cx.version, cx.settings.member, decree, 1, Ballot::EMPTY);
+        self.push(Effect::Fetch {
+            fetch,
+            from,
+            request: Message::FetchCheckpoint(header),
+            kind: FetchKind::Checkpoint { decree, size: log.checkpoint_size, promised: cx.promised },
+        });
+        fetch
+    }
+
+    /// Aborts the requests of a command that this replica cannot execute.
+    pub(super) fn refuse(&mut self, command: Command, reason: AbortReason) {
+        match command {
+            Command::Replicate(requests) => {
+                for request in requests {
+                    self.apply(Apply::Abort { token: request.token, reason });
+                }
+            }
+            Command::ChangeConfiguration { token, .. } => self.apply(Apply::AbortChange { token, reason }),
+            Command::Bootstrap { token, .. } => self.end_bootstrap(token, BootstrapResult::Failed),
+            Command::AttemptPromotion
+            | Command::RelinquishPrimary
+            | Command::SetVotePayload(_)
+            | Command::AllowSaveState(_)
+            | Command::InstallCheckpoint(_)
+            | Command::SetAcceptMessages(_)
+            | Command::ChangeElectionDelay(_)
+            | Command::Stop(_) => {}
+        }
+    }
+
+    pub(super) fn end_bootstrap(&mut self, token: BootstrapToken, result: BootstrapResult) {
+        self.push(Effect::BootstrapEnded { token, result });
+    }
+
+    /// Whether this warning may be logged, and how many like it were left out since the last one.
+    pub(super) fn may_warn(&mut self, cx: &Context, what: &'static str, ip: Ipv4Addr) -> Option<u64> {
+        self.warning_limit.allows(cx.now, (what, ip))
+    }
+
+    /// Logs a warning that a sender could cause with every message. The rate is limited.
+    pub(super) fn warn_about(&mut self, cx: &Context, from: &Origin, member: MemberId, what: &'static str) {
+        if let Some(left_out) = self.may_warn(cx, what, *from.address.ip()) {
+            tracing::warn!(%member, from = %from.address, left_out, "{what}");
+        }
+    }
+}

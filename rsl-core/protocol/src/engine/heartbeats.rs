@@ -1,0 +1,188 @@
+//! What a primary does for its [subscribers](super::subscription): heartbeats, the word that a vote is chosen, and turns to save.
+//!
+//! While all members say that they have the newest vote and need no other, an idle set writes nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::context::{Context, Role};
+use super::effect::Destination;
+use super::emitter::Emitter;
+use super::proposer::Proposer;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+use crate::wire::{Heartbeat, HeartbeatResponse, Named};
+
+/// Under load the next vote says what is chosen. A message of its own leaves only if none follows within this time.
+const CHOSEN_DELAY: Duration = Duration::from_millis(1);
+
+#[derive(Debug, Default)]
+struct Subscriber {
+    heard_at: Instant,
+    /// The vote that it has, if it needs no further one.
+    durable_decree: Decree,
+    /// The last decree that it was told to be chosen.
+    told: Decree,
+    /// The newest vote with requests that it has forwarded.
+    awaits: Decree,
+    lease_until: Instant,
+}
+
+/// What a primary knows in one term.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    subscribers: BTreeMap<MemberId, Subscriber>,
+    /// The time in the last heartbeat, and when the next one is due.
+    last: Instant,
+    next_at: Instant,
+    /// The last decree that a vote or a message to all has named as chosen, and when to name later ones.
+    told: Decree,
+    tells_at: Option<Instant>,
+    /// When all members were last seen to need no further vote.
+    idle_at: Option<Instant>,
+    /// The member whose turn it is to save a checkpoint.
+    saver: Option<MemberId>,
+}
+
+impl Heartbeats {
+    /// A vote says that the decrees up to `passed` are chosen.
+    pub(super) const fn proposed(&mut self, passed: Decree) {
+        (self.told, self.tells_at) = (passed, None);
+    }
+
+    pub(super) const fn last_sent(&self) -> Instant {
+        self.last
+    }
+
+    pub(super) const fn idle_at(&self) -> Option<Instant> {
+        self.idle_at
+    }
+
+    pub(super) fn has_subscribers(&self) -> bool {
+        !self.subscribers.is_empty()
+    }
+
+    /// Whether every peer has said lately that it holds the newest vote and needs no other.
+    pub(super) fn all_hold_newest(&self, cx: &Context) -> bool {
+        let is_idle = |member| {
+            self.subscribers.get(member).is_some_and(|known| {
+                known.durable_decree == cx.accepted.decree()
+                    && cx.now.since(known.heard_at) < cx.election_delay
+            })
+        };
+        cx.peers.keys().all(is_idle)
+    }
+
+    pub(super) fn on_subscribe(&mut self, cx: &Context, member: MemberId) {
+        if cx.role == Role::Primary && cx.version.has_primary_cookie() {
+            self.subscribers.entry(member).or_default().heard_at = cx.now;
+            self.next_at = cx.now;
+        }
+    }
+
+    /// Takes the answer to a heartbeat. Returns false if the member is no subscriber.
+    pub(super) fn on_response(
+        &mut self,
+        cx: &Context,
+        member: MemberId,
+        response: &HeartbeatResponse,
+        lease_until: Instant,
+    ) -> bool {
+        let Some(subscriber) = self.subscribers.get_mut(&member) else { return false };
+        (subscriber.heard_at, subscriber.durable_decree) = (cx.now, response.durable_decree);
+        subscriber.lease_until = subscriber.lease_until.max(lease_until);
+        if !response.wants_to_save {
+            self.saver.take_if(|saver| *saver == member);
+        } else if self.saver.is_none() {
+            (self.saver, self.next_at) = (Some(member), cx.now);
+        }
+        true
+    }
+
+    /// The vote for `decree` contains requests that this member has forwarded.
+    pub(super) fn note_awaited(&mut self, member: MemberId, decree: Decree) {
+        if let Some(known) = self.subscribers.get_mut(&member) {
+            known.awaits = decree;
+        }
+    }
+
+    /// Until when the primary may rely on each voting subscriber.
+    pub(super) fn lease_ends(&self, cx: &Context) -> impl Iterator<Item = Instant> {
+        self.subscribers
+            .iter()
+            .filter(|(member, _)| cx.is_voter(**member))
+            .map(|(_, known)| known.lease_until)
+    }
+
+    pub(super) fn forget_leases(&mut self) {
+        self.subscribers.values_mut().for_each(|known| known.lease_until = Instant(0));
+    }
+
+    /// The next heartbeat has news, and leaves in this turn.
+    pub(super) const fn hasten(&mut self, cx: &Context) {
+        self.next_at = cx.now;
+    }
+
+    /// A primary that takes no more requests sends no heartbeats, so that the others notice.
+    pub(super) fn due_at(&self, proposer: &Proposer) -> Option<Instant> {
+        (!proposer.is_draining()).then_some(self.next_at)
+    }
+
+    pub(super) fn deadline(&self, cx: &Context, proposer: &Proposer) -> Option<Instant> {
+        if cx.role != Role::Primary || !self.has_subscribers() {
+            return None;
+        }
+        self.due_at(proposer).into_iter().chain(self.tells_at).min()
+    }
+
+    /// Sends a heartbeat to each subscriber that still answers. `is_idle`: no member needs a further vote.
+    pub(super) fn broadcast(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        proposer: &Proposer,
+        is_idle: bool,
+        asks_for_lease: bool,
+    ) {
+        let (now, lately) = (cx.now, cx.lately());
+        self.subscribers.retain(|_, known| now.since(known.heard_at) < lately);
+        self.saver.take_if(|saver| !self.subscribers.contains_key(saver));
+        self.last = now.max(Instant(self.last.0 + 1));
+        self.next_at = now + cx.heartbeat_period();
+        if is_idle {
+            RareBranch::Rested.reached();
+            self.idle_at = Some(now);
+        }
+        let heartbeat = Heartbeat {
+            at: self.last,
+            accepted: cx.accepted.decree(),
+            chosen: if proposer.is_established(cx) { cx.passed } else { Decree::ZERO },
+            fence: proposer.fence(cx).unwrap_or_default(),
+            asks_for_lease,
+            may_save: false,
+        };
+        for member in self.subscribers.keys().copied() {
+            let heartbeat = Heartbeat { may_save: self.saver == Some(member), ..heartbeat };
+            out.send(cx, Destination::Peer(member), Named::Heartbeat(cx.term_header(), heartbeat));
+        }
+    }
+
+    /// Those whose callers wait hear it at once.
+    pub(super) fn tell_chosen(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
+        let Heartbeats { subscribers, told, tells_at, .. } = self;
+        let passed = cx.passed;
+        if passed <= *told {
+            return;
+        }
+        let is_due =
+            cx.now >= *tells_at.get_or_insert(cx.now + CHOSEN_DELAY) || Some(passed) == proposer.fence(cx);
+        for (member, known) in subscribers {
+            if known.told < passed && (is_due || known.awaits > known.told.max(*told)) {
+                known.told = passed;
+                out.send(cx, Destination::Peer(*member), Named::Chosen(cx.term_header(), passed));
+            }
+        }
+        if is_due {
+            (*told, *tells_at) = (passed, None);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Members that catch up. The log files that they still need stay served, also after newer checkpoints.
+//!
+//! Otherwise a member whose copy takes longer than the time between two checkpoints would find the log after its copy gone, and
+//! copy again for ever. Every member keeps the files, because the lagging member may learn from any of them.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use super::checkpointing::Checkpointing;
+use super::context::{Context, Role, is_due};
+use super::effect::Destination;
+use super::emitter::Emitter;
+use super::input::{Direction, Origin};
+use super::report::Report;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+use crate::wire::{Header, InquiryResponse, Named};
+
+#[derive(Debug, Default)]
+pub(super) struct LaggingMembers {
+    /// The first decree that each of them may ask this replica for.
+    needs: BTreeMap<MemberId, Decree>,
+    /// When to ask them for their positions.
+    ask_at: Instant,
+    /// The disk is full, so the next turn gives the files up.
+    lacks_space: bool,
+}
+
+impl LaggingMembers {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (!self.needs.is_empty()).then_some(self.ask_at)
+    }
+
+    /// A member whose status query names a decree that the checkpoint covers has to catch up.
+    pub(super) fn on_status_query(
+        &mut self,
+        cx: &Context,
+        checkpoints: &Checkpointing,
+        from: &Origin,
+        query: &Header,
+    ) {
+        let checkpoint = checkpoints.current().0;
+        let lags = checkpoint > Decree::ZERO && query.decree <= checkpoint;
+        if lags && from.direction == Direction::Inbound && cx.is_peer(query.member, from) {
+            self.keep_logs_for(cx, checkpoints, query.member, query.decree);
+        }
+    }
+
+    /// Keeps what this member needs from `decree` on, as far as it is still served.
+    pub(super) fn keep_logs_for(
+        &mut self,
+        cx: &Context,
+        checkpoints: &Checkpointing,
+        member: MemberId,
+        decree: Decree,
+    ) {
+        let first = cx.log.min_decree().min(checkpoints.current().0.next());
+        if self.needs.is_empty() {
+            self.ask_at = cx.now;
+        }
+        self.needs.insert(member, decree.max(first));
+    }
+
+    /// Takes a lagging member's answer, from whatever configuration.
+    pub(super) fn on_response(&mut self, cx: &Context, from: &Origin, response: &InquiryResponse) {
+        let header = &response.status.header;
+        if response.number != 0 || !cx.is_peer(header.member, from) {
+            return;
+        }
+        let works = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
+        if works.contains(&response.status.state) && header.configuration == cx.configuration.number {
+            self.needs.remove(&header.member);
+        } else if let Some(needs) = self.needs.get_mut(&header.member) {
+            *needs = header.decree.max(*needs);
+        }
+    }
+
+    pub(super) const fn on_disk_full(&mut self) {
+        self.lacks_space = true;
+    }
+
+    /// Forgets the members that have left, and on a full disk all that need old log files. Returns true if the disk is full.
+    pub(super) fn prune(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) -> bool {
+        let is_full = mem::take(&mut self.lacks_space);
+        if self.needs.is_empty() || cx.stopped {
+            return false;
+        }
+        self.needs.retain(|member, _| cx.role != Role::Inactive && cx.peers.contains_key(member));
+        if is_full {
+            self.give_up(cx, out, checkpoints, 0);
+        }
+        is_full
+    }
+
+    /// Asks for their positions. A legacy member would not say it by itself, and a secondary sees no acknowledgement.
+    pub(super) fn poll(&mut self, cx: &Context, out: &mut Emitter) {
+        if !cx.stopped && is_due(self.deadline(), cx.now) {
+            self.ask_at = cx.now + cx.settings.initialize_retry_interval;
+            for member in self.needs.keys() {
+                out.send(cx, Destination::Peer(*member), Named::Inquiry(Header::anonymous(cx.version), 0));
+            }
+        }
+    }
+
+    /// The first decree that the log has to keep. Gives up the members that would need too much.
+    pub(super) fn first_needed(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        checkpoints: &Checkpointing,
+    ) -> Decree {
+        // A member that copies faster than the set writes falls back by less than the size of the checkpoint.
+        self.give_up(
+            cx,
+            out,
+            checkpoints,
+            cx.settings.spare_logs.max(checkpoints.current().1.saturating_mul(2)),
+        );
+        let own = needed_by_restart(cx, checkpoints);
+        let needed = self.needs.values().copied().fold(own, Decree::min);
+        if cx.log.len_between(needed, own) > 0 {
+            RareBranch::LogsKept.reached();
+        }
+        needed
+    }
+
+    /// Forgets the lagging members that need more than `limit` bytes of old log files.
+    fn give_up(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing, limit: u64) {
+        let (log, own) = (&cx.log, needed_by_restart(cx, checkpoints));
+        let lost = self.needs.extract_if(.., |_, needs| log.len_between(*needs, own) > limit);
+        lost.for_each(|(member, _)| out.report(Report::CannotGain(member)));
+    }
+}
+
+fn needed_by_restart(cx: &Context, checkpoints: &Checkpointing) -> Decree {
+    checkpoints.current().0.min(cx.executed).next()
+}

@@ -1,0 +1,174 @@
+//! A candidate collects promises, repeats its Prepare, and gives up (phase 1).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Leadership;
+use crate::engine::claims::Claims;
+use crate::engine::context::{Context, RESEND_INTERVAL, is_due};
+use crate::engine::effect::AppendSeq;
+use crate::engine::emitter::Emitter;
+use crate::engine::membership::checksum_of;
+use crate::engine::prng::Prng;
+use crate::engine::report::Report;
+use crate::types::{Ballot, Instant, MemberId};
+use crate::wire::{Message, Named, Prepare, PrepareAccepted, Vote};
+
+/// A candidate gives up after this many election delays [PROTO-95].
+const CANDIDACY_DELAYS: u32 = 30;
+
+/// The longest random pause, in microseconds, before a candidate that cannot win tries another ballot
+/// [HARD-325].
+const MAX_RETRY_PAUSE: u64 = 1_000_000;
+
+/// Each promise repeats the newest vote. With a longer one, a Prepare is not repeated early.
+const SHORT_VOTE: usize = 16 << 10;
+
+/// The state of a candidate.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    /// The Prepare with its checksum, as the candidate resends it.
+    prepare: Prepare,
+    /// The append of this replica's own promise.
+    promised: AppendSeq,
+    /// The vote to propose again: the one with the highest ballot that a member has reported for this decree.
+    freshest: Vote,
+    /// When the Prepare was last due for all peers.
+    sent_at: Instant,
+    /// The candidacy ends without success at this time.
+    gives_up_at: Instant,
+    /// When to try a higher ballot, because this one cannot win.
+    retry_at: Option<Instant>,
+    /// The members that have promised.
+    promises: BTreeSet<MemberId>,
+    /// When to check whether to resend the Prepare.
+    resend_at: Instant,
+}
+
+/// What the timers of a candidate have decided.
+pub(in crate::engine) enum Candidacy {
+    Continues,
+    NeedsHigherBallot,
+    Failed,
+}
+
+impl Leadership {
+    /// This Prepare is sent, and is the last record of the log.
+    pub(in crate::engine) fn begin_candidacy(&mut self, cx: &Context, mut prepare: Prepare) {
+        self.promotion = None;
+        prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
+        self.candidate = Some(Candidate {
+            prepare,
+            promised: cx.log.last(),
+            freshest: cx.accepted.clone(),
+            sent_at: cx.now,
+            gives_up_at: cx.now + cx.election_delay * CANDIDACY_DELAYS,
+            retry_at: None,
+            promises: BTreeSet::new(),
+            resend_at: cx.now + self.next_pause(cx, RESEND_INTERVAL),
+        });
+    }
+
+    /// Handles a promise (phase 1b) [PROTO-94].
+    pub(in crate::engine) fn on_prepare_accepted(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        promise: PrepareAccepted,
+    ) {
+        let position = promise.header.position();
+        let counts = cx.is_voter(promise.header.member);
+        let Some(candidate) = &mut self.candidate else { return };
+        if !counts || !position.is_same(&candidate.prepare.header.position()) {
+            return;
+        }
+        let reported = promise.vote.position();
+        // The log of a candidate with a linked vote holds all that is chosen [V7-17].
+        let is_linked = candidate.freshest.is_linked();
+        if (reported.decree > position.decree && !is_linked) || reported.ballot > position.ballot {
+            return;
+        }
+        let freshest = candidate.freshest.position();
+        if !is_linked && reported.decree == freshest.decree && reported.ballot > freshest.ballot {
+            if !reported_vote_is_sound(&promise) {
+                return out.report(Report::BadVoteChecksum(promise.header.member));
+            }
+            candidate.freshest = promise.vote;
+        }
+        candidate.promises.insert(promise.header.member);
+    }
+
+    /// Ends the candidacy when a majority has promised and the replica's own promise is durable. Returns the vote to propose
+    /// again [PROTO-27].
+    pub(in crate::engine) fn take_victory(&mut self, cx: &Context) -> Option<Vote> {
+        let candidate = self.candidate.take_if(|candidate| {
+            let has_majority = candidate.promises.len() >= cx.others_needed();
+            has_majority && cx.log.is_durable(candidate.promised)
+        })?;
+        assert_eq!(candidate.prepare.header.ballot, cx.promised, "a candidate owns the promised ballot");
+        Some(candidate.freshest)
+    }
+
+    /// A peer has promised a ballot above this candidate's, so this ballot cannot win. Tries a higher one soon
+    /// [HARD-325].
+    pub(in crate::engine) fn retry_candidacy_soon(&mut self, cx: &Context, prng: &mut Prng) {
+        let pause = Duration::from_micros(prng.below(MAX_RETRY_PAUSE));
+        let pause = if cx.settings.fast_failover { pause / 16 } else { pause };
+        let at = cx.now + pause;
+        if let Some(candidate) = &mut self.candidate {
+            candidate.retry_at.get_or_insert(at);
+        }
+    }
+
+    pub(in crate::engine) fn candidacy_deadline(&self) -> Option<Instant> {
+        let candidate = self.candidate.as_ref()?;
+        candidate.retry_at.into_iter().chain([candidate.resend_at]).min()
+    }
+
+    /// Runs the timers of a candidate [PROTO-95].
+    pub(in crate::engine) fn run_candidate_timers(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        claims: &Claims,
+    ) -> Candidacy {
+        let Some(candidate) = &self.candidate else { return Candidacy::Continues };
+        let resend_due = cx.now >= candidate.resend_at;
+        if is_due(candidate.retry_at, cx.now) {
+            return Candidacy::NeedsHigherBallot;
+        }
+        if resend_due && (cx.now > candidate.gives_up_at || claims.objections_are_confirmed(cx, None)) {
+            return Candidacy::Failed;
+        }
+        if resend_due {
+            let message = Named::Prepare(candidate.prepare.clone());
+            // A peer may have missed the Prepare. The usual rule waits until no message has gone to the peer
+            // for a while, and the Joins of every second would prevent that [PROTO-150]. So the Prepare is also
+            // resent after twice that time, whatever else was sent.
+            let unheard = candidate.sent_at + cx.settings.receive_timeout;
+            let has_promised = |member: &MemberId| candidate.promises.contains(member);
+            let is_cheap = cx.accepted.is_linked() || cx.accepted.encoded().len() <= SHORT_VOTE;
+            if cx.settings.fast_failover && self.pause < RESEND_INTERVAL && is_cheap {
+                // A member ignores it during its own status round.
+                out.resend_to_idle(cx, &message, has_promised);
+            } else {
+                out.resend(cx, &message, cx.settings.prepare_retry_interval, unheard, has_promised);
+            }
+            let resend_at = cx.now + self.next_pause(cx, RESEND_INTERVAL);
+            if let Some(candidate) = &mut self.candidate {
+                candidate.resend_at = resend_at;
+                // Not earlier: a peer without a connection is due sooner, and would keep the others from ever being due.
+                if cx.now >= unheard + cx.settings.receive_timeout {
+                    candidate.sent_at = cx.now;
+                }
+            }
+        }
+        Candidacy::Continues
+    }
+}
+
+/// The empty vote that stands for the first decree of a configuration has no checksum [WIRE-92] [HARD-31].
+fn reported_vote_is_sound(promise: &PrepareAccepted) -> bool {
+    let vote = &promise.vote;
+    (vote.ballot() == Ballot::EMPTY && vote.header().checksum == 0) || vote.checksum_is_valid()
+}

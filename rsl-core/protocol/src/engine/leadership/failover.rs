@@ -1,0 +1,104 @@
+//! The timing of elections with fast fail-over: a closed connection is evidence, steps are repeated within milliseconds, and a member
+//! starts an election only if a majority has lost the primary too (pre-vote).
+//! Without the option, all times are those of legacy.
+
+use std::mem;
+use std::time::Duration;
+
+use super::Leadership;
+use super::timer::Reason;
+use crate::engine::acceptor::Acceptor;
+use crate::engine::context::{Context, Role};
+use crate::engine::learner::Learner;
+use crate::engine::proposer::Proposer;
+use crate::engine::subscription::Subscription;
+use crate::types::{Ballot, MemberId, RareBranch};
+
+/// The pause before a step of an election is first repeated. Each further one is half as long again.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+
+impl Leadership {
+    /// The pause before the next try of a step, which is `usual` at most.
+    pub(super) fn next_pause(&mut self, cx: &Context, usual: Duration) -> Duration {
+        if !cx.settings.fast_failover {
+            return usual;
+        }
+        self.pause = (self.pause * 3 / 2).max(FIRST_PAUSE).min(usual);
+        self.pause
+    }
+
+    /// A heartbeat has arrived.
+    pub(in crate::engine) fn heard_primary(&mut self, cx: &Context, subscription: &Subscription) {
+        self.set_timer(cx, subscription, Reason::Heartbeat);
+        self.live_primary = None;
+        if cx.role == Role::Secondary {
+            self.pause = Duration::ZERO;
+        }
+    }
+
+    /// A vote has arrived. A replica that catches up has no heartbeats, so these are its signs, and they may be a `heartbeat_interval` apart.
+    pub(in crate::engine) fn heard_vote(&mut self, cx: &Context, ballot: Ballot) {
+        if cx.settings.fast_failover && cx.role == Role::Initializing && ballot >= cx.promised {
+            self.live_primary = Some((ballot.member, cx.now + cx.settings.heartbeat_interval));
+        }
+    }
+
+    /// How long ago this replica had a sign of a primary that may still live.
+    pub(in crate::engine) fn primary_heard_ago(
+        &self,
+        cx: &Context,
+        acceptor: &Acceptor,
+        proposer: &Proposer,
+        subscription: &Subscription,
+    ) -> Duration {
+        if cx.settings.fast_failover && cx.role == Role::Primary && !proposer.is_draining() {
+            return Duration::ZERO;
+        }
+        let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at.max(self.traffic.heard_at()));
+        let heard = heartbeat
+            .max(acceptor.received_at())
+            .filter(|_| heartbeat.is_none() || !subscription.is_closed());
+        cx.now.since(heard.max(self.live_primary.map(|(_, due)| due)).unwrap_or_default())
+    }
+
+    pub(in crate::engine) fn note_closed(&mut self, member: MemberId) {
+        self.closed.insert(member);
+    }
+
+    /// Handles the connections that have closed since the last turn.
+    pub(in crate::engine) fn on_closed_connections(&mut self, cx: &Context, subscription: &mut Subscription) {
+        if self.closed.is_empty() {
+            return;
+        }
+        let closed = mem::take(&mut self.closed);
+        self.live_primary.take_if(|(primary, _)| closed.contains(primary));
+        if closed.contains(&cx.promised.member)
+            && cx.settings.fast_failover
+            && subscription.last_heartbeat(cx).is_some()
+        {
+            RareBranch::PrimaryClosed.reached();
+            subscription.on_primary_closed();
+            self.set_timer(cx, subscription, Reason::PrimaryClosed);
+        }
+    }
+
+    /// A configuration has ended whose primary was `primary`. That one continues if it can.
+    pub(in crate::engine) fn hasten_first_election(
+        &mut self,
+        cx: &Context,
+        subscription: &Subscription,
+        primary: MemberId,
+    ) {
+        if !cx.settings.fast_failover {
+            return;
+        }
+        self.set_timer(cx, subscription, Reason::NewConfiguration { primary });
+        self.pause = Duration::ZERO;
+    }
+
+    /// The status round is the pre-vote. It fails if its answers show that an election would depose a primary which others follow.
+    pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
+        let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
+        cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()
+    }
+}

@@ -1,0 +1,135 @@
+//! When a primary steps down by itself: a majority no longer answers, or its log hangs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Leadership;
+use crate::engine::context::{Context, RESEND_INTERVAL, Role};
+use crate::engine::effect::{AppendSeq, Destination};
+use crate::engine::emitter::Emitter;
+use crate::engine::proposer::Proposer;
+use crate::engine::report::Report;
+use crate::types::{Instant, MemberId};
+use crate::wire::Named;
+
+/// Whether a primary keeps its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub(in crate::engine) enum Tenure {
+    Continues,
+    StepsDown,
+}
+
+/// What a primary knows about its majority and its log. It checks both every second while a vote or a log
+/// record waits.
+///
+/// Each check counts at most two seconds. Otherwise a process that was suspended would step down when it
+/// resumes.
+#[derive(Debug, Default)]
+pub(super) struct QuorumCheck {
+    /// The time of the last check.
+    checked_at: Instant,
+    /// How long a vote has waited without any answer of a majority.
+    unanswered: Duration,
+    /// The members that have answered in that time.
+    answered: BTreeSet<MemberId>,
+    /// How long the same log record has been the first one that is not durable.
+    hanging: Duration,
+    /// The first record that was not durable at the last check.
+    hangs_at: Option<AppendSeq>,
+}
+
+impl QuorumCheck {
+    /// A majority has answered, or this replica is not primary.
+    fn majority_answered(&mut self) {
+        self.answered.clear();
+        self.unanswered = Duration::ZERO;
+    }
+}
+
+impl Leadership {
+    /// A vote is proposed. If nothing waited before it, the time starts here.
+    pub(in crate::engine) fn start_quorum_check(&mut self, cx: &Context) {
+        if cx.log.all_durable() {
+            self.check.checked_at = cx.now;
+        }
+    }
+
+    /// The next term as primary counts its waiting time from zero.
+    pub(in crate::engine) fn reset_quorum_check(&mut self) {
+        self.check.majority_answered();
+    }
+
+    /// A member has answered a message of this replica. Even a refusal proves that it is reachable.
+    pub(in crate::engine) fn note_response(&mut self, cx: &Context, member: MemberId) {
+        if cx.role != Role::Primary || !cx.is_voter(member) {
+            return;
+        }
+        self.check.answered.insert(member);
+        if self.check.answered.len() >= cx.others_needed() {
+            self.check.majority_answered();
+        }
+    }
+
+    pub(in crate::engine) fn quorum_check_at(&self, cx: &Context, proposer: &Proposer) -> Option<Instant> {
+        waits_as_primary(cx, proposer).then(|| self.check.checked_at + RESEND_INTERVAL)
+    }
+
+    /// Steps down without a majority, or with a log that hangs. Queries the silent members before that
+    /// [HARD-323].
+    pub(in crate::engine) fn check_quorum(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        proposer: &Proposer,
+    ) -> Tenure {
+        if self.quorum_check_at(cx, proposer).is_none_or(|at| cx.now < at) {
+            return Tenure::Continues;
+        }
+        let passed = cx.now.since(self.check.checked_at).min(2 * RESEND_INTERVAL);
+        let hangs_at = cx.log.first_pending().map(|(seq, _)| seq);
+        let check = &mut self.check;
+        check.checked_at = cx.now;
+        let same = hangs_at.is_some() && hangs_at == check.hangs_at;
+        check.hanging = if same { check.hanging + passed } else { Duration::ZERO };
+        check.hangs_at = hangs_at;
+        if proposer.has_votes_in_flight() {
+            check.unanswered += passed;
+        } else {
+            check.majority_answered();
+        }
+        // At least two checks: one lost packet is no reason to step down.
+        let (unanswered, hanging) = (check.unanswered, check.hanging);
+        let limit = cx.settings.majority_timeout.unwrap_or(cx.election_delay);
+        let limit = limit.min(cx.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL);
+        if unanswered >= limit {
+            out.report(Report::MajorityLost(unanswered));
+            return Tenure::StepsDown;
+        }
+        if hanging >= limit {
+            out.report(Report::LogHangs(hanging));
+            return Tenure::StepsDown;
+        }
+        if !unanswered.is_zero() {
+            self.query_silent_peers(cx, out);
+        }
+        Tenure::Continues
+    }
+
+    /// Sends a status query to the silent members. A member answers it even if it is busy or its disk is slow
+    /// [PROTO-48]. The query does not wait for this replica's log, which may be what hangs.
+    fn query_silent_peers(&self, cx: &Context, out: &mut Emitter) {
+        let query = Named::StatusQuery(cx.own_header(cx.accepted.ballot()));
+        let silent = cx.voters().filter(|member| !self.check.answered.contains(member));
+        for to in silent.map(Destination::Peer) {
+            out.send_after(to, query.clone(), None);
+        }
+    }
+}
+
+/// Whether this primary waits for a majority or for its log. A sole member does not step down: no other
+/// member can take over.
+fn waits_as_primary(cx: &Context, proposer: &Proposer) -> bool {
+    let waits = proposer.has_votes_in_flight() || !cx.log.all_durable();
+    cx.role == Role::Primary && !cx.decides_alone() && waits
+}

@@ -1,0 +1,82 @@
+//! The election timer, and every reason to set it.
+
+use std::time::Duration;
+
+use super::Leadership;
+use crate::engine::context::Context;
+use crate::engine::subscription::Subscription;
+use crate::types::{Instant, MemberId};
+
+/// When a secondary without a newer vote starts a status round, after which it may start an election. `None`: never.
+#[derive(Debug, Default)]
+pub(super) struct ElectionTimer(Option<Instant>);
+
+impl ElectionTimer {
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        self.0
+    }
+}
+
+/// Why the election timer is set.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) enum Reason {
+    /// This replica has accepted a vote for another decree [PROTO-66].
+    NextVote { received_at: Instant },
+    /// It has promised a higher ballot, whose owner gets time to win [PROTO-69].
+    HigherPromise,
+    /// A heartbeat of the primary has arrived.
+    Heartbeat,
+    /// A long message is on its way, and delays the votes.
+    LongMessage,
+    /// The connection to the primary has closed.
+    PrimaryClosed,
+    /// A secondary always has a timer. A learned re-proposal sets none, and a higher promise may keep out all later votes
+    /// [PROTO-117].
+    Following,
+    /// A status round has ended, and the youngest vote in its answers has this age [PROTO-117].
+    StatusRound { age: Duration },
+    /// No other member votes, so there is nobody to wait for.
+    SoleVoter,
+    /// An election is due, but something prevents it at least until then [PROTO-62].
+    Prevented { until: Instant },
+    /// The application declines to lead, or no ballot is left [PROTO-124].
+    Declined,
+    /// This replica has given up leadership. It starts an election only if the others elect nobody [HARD-321].
+    Relinquished,
+    /// With fast fail-over, a configuration has begun. The primary of the last one continues if it can.
+    NewConfiguration { primary: MemberId },
+    /// This replica is not a member [PROTO-74].
+    Removed,
+}
+
+impl Leadership {
+    /// The only place that sets the election timer.
+    #[inline]
+    pub(in crate::engine) fn set_timer(&mut self, cx: &Context, subscription: &Subscription, reason: Reason) {
+        let (current, now) = (self.timer.0, cx.now);
+        let owns_ballot = || cx.promised.member == cx.settings.member;
+        let postponed = |wait: Duration| current.map(|at| at.max(now + wait));
+        self.timer.0 = match reason {
+            Reason::NextVote { received_at } if owns_ballot() => {
+                Some(received_at + cx.settings.heartbeat_interval)
+            }
+            Reason::NextVote { received_at } => Some(received_at + subscription.silence(cx)),
+            Reason::HigherPromise if owns_ballot() => postponed(cx.settings.heartbeat_interval),
+            Reason::HigherPromise => postponed(cx.settings.new_leader_grace_period),
+            Reason::Heartbeat | Reason::Relinquished => Some(now + cx.election_delay),
+            Reason::LongMessage => postponed(cx.election_delay),
+            Reason::PrimaryClosed => Some(now + subscription.silence(cx)),
+            Reason::Following => current.or_else(|| Some(now + subscription.silence(cx))),
+            Reason::StatusRound { age } => {
+                current.or_else(|| Some(now - age.min(now.since(Instant(0))) + subscription.silence(cx)))
+            }
+            Reason::SoleVoter => Some(now),
+            Reason::Prevented { until } => Some(until),
+            Reason::Declined => Some(now + cx.settings.heartbeat_interval),
+            Reason::NewConfiguration { primary } if primary == cx.settings.member => Some(now),
+            Reason::NewConfiguration { primary } if cx.is_voter(primary) => Some(now + cx.election_delay),
+            Reason::NewConfiguration { primary } => Some(now + cx.stagger(primary)),
+            Reason::Removed => None,
+        };
+    }
+}

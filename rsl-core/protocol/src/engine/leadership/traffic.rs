@@ -1,0 +1,64 @@
+//! Long messages on slow links. While the bytes of one move, no timer takes the silence for a failure.
+
+use std::collections::BTreeSet;
+
+use super::Leadership;
+use super::timer::Reason;
+use crate::engine::context::{Context, RESEND_INTERVAL, Role};
+use crate::engine::effect::Destination;
+use crate::engine::emitter::Emitter;
+use crate::engine::subscription::Subscription;
+use crate::types::{Instant, MemberId, RareBranch};
+use crate::wire::Named;
+
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    /// The peers with which a long message has advanced since the last turn.
+    moving: BTreeSet<MemberId>,
+    /// The earliest time to send the next `Busy` signal.
+    signal_at: Instant,
+    /// When a secondary has last received that signal, or seen a long message move.
+    heard_at: Instant,
+}
+
+impl Traffic {
+    pub(super) const fn heard_at(&self) -> Instant {
+        self.heard_at
+    }
+}
+
+impl Leadership {
+    pub(in crate::engine) fn note_traffic(&mut self, member: MemberId) {
+        self.traffic.moving.insert(member);
+    }
+
+    /// Takes a peer with which a long message has advanced since the last turn.
+    pub(in crate::engine) fn take_traffic(&mut self) -> Option<MemberId> {
+        self.traffic.moving.pop_first()
+    }
+
+    /// A long message to or from this voting member has advanced.
+    pub(in crate::engine) fn on_long_message(
+        &mut self,
+        cx: &Context,
+        out: &mut Emitter,
+        subscription: &Subscription,
+        member: MemberId,
+    ) {
+        RareBranch::LongMessage.reached();
+        self.note_response(cx, member);
+        self.postpone_election(cx, subscription);
+        // A member that has got or sent its message already hears nothing else meanwhile.
+        if matches!(cx.role, Role::Primary | Role::Preparing) && cx.now >= self.traffic.signal_at {
+            self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);
+            out.send(cx, Destination::AllPeers, Named::Busy(cx.term_header()));
+        }
+    }
+
+    pub(in crate::engine) fn postpone_election(&mut self, cx: &Context, subscription: &Subscription) {
+        if cx.role == Role::Secondary {
+            self.traffic.heard_at = cx.now;
+            self.set_timer(cx, subscription, Reason::LongMessage);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A primary takes [forwarded](crate::engine::forwarding) requests: each batch once, in the order of their numbers, and into one vote.
+
+use std::collections::BTreeMap;
+
+use super::{MAX_BATCH, Proposer, envelope_len};
+use crate::engine::context::Context;
+use crate::types::MemberId;
+use crate::wire::{BatchId, Forward, Named};
+
+/// The most runs of members that forward in one term.
+const MAX_RUNS: usize = 1 << 16;
+
+/// The number of the last batch that this primary has taken from each run of a member.
+#[derive(Debug, Default)]
+pub(super) struct Taken(BTreeMap<(MemberId, u64), u64>);
+
+/// A batch in a vote.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct Share {
+    pub(in crate::engine) member: MemberId,
+    pub(in crate::engine) id: BatchId,
+    /// The index of its first request.
+    pub(in crate::engine) first: u32,
+}
+
+impl Proposer {
+    pub(in crate::engine) fn takes_writes(&self, cx: &Context) -> bool {
+        self.leads(cx) && !self.draining
+    }
+
+    /// Queues a batch if it is the next one of its sender. Returns the answer, if one is due before the vote.
+    pub(in crate::engine) fn on_forward(
+        &mut self,
+        cx: &Context,
+        member: MemberId,
+        batch: Forward,
+    ) -> Option<Named> {
+        let Forward { id, requests } = batch;
+        let (Taken(taken), key) = (&self.taken, (member, id.run));
+        let last = taken.get(&key).copied().unwrap_or(0);
+        if id.number <= last {
+            return Some(Named::ForwardRepeated(cx.term_header(), BatchId { number: last, ..id }));
+        }
+        if id.number > last + 1 || !self.takes_writes(cx) || (last == 0 && taken.len() >= MAX_RUNS) {
+            return None;
+        }
+        self.taken.0.insert(key, id.number);
+        let envelope = envelope_len(cx.version, &self.cookie);
+        let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
+        let queued = self.queue.len();
+        // Its own are counted where they are admitted.
+        let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
+        if is_full || envelope + len > cx.settings.max_vote_len {
+            return Some(Named::ForwardRefused(cx.term_header(), id));
+        }
+        let max_len = MAX_BATCH.min(cx.settings.max_vote_len);
+        self.queue.push_batch((member, id), requests, envelope, max_len);
+        None
+    }
+}

@@ -1,0 +1,219 @@
+//! The procedures of a primary: propose a vote, act on its majority, and send heartbeats.
+
+use super::context::{Role, is_due};
+use super::core::Engine;
+use super::effect::{AbortReason, Apply, Destination, Effect, StopReason};
+use super::leadership::Reason;
+use super::lease::majority_lease;
+use super::proposer::{Outstanding, Proposal, Share, abort_calls};
+use crate::types::{Decree, Instant, MemberId};
+use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
+
+impl Engine {
+    /// A primary proposes the next vote, if none is outstanding [PROTO-102]. A replica that has lost leadership
+    /// tells the application [PROTO-127].
+    pub(super) fn propose_or_demote(&mut self) {
+        if self.cx.stopped {
+            return;
+        }
+        if self.cx.role != Role::Primary {
+            self.leadership.reset_quorum_check();
+            if !self.leadership.remains_primary(&self.cx, &self.proposer) {
+                self.proposer.demote(&mut self.out);
+            }
+            return;
+        }
+        if !self.proposer.has_room(&self.cx) || !self.proposer.is_primary() || self.has_log_backlog() {
+            return;
+        }
+        let takes_queued = self.proposer.has_queued_votes() && !self.handover.holds_requests();
+        if (takes_queued || is_due(self.empty_vote_at(), self.cx.now))
+            && let Some((vote, proposal, shares)) =
+                self.proposer.next_vote(&self.cx, &mut self.out, &self.window, takes_queued)
+        {
+            self.tell_places(vote.decree(), shares);
+            self.propose(vote, proposal);
+        }
+    }
+
+    /// Tells the members where their batches are, before the vote leaves.
+    fn tell_places(&mut self, decree: Decree, mut shares: Vec<Share>) {
+        shares.sort_by_key(|share| share.member);
+        for own in shares.chunk_by(|a, b| a.member == b.member) {
+            let member = own[0].member;
+            self.heartbeats.note_awaited(member, decree);
+            let batches = own.iter().map(|share| (share.id, share.first)).collect();
+            let receipt = Named::ForwardPlaced(self.cx.term_header(), Placement { decree, batches });
+            self.forwarder.send_receipt(&self.cx, &mut self.out, member, receipt);
+        }
+    }
+
+    /// PROPOSE: sends a vote to the other members (phase 2a) and logs it. Only one vote is outstanding at a
+    /// time, unless it is linked [PROTO-65] [V7-11].
+    pub(super) fn propose(&mut self, vote: Vote, proposal: Proposal) {
+        self.proposer.begin_proposal(&self.cx, &vote);
+        self.heartbeats.proposed(self.cx.passed);
+        if vote.relinquish() {
+            self.give_up_lease();
+        }
+        self.leadership.start_quorum_check(&self.cx);
+        // The vote leaves while this replica logs it [DEC-11]. The promise for its ballot has been durable
+        // since the election [PROTO-7].
+        if !self.cx.peers.is_empty() {
+            self.out.send(&self.cx, Destination::AllPeers, Named::Vote(vote.clone()));
+        }
+        if vote.is_linked() {
+            self.window.make_room(&self.cx, vote.position());
+        }
+        let seq = self.log_vote(vote.clone(), Some(self.cx.now));
+        self.proposer.await_majority(&self.cx, vote, proposal, seq);
+    }
+
+    /// Handles the acknowledgement of a vote (phase 2b) [PROTO-103].
+    pub(super) fn on_vote_accepted(&mut self, header: &Header) {
+        if self.cx.role != Role::Primary {
+            return;
+        }
+        self.cx.note_peer_vote(header.member, header.decree, header.payload);
+        if self.cx.is_voter(header.member) && self.proposer.count_acknowledgement(header) {
+            self.check_majority();
+        }
+    }
+
+    /// A non-voting member participates by this answer. A voting one that gives it lacks the application's state, and does not.
+    pub(super) fn on_vote_learned(&mut self, header: &Header) {
+        if self.cx.role == Role::Primary && !self.cx.is_voter(header.member) {
+            self.cx.note_peer_vote(header.member, header.decree, header.payload);
+        }
+    }
+
+    /// An outstanding vote is chosen when a majority holds it durably. This replica counts when its own record
+    /// is durable [PROTO-27]. The other members can be the majority without it, so that a slow disk here delays
+    /// nobody.
+    pub(super) fn check_majority(&mut self) {
+        while self.cx.role == Role::Primary
+            && !self.cx.stopped
+            && let Some(chosen) = self.proposer.take_chosen(&self.cx, &self.checkpoints, &self.subscription)
+        {
+            self.on_chosen(chosen);
+        }
+    }
+
+    fn on_chosen(&mut self, chosen: Outstanding) {
+        assert!(
+            self.window
+                .vote_at(&self.cx, chosen.vote.decree())
+                .is_some_and(|vote| vote.position() == chosen.vote.position()),
+            "a primary has accepted its own proposal"
+        );
+        if !self.proposer.is_established(&self.cx) {
+            self.heartbeats.hasten(&self.cx);
+        }
+        self.proposer.note_majority(&self.cx);
+        self.claims.refute_objections(&self.cx, &mut self.out, chosen.proposed_at);
+        let took = self.cx.now.since(chosen.proposed_at);
+        self.out.push(Effect::Voted { decree: chosen.vote.decree(), took });
+        if chosen.vote.reconfiguration().is_some() {
+            self.decide(&chosen.vote, chosen.proposal);
+        } else if chosen.vote.relinquish() && !self.cx.settings.steps_down_in_place {
+            abort_calls(&mut self.out, chosen.proposal, AbortReason::ShuttingDown);
+            self.shut_down(StopReason::Relinquished);
+        } else {
+            let recovered = !self.proposer.is_primary();
+            self.proposer.promote(&mut self.out);
+            // Those that an earlier primary has proposed are chosen together with the first vote of this one [V7-14].
+            self.pass_before(chosen.vote.decree());
+            self.window.take_unpassed(chosen.vote.decree());
+            self.pass(chosen.vote, chosen.proposal.tokens, chosen.proposal.change);
+            if recovered {
+                self.out.apply(Apply::PrimaryRecovered);
+            }
+            if self.proposer.is_relinquishing() {
+                self.leadership.set_timer(&self.cx, &self.subscription, Reason::Relinquished);
+                self.become_secondary();
+                self.proposer.demote(&mut self.out);
+            }
+        }
+    }
+
+    /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
+    pub(super) fn empty_vote_at(&self) -> Option<Instant> {
+        let since = self.proposer.idle_since()?;
+        if self.lacks_fence() {
+            return Some(self.cx.now);
+        }
+        (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval)
+    }
+
+    /// Whether somebody may wait for a vote at the fence.
+    fn lacks_fence(&self) -> bool {
+        let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
+        is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
+    }
+
+    /// Whether the empty vote can be left out.
+    fn needs_no_vote(&self) -> bool {
+        self.cx.settings.fast_failover
+            && self.proposer.is_established(&self.cx)
+            && self.cx.accepted.decree() > Decree::ZERO
+            && !self.checkpoints.needs_vote(&self.cx, &self.subscription)
+            && (self.is_pipelining() || self.window.next_link(&self.cx).is_none())
+            && self.heartbeats.all_hold_newest(&self.cx)
+    }
+
+    /// A primary without peers sends no heartbeat, which would note that it is idle.
+    pub(super) fn is_idle_alone(&self) -> bool {
+        self.cx.peers.is_empty() && !self.proposer.has_votes_in_flight() && self.needs_no_vote()
+    }
+
+    pub(super) fn run_heartbeats(&mut self) {
+        if self.cx.stopped || self.cx.role != Role::Primary || !self.heartbeats.has_subscribers() {
+            return;
+        }
+        if is_due(self.heartbeats.due_at(&self.proposer), self.cx.now) {
+            self.send_heartbeats();
+        }
+        if self.proposer.is_established(&self.cx) {
+            self.heartbeats.tell_chosen(&self.cx, &mut self.out, &self.proposer);
+        }
+    }
+
+    fn send_heartbeats(&mut self) {
+        let (is_idle, asks_for_lease) = (self.needs_no_vote(), self.asks_for_lease());
+        self.heartbeats.broadcast(&self.cx, &mut self.out, &self.proposer, is_idle, asks_for_lease);
+    }
+
+    pub(super) fn on_heartbeat_response(&mut self, member: MemberId, response: &HeartbeatResponse) {
+        let lease_until = self.lease.end_of(&self.cx, &self.heartbeats, response);
+        if !self.heartbeats.on_response(&self.cx, member, response, lease_until) {
+            return;
+        }
+        if response.durable_decree > Decree::ZERO {
+            self.cx.note_peer_vote(member, response.durable_decree, response.payload);
+        }
+        self.leadership.note_response(&self.cx, member);
+    }
+
+    fn asks_for_lease(&self) -> bool {
+        self.cx.settings.read_lease.is_some()
+            && !self.proposer.is_relinquishing()
+            && !self.handover.holds_requests()
+    }
+
+    /// Frees the secondaries, so that they can elect a successor. The caller has made `asks_for_lease` false.
+    pub(super) fn give_up_lease(&mut self) {
+        if self.cx.settings.read_lease.is_some() {
+            self.heartbeats.forget_leases();
+            self.send_heartbeats();
+            self.lease.void_until(self.heartbeats.last_sent());
+        }
+    }
+
+    /// Until when nothing can be chosen that this replica does not know, if that holds at present.
+    pub(super) fn lease_until(&self) -> Option<Instant> {
+        let length = self.cx.settings.read_lease.filter(|_| {
+            self.asks_for_lease() && self.proposer.is_established(&self.cx) && !self.cx.stopped
+        })?;
+        majority_lease(&self.cx, &self.heartbeats, length)
+    }
+}

@@ -1,0 +1,231 @@
+//! The procedures that lead to another configuration: the first one, a decided change, an invitation.
+
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+
+use super::claims::{Claim, Subject};
+use super::context::{Peer, Role};
+use super::core::Engine;
+use super::effect::{Apply, Destination, Effect};
+use super::input::Origin;
+use super::leadership::Reason;
+use super::learner::Source;
+use super::membership::checksum_of;
+use super::proposer::Proposal;
+use super::report::Report;
+use crate::format::Record;
+use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node};
+use crate::wire::{Header, Join, Message, Named, Vote};
+
+impl Engine {
+    /// Adopts the set if checkpoint 0 is durable; drops it otherwise.
+    pub(super) fn on_members_persisted(&mut self, members: Arc<MemberSet>, written: bool) {
+        let Some((configuration, first)) =
+            self.bootstrap.end_persisting(&self.cx, &mut self.out, members, written)
+        else {
+            return;
+        };
+        (self.cx.configuration, self.cx.accepted) = (configuration, first);
+        self.membership.on_founded(&self.cx);
+        self.checkpoints.install_first();
+        self.out.apply(Apply::MembersPersisted);
+    }
+
+    /// DECIDE: a vote for another member set is chosen. Tells the other members and changes the configuration
+    /// [PROTO-71].
+    pub(super) fn decide(&mut self, vote: &Vote, proposal: Proposal) {
+        assert!(self.cx.log.all_durable(), "a decided vote is durable here");
+        let mut header = self.cx.own_header(vote.ballot());
+        header.checksum = checksum_of(&Message::ReconfigurationDecision(header));
+        // The decision leaves before it is logged here: peers may change first [PROTO-27].
+        self.out.send(&self.cx, Destination::AllPeers, Named::ReconfigurationDecision(header));
+        self.log_decision(header, proposal);
+    }
+
+    /// Handles a decision: the accepted vote for another member set is chosen [PROTO-143]. A decision with a
+    /// lower ballot than the accepted one has the same value [HARD-337]. `live`: the decision came in a
+    /// message, not in a learned log record.
+    pub(super) fn on_decision(&mut self, header: &Header, live: bool) {
+        let accepted = self.cx.accepted.position();
+        if header.decree != accepted.decree || header.ballot > accepted.ballot {
+            return;
+        }
+        if self.cx.accepted.reconfiguration().is_none() {
+            if header.ballot == accepted.ballot {
+                self.out.report(Report::BadDecision(header.member));
+            }
+            return;
+        }
+        if live {
+            // The running transfer depends on the old configuration [XFER-21].
+            self.learner.abandon_transfer(&mut self.out);
+        }
+        // The record names the ballot of the vote before it. Legacy replicas that read this log need that.
+        let version = if header.ballot == accepted.ballot {
+            header.version
+        } else {
+            header.version.max(self.cx.accepted.version())
+        };
+        let record = Header { version, ballot: accepted.ballot, checksum: 0, payload: 0, ..*header };
+        self.log_decision(record, Proposal::default());
+    }
+
+    /// LOGD: logs a decision and changes the configuration. Every later message about the state waits until the
+    /// record is durable [PROTO-72].
+    fn log_decision(&mut self, header: Header, proposal: Proposal) {
+        let vote = self.cx.accepted.clone();
+        let Some(members) = vote.reconfiguration().cloned() else { return };
+        self.append(Record::Decision(header), None);
+        self.pass_before(vote.decree());
+        let next = Configuration {
+            number: self.cx.configuration.number.saturating_add(1),
+            initial_decree: vote.decree().next(),
+            members,
+        };
+        self.admission.introduce_newcomers(vote.decree(), proposal.change.is_some());
+        self.pass(vote, proposal.tokens, proposal.change);
+        self.change_configuration(next);
+    }
+
+    /// NEWCFG: starts to work in another configuration [PROTO-73].
+    fn change_configuration(&mut self, next: Configuration) {
+        tracing::info!(number = next.number, members = next.members.nodes.len(), "configuration changes");
+        self.membership.leave_configuration(&self.cx);
+        let is_added = |id: &MemberId| *id != self.cx.settings.member && !self.cx.peers.contains_key(id);
+        let added: Vec<MemberId> = next.members.nodes.iter().map(|node| node.id).filter(is_added).collect();
+        // They send no status query before they have a checkpoint.
+        added
+            .into_iter()
+            .for_each(|member| self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO));
+        self.cx.configuration = next;
+        let primary = self.cx.accepted.ballot().member;
+        self.lease.configuration_changed(&self.cx);
+        self.claims.configuration_changed();
+        self.acceptor.configuration_changed();
+        self.cx.promised = Ballot::new(self.cx.promised.id.saturating_add(1), MemberId::EMPTY);
+        self.cx.accepted = self.cx.placeholder();
+        self.rebuild_peers();
+        self.leadership.hasten_first_election(&self.cx, &self.subscription, primary);
+        if self.learner.is_learning() {
+            // The transfer continues. Its end decides the next role [HARD-340] [HARD-341].
+            self.set_role(Role::Initializing);
+        } else if self.cx.is_member() {
+            self.initialize();
+        } else {
+            self.deactivate();
+        }
+    }
+
+    /// INACT: this replica is no longer a member [PROTO-74].
+    pub(super) fn deactivate(&mut self) {
+        self.set_role(Role::Inactive);
+        self.learner.start_round();
+        self.acceptor.drop_cached_votes();
+        self.leadership.set_timer(&self.cx, &self.subscription, Reason::Removed);
+    }
+
+    pub(super) fn rebuild_peers(&mut self) {
+        let me = self.cx.settings.member;
+        let nodes = self.cx.configuration.members.nodes.iter().filter(|node| node.id != me);
+        self.cx.peers = nodes.map(|node| (node.id, Peer::new(node))).collect();
+        self.cx.votes = self.cx.configuration.members.get(me).is_some_and(Node::is_voting);
+        self.cx.voting_peers = self.cx.voters().count();
+        self.apply_links();
+        self.admission.forget_answers(&self.cx);
+        self.out.push(Effect::Peers(self.cx.configuration.clone()));
+    }
+
+    pub(super) fn apply_links(&mut self) {
+        for link in self.membership.links() {
+            if let Some(peer) = self.cx.peers.get_mut(&link.member) {
+                peer.link = Some(*link);
+            }
+        }
+    }
+
+    /// Handles a peer's report that a configuration is defunct [PROTO-155]. A report about the current
+    /// configuration leads to a status round. A report about an earlier one counts if that configuration is the
+    /// next to become defunct, or if a second member confirms it [HARD-307] [HARD-21].
+    pub(super) fn on_defunct(&mut self, from: &Origin, header: &Header) {
+        let number = header.configuration;
+        if number <= self.membership.defunct()
+            || number == u32::MAX
+            || !self.membership.is_known_address(&self.cx, from)
+        {
+            return;
+        }
+        if self.cx.configuration.number <= number && self.cx.role != Role::Inactive {
+            let claim = Claim::Defunct(number);
+            if matches!(self.cx.role, Role::Primary | Role::Preparing) {
+                self.on_objection(header.member, claim);
+            } else if self.claims.may_act_on(&self.cx, header.member, Subject::Defunct)
+                && !self.learner.is_busy()
+            {
+                self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Defunct, claim);
+                self.initialize();
+            }
+            return;
+        }
+        self.membership.count_defunct_report(&self.cx, &mut self.out, header);
+    }
+
+    /// Handles an invitation to a later configuration: learns from the sender [PROTO-152]. A primary does not
+    /// step down for a non-member. Any other replica follows one, because the sender's history may lead to a
+    /// set that this replica belongs to [DEC-17] [HARD-309]. A member of a working set ignores an
+    /// invitation that the votes of its primary contradict [HARD-391].
+    pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
+        self.admission.note_invitation(&self.cx, join);
+        let number = join.header.configuration;
+        let own = self.cx.configuration.number;
+        if number <= own {
+            if number <= self.membership.defunct().saturating_add(1) {
+                self.membership.answer_defunct(&self.cx, &mut self.out, from);
+            }
+            return;
+        }
+        let trusted =
+            own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
+        if self.learner.is_busy() || !trusted || (own > 0 && !self.follows_invitation(join)) {
+            return;
+        }
+        let learn = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let source = Source { member: join.header.member, learn, log: join.log };
+        let decree = self.window.learns_from(&self.cx);
+        if own > 0 && decree >= join.log.min_decree_in_log && self.may_learn_from(join) {
+            self.start_learning(source);
+        } else if join.log.checkpointed_decree >= decree {
+            self.copy_state(source);
+        }
+    }
+
+    /// False if the inviter's log has not helped, and its checkpoint can.
+    fn may_learn_from(&self, join: &Join) -> bool {
+        self.learner.has_log(join.header.member)
+            || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
+    }
+
+    /// Whether a member learns from the sender of an invitation to a later configuration.
+    fn follows_invitation(&mut self, join: &Join) -> bool {
+        let member = join.header.member;
+        let claim = Claim::Configuration(join.header.configuration);
+        if matches!(self.cx.role, Role::Primary | Role::Preparing) {
+            self.on_objection(member, claim);
+            if self.cx.role != Role::Initializing {
+                return false;
+            }
+        }
+        if !self.claims.may_act_on(&self.cx, member, Subject::Configuration) {
+            return false;
+        }
+        self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
+        // A configuration ends with a decree, and nobody votes in it for a later decree [PROTO-23].
+        let first = Decree(join.header.decree.0.wrapping_add(1));
+        // A deposed primary may have had linked votes in flight beyond that.
+        let reached = if self.cx.accepted.is_linked() { self.cx.passed } else { self.cx.accepted.decree() };
+        let contradicted = first <= reached && self.acceptor.hears_a_primary(&self.cx);
+        if contradicted {
+            self.out.report(Report::Contradicted { member, claim });
+        }
+        !contradicted
+    }
+}
