@@ -18,7 +18,8 @@
 //! | `configuration.rs` | 15, 16: configuration changes, bootstrap |
 //! | `learning.rs` | transfer.md 2 to 4: status round, learning, copying |
 //! | `logs.rs` | transfer.md 5: log files |
-//! | `restore.rs` | storage.md 3, 5: restart from a directory |
+//! | `restart.rs` | storage.md 3, 5: the rules of a restart, which `rsl inspect` follows too |
+//! | `restore.rs` | the files and the application in that restart |
 //! | `either.rs` | the engine or the model behind one type |
 //!
 //! `conversations/` holds transcripts of whole exchanges between engines and models. The tests in
@@ -44,6 +45,7 @@ mod prepare;
 mod primary;
 mod procedures;
 mod receive;
+pub mod restart;
 mod restore;
 mod turn;
 mod votes;

@@ -1,5 +1,5 @@
 //! Restores a directory as legacy does (storage.md sections 3 and 5, transfer.md section 6),
-//! without the improvements that the HARD clauses require.
+//! without the improvements that the HARD clauses require. `restart.rs` has the rules; this file reads, executes and writes for them.
 //!
 //! It shares with the product the codecs, the checkpoint reader, the log scanner [STOR-29] and the
 //! writers. It ignores the files that only this library writes, such as `promise.dat`.
@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::restart::{Crash, Files, Kind, Loaded, Restart, State, Stop, numbers};
 use rsl_core_protocol::engine::{CheckpointInfo, Recovered};
-use rsl_core_protocol::format::{FileName, LegacyName, LogScanner, Record, Step, Tail};
-use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
+use rsl_core_protocol::format::{FileName, LogScanner, Record, Step, Tail, round_to_page};
+use rsl_core_protocol::types::{Ballot, Configuration, Decree};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, DirEntry, Directory, DiskFile, IndexedLog, LogIndex, LogWriter,
@@ -42,265 +43,209 @@ pub fn restore(
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,
 ) -> Result<Restored, NoStart> {
-    let mut restart = Restart::new(directory, settings, target)?;
-    restart.load_checkpoint()?;
-    restart.read_logs()?;
-    let log = restart.open_log()?;
-    restart.finish(log)
+    let path = directory.path();
+    let entries = directory.disk().list(path).map_err(|error| failed(path, error))?;
+    let (checkpoints, logs) = numbers(entries.iter().map(|entry| entry.name.clone())).map_err(|name| {
+        failed(&path.join(name), RestoreReason::Damaged("a name without a number".to_owned()))
+    })?;
+    let mut restart = Restart::new(settings.initial_members.is_some());
+    let state = Configuration {
+        number: restart.state().configuration,
+        initial_decree: Decree::ZERO,
+        members: settings.initial_members.clone().unwrap_or_default(),
+    };
+    let mut replica = Replica {
+        accepted: empty_vote(directory, settings, Decree::ZERO, state.number)?,
+        directory,
+        settings,
+        target,
+        entries,
+        logs: logs.iter().copied().map(Decree).collect(),
+        voting: state.clone(),
+        state,
+        next_vote: None,
+        checkpoint: None,
+        indexed: Vec::new(),
+        begun: None,
+        saving_refused: false,
+    };
+    restart.run(&checkpoints, &logs, &mut replica).map_err(|stop| match stop {
+        Stop::NoLog(next) => failed(path, RestoreReason::MissingLog(Decree(next))),
+        Stop::NoCheckpoint(_) => failed(path, RestoreReason::MissingLog(Decree::ZERO)),
+        Stop::NoMembers => failed(path, RestoreReason::NoMembers),
+        Stop::Dies(crash) => crashed(crash),
+        Stop::Files(no_start) => no_start,
+    })?;
+    replica.finish(restart.state())
 }
 
-struct Restart<'a> {
+struct Replica<'a> {
     directory: &'a Directory,
     settings: &'a RestoreSettings,
     target: &'a mut dyn RestoreTarget,
     entries: Vec<DirEntry>,
-    /// `CPS` and `LOGS` in storage.md: the decrees of the checkpoints and logs, ascending.
-    checkpoints: Vec<Decree>,
+    /// `LOGS` in storage.md: the decrees of the logs, ascending.
     logs: Vec<Decree>,
     /// `conf` and `paxosConf`: the configurations of the executed state and of consensus.
     state: Configuration,
     voting: Configuration,
-    /// `acc`, `M` and `exec`: the accepted vote, the promised ballot and the last executed decree.
+    /// `acc`: the accepted vote.
     accepted: Vote,
-    promised: Ballot,
-    executed: Decree,
-    /// `cpVote`: the next vote in the newest checkpoint's header.
+    /// `cpVote`: the next vote in the loaded checkpoint's header.
     next_vote: Option<Vote>,
     checkpoint: Option<CheckpointInfo>,
     indexed: Vec<IndexedLog>,
+    /// The log that the restart has begun.
+    begun: Option<LogWriter>,
     saving_refused: bool,
 }
 
-impl<'a> Restart<'a> {
-    fn new(
-        directory: &'a Directory,
-        settings: &'a RestoreSettings,
-        target: &'a mut dyn RestoreTarget,
-    ) -> Result<Restart<'a>, NoStart> {
-        let path = directory.path();
-        let entries = directory.disk().list(path).map_err(|error| failed(path, error))?;
-        let (mut checkpoints, mut logs) = (Vec::new(), Vec::new());
-        for entry in &entries {
-            match LegacyName::parse(&entry.name) {
-                LegacyName::Ignored => {}
-                LegacyName::File(FileName::Log(decree)) => logs.push(decree),
-                LegacyName::File(FileName::Checkpoint(decree)) => checkpoints.push(decree),
-                // HARD-57
-                LegacyName::Fatal => {
-                    let reason = RestoreReason::Damaged("a name without a number".to_owned());
-                    return Err(failed(&path.join(&entry.name), reason));
-                }
-            }
+impl Files for Replica<'_> {
+    type Error = NoStart;
+
+    fn load(&mut self, number: u64) -> Result<Option<Loaded>, NoStart> {
+        let decree = Decree(number);
+        let path = self.directory.file(FileName::Checkpoint(decree));
+        let Ok(mut reader) = CheckpointReader::open(&**self.directory.disk(), &path) else { return Ok(None) };
+        let has_state = reader.header().state_saved;
+        if !self.target.load(has_state.then_some(&mut reader)) {
+            return Ok(None);
         }
-        logs.sort_unstable();
-        checkpoints.sort_unstable();
-        let state = Configuration {
-            number: u32::from(settings.initial_members.is_some()),
-            initial_decree: Decree::ZERO,
-            members: Arc::default(),
-        };
-        let mut restart = Restart {
-            accepted: empty_vote(directory, settings, Decree::ZERO, state.number)?,
-            directory,
-            settings,
-            target,
-            entries,
-            checkpoints,
-            logs,
-            voting: state.clone(),
-            state,
-            promised: Ballot::EMPTY,
-            executed: Decree::ZERO,
-            next_vote: None,
-            checkpoint: None,
-            indexed: Vec::new(),
-            saving_refused: false,
-        };
-        // Doing this early matters only for a checkpoint that is saved during the replay.
-        restart.take_initial_members();
-        Ok(restart)
+        let header = reader.header();
+        if let Some(configuration) = &header.configuration {
+            self.state = configuration.clone();
+            self.voting = configuration.clone();
+        }
+        self.next_vote = Some(header.next_vote.clone());
+        self.checkpoint = Some(CheckpointInfo { decree, size: reader.file_size() });
+        Ok(Some(Loaded {
+            next: header.next_vote.position(),
+            next_len: round_to_page(header.next_vote.encoded().len() as u64),
+            max_ballot: header.promised,
+            configuration: header
+                .configuration
+                .as_ref()
+                .map(|found| (found.number, found.members.nodes.len())),
+        }))
     }
 
-    fn path(&self, name: FileName) -> PathBuf {
-        self.directory.file(name)
-    }
-
-    /// Loads the newest usable checkpoint, or the empty state if there is none [STOR-61] [STOR-62].
-    fn load_checkpoint(&mut self) -> Result<(), NoStart> {
-        for decree in self.checkpoints.clone().into_iter().rev() {
-            let next = decree.next();
-            if self.logs.last().is_some_and(|last| *last > next) && self.logs.iter().all(|log| *log > next) {
-                return Err(failed(self.directory.path(), RestoreReason::MissingLog(next)));
-            }
-            let path = self.path(FileName::Checkpoint(decree));
-            // Legacy does not compare the decree in the header with the file name [HARD-48].
-            let Ok(mut reader) = CheckpointReader::open(&**self.directory.disk(), &path) else { continue };
-            let has_state = reader.header().state_saved;
-            if !self.target.load(has_state.then_some(&mut reader)) {
-                continue;
-            }
-            let header = reader.header();
-            if let Some(configuration) = &header.configuration {
-                self.state = configuration.clone();
-                self.voting = configuration.clone();
-            }
-            self.executed = decree;
-            self.promised = header.promised;
-            self.next_vote = Some(header.next_vote.clone());
-            self.checkpoint = Some(CheckpointInfo { decree, size: reader.file_size() });
-            return Ok(());
-        }
-        if self.logs.first().is_some_and(|first| *first != Decree::ZERO) {
-            return Err(failed(self.directory.path(), RestoreReason::MissingLog(Decree::ZERO)));
-        }
+    fn load_empty_state(&mut self) {
         // The answer is ignored [HARD-573].
         self.target.load(None);
-        Ok(())
     }
 
-    fn read_logs(&mut self) -> Result<(), NoStart> {
-        let next = self.executed.next();
-        let Some(first) = self.logs.iter().rposition(|log| *log <= next) else { return Ok(()) };
-        for index in first..self.logs.len() {
-            self.read_log(self.logs[index])?;
-        }
-        Ok(())
-    }
-
-    fn read_log(&mut self, name: Decree) -> Result<(), NoStart> {
-        let path = self.path(FileName::Log(name));
-        let file =
-            self.directory.disk().open(&path, OpenMode::Write).map_err(|error| failed(&path, error))?;
+    fn replay(&mut self, log: u64, restart: &mut Restart) -> Result<(), NoStart> {
+        let (path, file) = self.open(log)?;
         let mut scanner = LogScanner::new(&*file).map_err(|error| failed(&path, error))?;
-        let mut indexed = IndexedLog::new(name, Arc::clone(&file));
-        loop {
+        let mut indexed = IndexedLog::new(Decree(log), Arc::clone(&file));
+        // Legacy does not truncate the bytes after the last record [HARD-32] [HARD-367].
+        indexed.end = loop {
             match scanner.step() {
                 Ok(Step::Record { offset, record }) => {
-                    indexed.end = offset + record.padded_len();
-                    self.record(&record, &mut indexed, offset)?;
-                }
-                Ok(Step::End(end)) => {
-                    // HARD-33
-                    if let Tail::PartialPage { .. } = end.tail {
-                        return Err(failed(&path, RestoreReason::PartialPage));
+                    self.record(&record, restart)?;
+                    if let Record::Vote(vote) = &record
+                        && !indexed.note(vote.decree(), offset)
+                    {
+                        return Err(died("the decrees of a log wrap around [HARD-375]"));
                     }
-                    // Legacy does not truncate the bytes after the last record [HARD-32]
-                    // [HARD-367].
-                    indexed.end = end.offset;
-                    break;
                 }
+                // HARD-33
+                Ok(Step::End(end)) if matches!(end.tail, Tail::PartialPage { .. }) => {
+                    return Err(failed(&path, RestoreReason::PartialPage));
+                }
+                Ok(Step::End(end)) => break end.offset,
                 Err(fault) => return Err(failed(&path, RestoreReason::Damaged(fault.to_string()))),
             }
-        }
+        };
         self.indexed.push(indexed);
         Ok(())
     }
 
-    fn record(&mut self, record: &Record, log: &mut IndexedLog, offset: u64) -> Result<(), NoStart> {
-        let Position { decree, ballot } = record.position();
-        if ballot == Ballot::EMPTY {
-            return died("a record with the empty ballot [HARD-375]");
+    fn begin_log(&mut self, log: u64, logs_vote: bool) -> Result<(), NoStart> {
+        // Legacy writes this log from offset 0, over any existing contents [HARD-371].
+        self.indexed = vec![IndexedLog::new(Decree(log), self.open(log)?.1)];
+        if let Some(vote) = self.next_vote.take() {
+            self.accepted = vote;
         }
-        if let Record::Vote(_) = record
-            && !log.note(decree, offset)
-        {
-            return died("votes of a log are not consecutive [HARD-374] [HARD-375]");
+        let mut log = self.writer();
+        if logs_vote {
+            let written = log.append(&Record::Vote(self.accepted.clone()), None).and_then(|()| log.flush());
+            written.map_err(|error| died(&format!("the log cannot be written: {error}")))?;
         }
-        if decree <= self.executed {
-            let one_higher = matches!(record, Record::Prepare(_))
-                && decree == self.executed
-                && self.promised.id.checked_add(1) == Some(ballot.id);
-            // The record is skipped, and any promise in it is lost (HARD-368, HARD-369).
-            if self.promised == Ballot::EMPTY || self.promised >= ballot || one_higher {
-                return Ok(());
-            }
-            return died("a skipped record has a ballot above the checkpoint's [HARD-368]");
-        }
-        match record {
-            Record::Prepare(_) => self.promised = self.promised.max(ballot),
-            Record::Decision(_) => self.decision(decree, ballot)?,
-            Record::Vote(vote) => self.vote(vote)?,
-        }
+        self.begun = Some(log);
         Ok(())
     }
+}
 
-    fn decision(&mut self, decree: Decree, ballot: Ballot) -> Result<(), NoStart> {
-        let accepted = self.accepted.position();
-        let decides = accepted.decree == decree
-            && accepted.ballot >= ballot
-            && self.accepted.reconfiguration().is_some();
-        if !decides {
-            return died("a decision does not follow its vote [HARD-375]");
-        }
-        self.execute()?;
-        self.voting = self.state.clone();
-        // A placeholder for the first decree of the configuration.
-        self.accepted = empty_vote(self.directory, self.settings, decree.next(), self.voting.number)?;
-        self.promised = Ballot {
-            id: self.promised.id.wrapping_add(1),
-            member: rsl_core_protocol::types::MemberId::EMPTY,
+impl Replica<'_> {
+    fn record(&mut self, record: &Record, restart: &mut Restart) -> Result<(), NoStart> {
+        let kind = match record {
+            Record::Prepare(_) => Kind::Prepare,
+            Record::Vote(vote) => Kind::of_vote(vote),
+            Record::Decision(_) => Kind::Decision,
         };
+        let State { executed, promised, .. } = *restart.state();
+        let len = record.padded_len();
+        if !restart.record(kind, record.position(), len, len).map_err(crashed)? {
+            return Ok(());
+        }
+        let after = restart.state();
+        let asks_to_save = after.executed != executed && self.execute(after.configuration);
+        match record {
+            Record::Prepare(_) => {}
+            Record::Vote(vote) => {
+                if asks_to_save && !self.saving_refused {
+                    self.save(vote, promised)?;
+                }
+                self.accepted = vote.clone();
+            }
+            Record::Decision(_) => {
+                self.voting = self.state.clone();
+                self.accepted =
+                    empty_vote(self.directory, self.settings, after.accepted.decree, self.voting.number)?;
+            }
+        }
         Ok(())
     }
 
-    fn vote(&mut self, vote: &Vote) -> Result<(), NoStart> {
-        let previous = self.accepted.position();
-        if previous != Position::default() {
-            if !vote.position().is_next(&previous) {
-                return died("a vote does not follow the one before [HARD-374] [HARD-375]");
-            }
-            if vote.decree().follows(previous.decree) && self.execute()? && !self.saving_refused {
-                self.save(vote)?;
-            }
-        }
-        self.accepted = vote.clone();
-        self.promised = self.promised.max(vote.ballot());
-        Ok(())
-    }
-
-    /// Executes `acc`. Returns whether the application requests a checkpoint.
-    fn execute(&mut self) -> Result<bool, NoStart> {
-        let decree = self.accepted.decree();
-        if decree == self.executed {
-            return Ok(false);
-        }
-        if !decree.follows(self.executed) {
-            return died("the decree to execute is not the next one [HARD-36]");
-        }
-        self.executed = decree;
+    /// Executes `acc`, after which the configuration has this number. Returns whether the application requests a checkpoint.
+    fn execute(&mut self, number: u32) -> bool {
         let save = self.target.execute(&self.accepted);
         if let Some(members) = self.accepted.reconfiguration() {
             self.state = Configuration {
-                number: self.state.number.wrapping_add(1),
-                initial_decree: decree.next(),
+                number,
+                initial_decree: self.accepted.decree().next(),
                 members: Arc::clone(members),
             };
             self.target.reconfigured(&self.state);
         }
-        Ok(save)
+        save
     }
 
     /// [XFER-46]
-    fn save(&mut self, next_vote: &Vote) -> Result<(), NoStart> {
-        match self.try_save(next_vote) {
+    fn save(&mut self, next_vote: &Vote, promised: Ballot) -> Result<(), NoStart> {
+        match self.try_save(next_vote, promised) {
             Ok(Some(info)) => {
                 self.target.saved(&info);
                 self.checkpoint = Some(info);
-                self.next_vote = Some(next_vote.clone());
             }
             Ok(None) => self.saving_refused = true,
-            Err(error) => return died(&format!("saving a checkpoint failed [HARD-362]: {error}")),
+            Err(error) => return Err(died(&format!("saving a checkpoint failed [HARD-362]: {error}"))),
         }
         Ok(())
     }
 
-    fn try_save(&mut self, next_vote: &Vote) -> Result<Option<CheckpointInfo>, PublishError> {
+    fn try_save(
+        &mut self,
+        next_vote: &Vote,
+        promised: Ballot,
+    ) -> Result<Option<CheckpointInfo>, PublishError> {
         let new = NewCheckpoint {
             member: self.settings.member,
             version: self.settings.version,
-            executed: self.executed,
+            executed: self.accepted.decree(),
             next_vote: next_vote.clone(),
-            promised: self.promised,
+            promised,
             configuration: self.state.clone(),
             state_saved: true,
         };
@@ -312,70 +257,34 @@ impl<'a> Restart<'a> {
         }
     }
 
-    /// Opens the log that the replica continues to write.
-    fn open_log(&mut self) -> Result<LogWriter, NoStart> {
-        let ahead = self.next_vote.take().filter(|vote| vote.decree() > self.accepted.decree());
-        if let Some(vote) = &ahead {
-            self.indexed.clear();
-            // Legacy writes this log from offset 0, over any existing contents [HARD-371].
-            self.open(vote.decree())?;
-            self.accepted = vote.clone();
-        } else if self.indexed.is_empty() {
-            self.open(self.accepted.decree())?;
-        }
-        let Some(newest) = self.indexed.last().cloned() else {
-            return died("no log to continue");
-        };
+    /// Continues the newest of the indexed logs.
+    fn writer(&mut self) -> LogWriter {
+        let newest = self.indexed.last().cloned().expect("a restart replays or begins a log");
         let index = LogIndex::new(self.directory.path().to_owned(), std::mem::take(&mut self.indexed));
-        let mut log = LogWriter::new(Arc::clone(self.directory.disk()), index, &newest, 0);
-        if let Some(vote) = ahead.filter(|vote| vote.ballot() != Ballot::EMPTY) {
-            let written = log.append(&Record::Vote(vote), None).and_then(|()| log.flush());
-            if let Err(error) = written {
-                return died(&format!("the log cannot be written: {error}"));
-            }
-        }
-        if self.executed != Decree::ZERO && !self.accepted.decree().follows(self.executed) {
-            return died("the accepted vote is not the one after the state [HARD-48]");
-        }
-        Ok(log)
+        LogWriter::new(Arc::clone(self.directory.disk()), index, &newest, 0)
     }
 
-    fn open(&mut self, name: Decree) -> Result<(), NoStart> {
-        let (path, disk) = (self.path(FileName::Log(name)), self.directory.disk());
-        let file: Arc<dyn DiskFile> = match disk.open(&path, OpenMode::Create) {
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
-                disk.open(&path, OpenMode::Write)
-            }
+    /// Opens a log, or creates it.
+    fn open(&self, log: u64) -> Result<(PathBuf, Arc<dyn DiskFile>), NoStart> {
+        let (path, disk) = (self.directory.file(FileName::Log(Decree(log))), self.directory.disk());
+        let file = match disk.open(&path, OpenMode::Write) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create),
             result => result,
         }
         .map_err(|error| failed(&path, error))?;
-        self.indexed.push(IndexedLog::new(name, file));
-        Ok(())
+        Ok((path, file))
     }
 
-    /// [STOR-64]
-    fn take_initial_members(&mut self) {
-        if let Some(members) = &self.settings.initial_members
-            && self.state.members.nodes.is_empty()
-        {
-            self.state.members = Arc::clone(members);
-            self.voting.members = Arc::clone(members);
-        }
-    }
-
-    fn finish(self, log: LogWriter) -> Result<Restored, NoStart> {
-        let bootstrapped = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
-        if bootstrapped && self.state.members.nodes.is_empty() {
-            return Err(failed(self.directory.path(), RestoreReason::NoMembers));
-        }
+    fn finish(mut self, state: &State) -> Result<Restored, NoStart> {
+        let log = self.begun.take().unwrap_or_else(|| self.writer());
         let path = self.directory.path();
         let defunct = read_defunct(&**self.directory.disk(), path).map_err(|error| failed(path, error))?;
         let logs = log.index().files();
         let recovered = Recovered {
             checkpoint_lag: self.checkpoint_lag(),
             accepted: self.accepted,
-            promised: self.promised,
-            executed: self.executed,
+            promised: state.promised,
+            executed: Decree(state.executed),
             state_configuration: self.state,
             voting_configuration: self.voting,
             checkpoint: self.checkpoint,
@@ -420,6 +329,10 @@ fn failed(path: &Path, reason: impl Into<RestoreReason>) -> NoStart {
     NoStart::Failed(RestoreError { path: path.to_owned(), offset: None, reason: Box::new(reason.into()) })
 }
 
-fn died<T>(why: &str) -> Result<T, NoStart> {
-    Err(NoStart::Died(format!("legacy crash: {why}")))
+fn died(why: &str) -> NoStart {
+    NoStart::Died(format!("legacy crash: {why}"))
+}
+
+fn crashed(Crash { why, clauses }: Crash) -> NoStart {
+    died(&format!("{why} {clauses}"))
 }

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use legacy_model::restart::Loaded;
 use rsl_core::format::{PAGE, round_to_page};
-use rsl_core::types::{Ballot, MAX_MEMBER_SET_COOKIE, Position};
+use rsl_core::types::MAX_MEMBER_SET_COOKIE;
 use rsl_core::wire::{DecodeError, Vote};
 
 use crate::inspect::app::Payload;
@@ -14,16 +15,6 @@ use crate::inspect::log::ChecksumState;
 
 /// Legacy cannot allocate memory for a vote longer than this [HARD-8].
 const LARGEST_VOTE: u32 = 0xFFFF_F000;
-
-/// The state that a restart takes from a checkpoint.
-pub(super) struct Loaded {
-    pub(super) next: Position,
-    pub(super) reconfigures: Option<usize>,
-    pub(super) max_ballot: Ballot,
-    /// The configuration number and member count, from version 3 on.
-    pub(super) configuration: Option<(u32, usize)>,
-    pub(super) next_len: u64,
-}
 
 pub(super) enum Refusal {
     Refused(String),
@@ -129,7 +120,6 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
     }
     Ok(Loaded {
         next: next.vote.position(),
-        reconfigures: vote_members(&next.vote),
         max_ballot,
         configuration: checkpoint
             .fields
@@ -157,8 +147,4 @@ pub(super) fn kills(error: &DecodeError) -> bool {
 /// Whether a vote proposes a member set that legacy's readers reject [HARD-11].
 pub(super) fn has_long_cookie(vote: &Vote) -> bool {
     vote.reconfiguration().is_some_and(|members| members.cookie.len() > MAX_MEMBER_SET_COOKIE)
-}
-
-pub(super) fn vote_members(vote: &Vote) -> Option<usize> {
-    vote.reconfiguration().map(|members| members.nodes.len())
 }
