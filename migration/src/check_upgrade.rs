@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use rsl_core::format::{LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE};
+use rsl_core::storage::tools::journal_problem;
 use rsl_core::storage::{LegacyBarrier, Note, OsDisk, PlannedStart, read_promise};
 use rsl_core::types::{Ballot, ProtocolVersion};
 use serde_json::json;
@@ -15,7 +16,7 @@ use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::{LegacyRestart, Outcome};
 use crate::inspect::log::{Entry, Found};
 use crate::inspect::restart::{Members, Restart, refusal};
-use crate::inspect::survey::{Show, journal_problem, require_directory, survey};
+use crate::inspect::survey::{Show, require_directory, survey};
 use crate::output;
 
 /// Bytes in a mebibyte.
@@ -117,7 +118,7 @@ impl Args {
             report.no_way_back = way_back(&restart.legacy, start, &dir);
         }
         report.no_way_back.splice(0..0, guard(&dir));
-        if let Some(problem) = journal_problem(&self.dir) {
+        if let Some(problem) = journal_problem(&OsDisk, &self.dir) {
             // The logs alone do not determine the state after a start.
             report.start = None;
             report.notes.retain(|note| *note != problem);

@@ -8,14 +8,15 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use rsl_core::storage::{Conversion, ConversionPlan, Disk, OsDisk, missing_from_logs};
+use rsl_core::storage::{Conversion, ConversionPlan, Disk, OsDisk, tools};
 use rsl_core::types::{Decree, Node, ProtocolVersion};
 use serde_json::json;
 
 use crate::host::Member;
 use crate::inspect::dir::WorkingDir;
-use crate::inspect::restart::{Members, plan_start, refusal};
-use crate::inspect::survey::{journal_problem, require_directory};
+use crate::inspect::legacy::is_host_directory;
+use crate::inspect::restart::is_usable;
+use crate::inspect::survey::require_directory;
 use crate::output;
 
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
@@ -109,38 +110,18 @@ impl Args {
 
     fn convert(&self) -> io::Result<bool> {
         require_directory(&self.dir)?;
-        // The lock is held until everything is written. A dry run skips it, so that it writes
-        // nothing.
-        let _lock = if self.dry_run { None } else { Some(OsDisk.lock(&self.dir).map_err(io::Error::other)?) };
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let mut conversion = Conversion::new(&disk, &self.dir);
         conversion.truncate = self.truncate;
         conversion.members = self.members.clone().map(|list| list.0);
         conversion.checkpoint_version = self.checkpoint_version.and_then(ProtocolVersion::from_number);
         conversion.log_members = self.log_members.iter().map(|named| (named.0, named.1.0.clone())).collect();
-        let mut plan = ConversionPlan::default();
-        match self.refusal()? {
-            Some(why) => plan.problems.push(why),
-            None => plan = conversion.plan()?,
-        }
+        // Leaving the journal loads no state.
+        let host = !self.leave_journal && is_host_directory(&WorkingDir::open(&self.dir)?)?;
+        let plan = tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, host))?;
         let ok = plan.problems.is_empty();
-        if ok && !self.dry_run {
-            conversion.perform(&plan)?;
-        }
         self.report(&plan, ok && !self.dry_run, &mut output::Lines(output::Stdout))?;
         Ok(ok)
-    }
-
-    /// Returns the reason why the directory must not be changed, if there is one.
-    fn refusal(&self) -> io::Result<Option<String>> {
-        if self.leave_journal && missing_from_logs(&OsDisk, &self.dir).is_ok() {
-            return Ok(None);
-        }
-        if let Some(problem) = journal_problem(&self.dir) {
-            return Ok(Some(problem));
-        }
-        let dir = WorkingDir::open(&self.dir)?;
-        Ok(refusal(&dir, &plan_start(&dir, &Members::Assumed)?))
     }
 
     fn report(&self, plan: &ConversionPlan, written: bool, out: &mut impl Write) -> io::Result<()> {

@@ -8,17 +8,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::format::{Identity, PROGRESS_FILE, Progress, Promise};
-use rsl_core::storage::{
-    Directory, Disk, OsDisk, PlannedStart, Preallocation, Survivor, data_directory, read_identity,
-};
-use rsl_core::types::{Decree, DirectoryId, Node, SetId};
+use rsl_core::format::{PROGRESS_FILE, Progress, Promise};
+use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
+use rsl_core::storage::{Disk, OsDisk, PlannedStart, Survivor};
+use rsl_core::types::{Decree, Node};
 
 use crate::convert::List;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::is_host_directory;
-use crate::inspect::restart::{Members, is_usable, plan_over_zeroes, refusal};
-use crate::inspect::survey::{journal_problem, require_directory};
+use crate::inspect::restart::is_usable;
+use crate::inspect::survey::require_directory;
 use crate::output;
 
 /// Make a new replica set from the directories that are left after a majority was lost for good.
@@ -78,19 +77,13 @@ impl Args {
                 Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
             }
         }
-        let set_of =
-            |survivor: &Survivor| read_identity(&OsDisk, survivor.path()).ok().flatten()?.claim.settled;
-        let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();
-        if let Some(other) = sets.iter().find(|set| **set != sets[0]) {
-            output::print_line(format_args!(
-                "problem  the directories belong to different sets, {} and {other}",
-                sets[0]
-            ));
-            return Ok(false);
-        }
-        let Some(best) = Survivor::best(&survivors) else {
-            output::print_line("no directory can be used: restore a backup (docs/RECOVERY.md)");
-            return Ok(false);
+        let best = match choose_survivor(&OsDisk, &survivors) {
+            Ok(best) => best,
+            Err(why) => {
+                let label = if why == NoChoice::NoSurvivor { "" } else { "problem  " };
+                output::print_line(format_args!("{label}{why}"));
+                return Ok(false);
+            }
         };
         let last = best.start().accepted.decree();
         survivors.iter().for_each(|survivor| warn_about_losses(survivor, last));
@@ -160,52 +153,22 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 /// start.
 fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
-    if let Some(problem) = journal_problem(path) {
-        // Fail outright: this directory may be the most up to date, so no other may be chosen
-        // instead.
-        return Err(io::Error::other(problem));
-    }
     let directory = WorkingDir::open(path)?;
-    // The files do not record whether the log was preallocated with zeroes, so try both.
-    let refusal = |zeroes| {
-        plan_over_zeroes(&directory, &Members::Assumed, zeroes).map(|plan| refusal(&directory, &plan))
-    };
-    if let Some(why) = refusal(0)?
-        && refusal(Preallocation::ZEROES)?.is_some()
-    {
-        return Ok(Err(why));
-    }
     let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), is_host_directory(&directory)?);
-    Survivor::examine(&disk, path, &mut |state| is_usable(state, host)).map(Ok)
+    examine_survivor(&disk, path, &mut |state| is_usable(state, host))
 }
 
-/// Creates the new members' directories. Each is staged in full and then renamed into place.
+/// Creates the new members' directories.
 fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    fs::create_dir_all(into)?;
-    let mut directories = Vec::new();
-    for node in nodes {
-        let directory = data_directory(into, node.id, true).map_err(io::Error::other)?;
-        if directory.exists() {
-            return Err(named(&directory, &io::ErrorKind::AlreadyExists.into()));
-        }
-        directories.push((node, directory));
-    }
+    create_directories(&*disk, into)?;
     let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
-    let set = SetId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    for (node, directory) in &directories {
-        let staged = stage.path().join(node.id.to_string());
-        from.make_member(&disk, &staged, nodes)?;
-        let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
-        let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        let opened = Directory::open(Arc::clone(&disk), &staged).map_err(io::Error::other)?;
-        opened.assign_set(&identity, set, now)?;
-        drop(opened);
-        fs::rename(&staged, directory)?;
+    let (set, directories) =
+        NewSet { nodes, into, stage: stage.path(), now }.make(&disk, from, &mut random)?;
+    for directory in directories {
         output::print_line(format_args!("done     {}", directory.display()));
     }
-    disk.sync_dir(into)?;
     output::print_line("");
     output::print_line(format_args!(
         "Copy each directory to its machine, and start the members with their new ids and addresses. The set has the identity {set}."

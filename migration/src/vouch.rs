@@ -1,11 +1,10 @@
 //! `rsl vouch`: allows a replica to vote although its directory is empty or has lost data.
 
-use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::format::FileName;
-use rsl_core::storage::{Listing, OsDisk, read_promise, vouch};
+use rsl_core::storage::OsDisk;
+use rsl_core::storage::tools::vouch;
 
 use crate::output;
 
@@ -24,7 +23,7 @@ impl Args {
     /// Runs the command.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        match self.vouch() {
+        match vouch(&OsDisk, &self.directory) {
             Ok(()) => {
                 output::print_line(format_args!(
                     "vouched for {}: its replica votes as soon as it has caught up",
@@ -37,19 +36,5 @@ impl Args {
                 ExitCode::FAILURE
             }
         }
-    }
-
-    fn vouch(&self) -> io::Result<()> {
-        let listing = Listing::read(&OsDisk, &self.directory)?;
-        if listing.logs.is_empty() {
-            return Err(io::Error::other("no replica has started in this directory: it has no log file"));
-        }
-        let is_empty = listing.logs.iter().all(|log| listing.size(FileName::Log(*log)) == 0);
-        if !is_empty && read_promise(&OsDisk, &self.directory)?.relearn.is_none() {
-            return Err(io::Error::other(
-                "its replica has found nothing missing, so there is nothing to vouch for",
-            ));
-        }
-        vouch(&OsDisk, &self.directory)
     }
 }

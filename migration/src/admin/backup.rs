@@ -8,8 +8,9 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use migration::host::{Member, MemberList};
 use rsl_core::replica::{receive_state, restore_directory, write_backup, write_state_backup};
+use rsl_core::storage::tools::{Exactly, restored_members};
 use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
-use rsl_core::types::{Decree, MemberId, MemberSet};
+use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
@@ -174,20 +175,6 @@ impl BackupArgs {
     }
 }
 
-/// A stream that must not end early. Checkpoints of versions 1 and 2 would not show that.
-struct Exactly<R>(std::io::Take<R>);
-
-impl<R: std::io::Read> std::io::Read for Exactly<R> {
-    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
-        match self.0.read(into)? {
-            0 if self.0.limit() > 0 && !into.is_empty() => {
-                Err(std::io::Error::other("the member has ended the copy early"))
-            }
-            count => Ok(count),
-        }
-    }
-}
-
 /// Make the directories of a new set from a backup.
 ///
 /// Each member gets a directory below --into, named after its id. The new set has an identity of its own, so members of the old
@@ -219,10 +206,8 @@ impl RestoreArgs {
         let backup = CheckpointReader::open(&OsDisk, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         let header = backup.header();
-        // It belongs to the application, like the state.
-        let cookie = header.configuration.as_ref().map(|old| old.members.cookie.clone()).unwrap_or_default();
         let members =
-            MemberSet { nodes: self.members.0.iter().map(Member::node).collect::<Result<_, _>>()?, cookie };
+            restored_members(header, self.members.0.iter().map(Member::node).collect::<Result<_, _>>()?);
         if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
             return Err(format!("--id {id} is not among --members"));
         }

@@ -5,9 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rsl_core::format::{
-    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LegacyName, TEMP_DIRECTORY,
-    decode_defunct,
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, TEMP_DIRECTORY, decode_defunct,
 };
+use rsl_core::storage::OsDisk;
+use rsl_core::storage::tools::without_history;
+use rsl_core::types::Decree;
 
 /// The type of a file, according to its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,16 +87,7 @@ impl WorkingDir {
         if !self.logs.is_empty() || !self.checkpoints.is_empty() {
             return None;
         }
-        let nothing = "the directory holds no log and no checkpoint";
-        let holds_some = |name: &&String| {
-            let inner = WorkingDir::open(&self.path.join(name));
-            inner.is_ok_and(|inner| !inner.logs.is_empty() || !inner.checkpoints.is_empty())
-        };
-        let members: Vec<&str> = self.others.iter().filter(holds_some).map(String::as_str).collect();
-        if members.is_empty() {
-            return Some(nothing.to_owned());
-        }
-        Some(format!("{nothing}; name one of the directories in it that do: {}", members.join(", ")))
+        without_history(&OsDisk, &self.path)
     }
 
     /// Whether the guard file exists, which keeps a legacy replica from starting.
@@ -146,18 +139,11 @@ impl WorkingDir {
         if self.is_guarded() {
             return Err(LEGACY_GUARD_FILE.to_owned());
         }
-        let (mut checkpoints, mut logs) = (self.checkpoints.clone(), self.logs.clone());
-        for name in &self.others {
-            match LegacyName::parse(name) {
-                LegacyName::Ignored => {}
-                LegacyName::File(FileName::Checkpoint(decree)) => checkpoints.push(decree.0),
-                LegacyName::File(FileName::Log(decree)) => logs.push(decree.0),
-                LegacyName::Fatal => return Err(name.clone()),
-            }
-        }
-        checkpoints.sort_unstable();
-        logs.sort_unstable();
-        Ok((checkpoints, logs))
+        let checkpoints = self.checkpoints.iter().map(|&decree| FileName::Checkpoint(Decree(decree)));
+        let logs = self.logs.iter().map(|&decree| FileName::Log(Decree(decree)));
+        legacy_model::restart::numbers(
+            checkpoints.chain(logs).map(|name| name.to_string()).chain(self.others.iter().cloned()),
+        )
     }
 }
 

@@ -5,11 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use rsl_core::format::Promise;
-use rsl_core::storage::{
-    CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, RestoreSettings, Retention,
-    plan,
-};
-use rsl_core::types::{Ballot, Configuration, Escaped, MemberId, MemberSet, Position, ProtocolVersion};
+use rsl_core::storage::{CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, tools};
+use rsl_core::types::{Ballot, Configuration, Escaped, MemberSet, Position, ProtocolVersion};
 use serde_json::{Value, json};
 
 use super::app::Payload;
@@ -112,43 +109,21 @@ impl Restart {
 /// # Errors
 /// When a file cannot be read.
 pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
-    plan_over_zeroes(dir, members, 0)
-}
-
-/// Like `plan_start`, for a replica that preallocates `zeroes_ahead` bytes of zeroes in its log.
-pub(crate) fn plan_over_zeroes(dir: &WorkingDir, members: &Members, zeroes_ahead: usize) -> io::Result<Plan> {
     let initial_members = match members {
         Members::Assumed => Some(Arc::default()),
         Members::Given(members) => Some(Arc::clone(members)),
         Members::NotPassed => None,
     };
-    let settings = RestoreSettings {
-        // These two settings affect only the initial state of a new configuration, and whether
-        // promises in logs older than a copied checkpoint count. Here they do not count.
-        member: MemberId::EMPTY,
-        version: ProtocolVersion::V6,
-        initial_members,
-        retention: Retention::default(),
-        refuse_damaged_tail: false,
-        zeroes_ahead,
-    };
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     let host = legacy::is_host_directory(dir)?;
-    plan(&disk, &dir.path, &settings, &mut |state| is_usable(state, host))
+    Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| is_usable(state, host)))
 }
 
 /// Returns why a directory cannot restore a replica's history: either the error that a start would
 /// report, or that it holds no history.
 #[must_use]
 pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
-    let identity = IdentityAtStart::read(&OsDisk, &dir.path);
-    match &plan.outcome {
-        _ if matches!(identity, IdentityAtStart::Unreadable(_)) => {
-            Some(format!("this library does not start: {identity}"))
-        }
-        Ok(_) => dir.without_history(),
-        Err(error) => Some(format!("this library does not start: {error}")),
-    }
+    tools::start_refusal(&OsDisk, &dir.path, plan)
 }
 
 /// Whether the application would load this state. The reference host's checks are known. Any other

@@ -5,8 +5,9 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use rsl_core::format::{DEFUNCT_FILE, IDENTITY_FILE, JOURNAL_FILE, TEMP_DIRECTORY, decode_defunct};
-use rsl_core::storage::{CheckpointReader, IdentityAtStart, OsDisk, missing_from_logs};
+use rsl_core::format::{DEFUNCT_FILE, IDENTITY_FILE, TEMP_DIRECTORY, decode_defunct};
+use rsl_core::storage::tools::journal_problem;
+use rsl_core::storage::{CheckpointReader, IdentityAtStart, OsDisk};
 use rsl_core::types::{Decree, ProtocolVersion};
 
 use super::checkpoint::{Checkpoint, CheckpointView};
@@ -201,7 +202,7 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         if let Some(line) = identity::damage(&IdentityAtStart::read(&OsDisk, path)) {
             problems.add(line);
         }
-        if let Some(line) = journal_problem(path) {
+        if let Some(line) = journal_problem(&OsDisk, path) {
             problems.add(line);
         }
         for (kind, file) in dir.files() {
@@ -222,19 +223,6 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
     let kind = kind_of(path)?;
     survey_file(kind, path, number_in(path).filter(|_| is_in_working_directory(path)), show, &mut problems)?;
     Ok((Surveyed::File, problems))
-}
-
-/// Returns a problem if the logs may be incomplete, because the journal holds further writes or
-/// cannot be read.
-pub(crate) fn journal_problem(dir: &Path) -> Option<String> {
-    match missing_from_logs(&OsDisk, dir) {
-        Ok(0) => None,
-        Ok(count) => Some(format!(
-            "{JOURNAL_FILE}: {count} writes are in the journal, but not in the log; a start of the replica repeats them, and so \
-             does `rsl convert DIR --leave-journal`"
-        )),
-        Err(error) => Some(format!("{JOURNAL_FILE}: {error}")),
-    }
 }
 
 /// `decree` is the one that a checkpoint must have.

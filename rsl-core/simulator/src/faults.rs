@@ -61,7 +61,7 @@ impl World<'_> {
                     }
                 }
             }
-            Fault::NewSet { left, size, converts } => return self.make_new_set(&left, size, converts),
+            Fault::NewSet { left, size, tool } => return self.make_new_set(&left, size, tool),
             Fault::Vouch { node } => self.vouch(node),
             Fault::Freeze { node, lasts } => self.freeze(node, lasts),
             Fault::AtPrimary(_) => unreachable!("it has been aimed"),

@@ -12,7 +12,7 @@
 //! | `faults.rs`, `loss.rs` | faults and clients; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `operator.rs`, `marks.rs` | changes of members and `rsl vouch`; what a directory notes about its right to vote |
-//! | `new_set.rs` | `rsl recover` and `rsl convert --members` on copies of directories |
+//! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `liveness.rs` | the liveness phase |
 //! | `process.rs`, `execution.rs`, `app.rs` | one running replica and its application |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
@@ -83,6 +83,7 @@ mod service;
 mod soundness;
 mod start;
 mod store;
+mod tools;
 mod trace;
 mod transfer;
 mod world;

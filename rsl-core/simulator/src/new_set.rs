@@ -1,31 +1,32 @@
-//! `rsl recover` and `rsl convert --members` as events: an operator makes a new set from copies of some directories.
+//! An operator makes a new set from copies of some directories, or from a backup.
 //!
 //! The old set continues beside it. The new one runs on a perfect network until it serves, and must then have every decree that
 //! one of the directories had executed.
 
 use std::collections::VecDeque;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io::Write;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::app::App;
 use super::checker::Violation;
-use super::disk::SimDisk;
 use super::history::History;
+use super::log::SimJournal;
 use super::plan::{address, member, member_set, node_of};
-use super::process::DIRECTORY;
+use super::start::file_settings;
+use super::tools::{Machine, NEW, NoSet, Tool, refused};
 use super::world::{Check, World};
+use rsl_core_node::files::StoppedTimer;
+use rsl_core_node::start::{Start, StartTarget};
 use rsl_core_protocol::engine::{
     Answer, Apply, ConnectionId, Destination, Direction, Effect, Engine, Input, Options, Origin, Question,
     SaveOutcome, Settings,
 };
-use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberSet, ProtocolVersion, SetId};
 use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::{
-    CheckpointReader, Directory, Disk, RestoreSettings, RestoreTarget, SaveAnswer, Survivor, give_members,
-    recover_from_journal, restore_or_learn,
-};
+use rsl_core_storage::tools::choose_survivor;
+use rsl_core_storage::{CheckpointReader, RestoreTarget, Resume, SaveAnswer};
 
 /// The first node of a new set: no old one has that number.
 const FIRST: usize = 100;
@@ -75,6 +76,18 @@ impl RestoreTarget for Application<'_> {
     }
 }
 
+impl StartTarget for Application<'_> {
+    fn identified(&mut self, _: Option<SetId>) {}
+
+    fn resume(&self) -> Option<Resume> {
+        None
+    }
+
+    fn failure(&self) -> Option<String> {
+        None
+    }
+}
+
 /// A member of the new set.
 struct Member<'a> {
     engine: Engine,
@@ -87,86 +100,126 @@ fn fails(text: impl std::fmt::Display) -> Violation {
 }
 
 impl World<'_> {
-    /// Makes a set of `size` members from the directories of `left`: from the first one alone if it `converts`.
-    pub(super) fn make_new_set(&mut self, left: &[usize], size: usize, converts: bool) -> Check {
-        let copies = SimDisk::default();
-        let disk: Arc<dyn Disk> = Arc::new(copies.clone());
-        let mut survivors = Vec::new();
-        let mut has_suffered = false;
-        for &node in left.iter().take(if converts { 1 } else { usize::MAX }) {
-            let place = PathBuf::from(format!("old-{node}"));
-            copies.copy_from(&self.nodes[node].disk, Path::new(""), &place);
-            has_suffered |= self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded();
-            match examine(&disk, &place.join(DIRECTORY)) {
-                Ok(survivor) => survivors.push(survivor),
-                Err(_) if has_suffered => {}
-                Err(error) => return Err(fails(format!("the directory of node {node} is refused: {error}"))),
+    /// Makes a set of `size` members from the nodes in `left`, and runs it.
+    pub(super) fn make_new_set(&mut self, left: &[usize], size: usize, tool: Tool) -> Check {
+        let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
+        let (mut machine, members) = (Machine::new(self.rng.bits()), member_set(FIRST..FIRST + size));
+        let made = match tool {
+            Tool::Restore => self.make_from_backup(&mut machine, left, &members),
+            Tool::Recover | Tool::Convert => self.make_from_directories(&mut machine, left, &members, tool),
+        };
+        let proved = match made {
+            Ok(Some(proved)) => proved,
+            Ok(None) => return Ok(()),
+            Err(NoSet::Refused(_)) if left.iter().any(|node| self.may_be_refused(*node)) => return Ok(()),
+            // Checkpoints below version 3 have no place for members: the tool asks for a conversion first.
+            Err(NoSet::Refused(_)) if self.plan.lowest < ProtocolVersion::V3 => return Ok(()),
+            Err(NoSet::Refused(why)) => {
+                return Err(fails(format!("{tool:?} refuses sound directories: {why}")));
             }
-        }
-        let proved = survivors.iter().map(|survivor| survivor.start().executed).max().unwrap_or_default();
-        // The state after a decree is known once a running replica has executed it.
-        let proved = proved.min(self.checker.history.last_executed());
-        let Some(best) = Survivor::best(&survivors).filter(|_| proved > Decree::ZERO) else { return Ok(()) };
+            Err(NoSet::Violation(violation)) => return Err(violation),
+        };
         self.trace.note(self.now, &[25, proved.0], || {
-            format!("a new set is made from {}, and must have {proved}", best.path().display())
+            format!("{tool:?} makes a new set, which must have {proved}")
         });
-        let nodes = FIRST..FIRST + size;
-        let members = member_set(nodes.clone());
-        let mut set = Vec::new();
-        for node in nodes {
-            let path = PathBuf::from(format!("new-{node}"));
-            let made = if converts {
-                copies.copy_from(&copies, best.path(), &path);
-                give_members(&disk, &path, &members.nodes)
-            } else {
-                best.make_member(&disk, &path, &members.nodes)
-            };
-            match made {
-                Ok(()) => set.push(self.start_new_member(&disk, &path, node, size, proved)?),
-                // Checkpoints below version 3 have no place for members: the tool asks for a conversion first.
-                Err(_) if has_suffered || self.plan.lowest < ProtocolVersion::V3 => return Ok(()),
-                Err(error) => return Err(fails(format!("the tool refuses sound directories: {error}"))),
-            }
-        }
+        let start = |node| self.start_new_member(&mut machine, node, &members, proved);
+        let mut set = (FIRST..FIRST + size).map(start).collect::<Result<Vec<_>, _>>()?;
         run(&mut set, self.plan.patience())?;
         self.counts.new_sets += 1;
         Ok(())
     }
 
+    fn may_be_refused(&self, node: usize) -> bool {
+        self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
+    }
+
+    /// Returns the decree that the new set must have. `None` if no directory has executed one.
+    fn make_from_directories(
+        &self,
+        machine: &mut Machine,
+        left: &[usize],
+        members: &MemberSet,
+        tool: Tool,
+    ) -> Result<Option<Decree>, NoSet> {
+        let mut survivors = Vec::new();
+        for &node in left {
+            match machine.fetch(node, &self.nodes[node].disk) {
+                Err(NoSet::Refused(_)) if self.may_be_refused(node) => {}
+                Err(NoSet::Refused(why)) => {
+                    return Err(NoSet::Violation(fails(format!(
+                        "the directory of node {node} is refused: {why}"
+                    ))));
+                }
+                fetched => survivors.extend(fetched?),
+            }
+        }
+        let proved = survivors.iter().map(|survivor| survivor.start().executed).max().unwrap_or_default();
+        // The state after a decree is known once a running replica has executed it.
+        let proved = proved.min(self.checker.history.last_executed());
+        if proved == Decree::ZERO {
+            return Ok(None);
+        }
+        let best = choose_survivor(&*machine.disk, &survivors).map_err(refused)?;
+        let make = if tool == Tool::Convert { Machine::convert } else { Machine::recover };
+        make(machine, best, &members.nodes).map(|()| Some(proved))
+    }
+
+    /// Returns the decree of the backup. `None` if no running member has a checkpoint.
+    fn make_from_backup(
+        &self,
+        machine: &mut Machine,
+        left: &[usize],
+        members: &MemberSet,
+    ) -> Result<Option<Decree>, NoSet> {
+        let checkpoint = |node: &usize| {
+            let files = &self.nodes[*node].process.as_ref()?.files;
+            let decree = files.current_checkpoint().filter(|decree| *decree > Decree::ZERO)?;
+            self.nodes[*node].disk.get(&files.checkpoint_path(decree))
+        };
+        let Some(bytes) = left.iter().find_map(checkpoint) else { return Ok(None) };
+        let decree = machine.back_up_checkpoint(&bytes)?;
+        machine.restore(&members.nodes).map(|()| Some(decree))
+    }
+
     fn start_new_member(
         &self,
-        disk: &Arc<dyn Disk>,
-        path: &Path,
+        machine: &mut Machine,
         node: usize,
-        size: usize,
+        members: &MemberSet,
         proved: Decree,
     ) -> Result<Member<'_>, Violation> {
-        let no_start = |error: &dyn std::fmt::Display| fails(format!("a new member does not start: {error}"));
-        let settings = RestoreSettings {
-            member: member(node),
+        let Machine { disk, rng, .. } = machine;
+        let start = Start {
+            disk,
+            working_dir: Path::new(NEW),
+            add_member_id: true,
+            journal: None,
+            node: &members.nodes[node - FIRST],
             version: ProtocolVersion::V6,
-            initial_members: Some(member_set(FIRST..FIRST + size)),
-            retention: self.plan.retention,
-            refuse_damaged_tail: false,
+            members: Some(members),
+            repair_damage: false,
             zeroes_ahead: 0,
+            has_identity: true,
+            restore: None,
+            files: file_settings(&self.plan, node),
+            timer: Arc::new(StoppedTimer),
         };
         let history = &self.checker.history;
         let mut application =
             Application { history, proved, app: App::default(), executed: Decree::ZERO, difference: None };
-        let directory = Directory::open(Arc::clone(disk), path).map_err(|error| no_start(&error))?;
-        let restored =
-            restore_or_learn(&directory, &settings, &mut application).map_err(|error| no_start(&error))?;
+        let started = start
+            .run::<SimJournal>(|_| unreachable!("it has no journal"), &mut application, &mut || rng.bits())
+            .map_err(|error| fails(format!("a new member does not start: {error}")))?;
+        let set = started.identity.and_then(|identity| identity.claim.settled);
+        if set.is_some() && set == self.set_identity {
+            return Err(fails("it has the identity of the old set"));
+        }
         let mut options = Options::default();
-        options.votes = restored.unpassed_votes().map_err(|error| no_start(&error))?;
+        (options.votes, options.progress) = (started.votes, started.progress);
         let settings = Settings { member: member(node), ..self.plan.settings.clone() };
-        let engine = Engine::start(settings, restored.recovered, options, node as u64, Instant(0));
+        let engine = Engine::start(settings, started.recovered, options, node as u64, Instant(0));
         Ok(Member { engine, application, inbox: VecDeque::new() })
     }
-}
-
-fn examine(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Survivor> {
-    recover_from_journal(&**disk, path)?;
-    Survivor::examine(disk, path, &mut |state| state.verify_rest().is_ok())
 }
 
 /// Runs the new set until it has a primary, and compares the state of that.

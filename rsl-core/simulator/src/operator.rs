@@ -17,7 +17,7 @@ use rsl_core_protocol::engine::{
 };
 use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
 use rsl_core_protocol::wire::{Message, StatusResponse};
-use rsl_core_storage::vouch;
+use rsl_core_storage::tools::vouch;
 
 /// The connections on which added members are asked have this number plus that of their change.
 const QUESTIONS: u64 = 1 << 62;

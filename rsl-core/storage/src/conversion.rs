@@ -26,8 +26,8 @@ use crate::wire::{Header, Prepare, PrimaryCookie};
 /// What is to be changed in a directory.
 #[non_exhaustive]
 pub struct Conversion<'a> {
-    disk: &'a Arc<dyn Disk>,
-    dir: &'a Path,
+    pub(super) disk: &'a Arc<dyn Disk>,
+    pub(super) dir: &'a Path,
     /// Cut every log after its last record.
     pub truncate: bool,
     /// Make the directory the start of a new set with these members.
@@ -191,7 +191,7 @@ impl<'a> Conversion<'a> {
     }
 
     /// Whether there is more to do than to leave the journal.
-    fn changes_history(&self) -> bool {
+    pub(super) fn changes_history(&self) -> bool {
         self.truncate
             || self.members.is_some()
             || self.checkpoint_version.is_some()

@@ -145,7 +145,7 @@ pub trait Disk: Send + Sync {
     /// `NotFound`, `AlreadyExists`, and errors of the device.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Renames a file within the file system. Replaces an existing file of the new name.
+    /// Renames a file or a directory within the file system. Replaces an existing file of the new name.
     ///
     /// # Errors
     /// When the device fails.

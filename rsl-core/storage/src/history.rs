@@ -185,7 +185,7 @@ pub(super) fn open_log(
     Ok((restored.recovered, restored.log))
 }
 
-fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSettings {
+pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSettings {
     RestoreSettings {
         member,
         version,

@@ -7,7 +7,7 @@
 //! | `disk.rs` | [`Disk`]: the file system operations, and what survives a power failure |
 //! | `os.rs` | [`OsDisk`]: the file system of the operating system |
 //! | `sys.rs` | the system calls that differ between operating systems |
-//! | `mem.rs` | an in-memory file system for tests and simulations |
+//! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `identity.rs` | the identity file |
 //! | `progress.rs` | the progress file, and the file with which an operator vouches |
@@ -37,6 +37,7 @@
 //! | `history.rs` | what a start finds, for tools that check their result |
 //! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
 //! | `new_set.rs` | [`Survivor`]: makes a new replica set from what is left of an old one |
+//! | `tools/` | all that `rsl backup`, `restore`, `recover`, `convert` and `vouch` decide and write |
 //! | `tests/` | the tests |
 //!
 //! # Threads
@@ -68,7 +69,8 @@ mod journal;
 mod log_index;
 mod log_update;
 mod log_writer;
-mod mem;
+#[doc(hidden)]
+pub mod mem;
 mod new_set;
 mod offline_replay;
 #[cfg(feature = "os")]
@@ -84,6 +86,7 @@ mod rewrite;
 mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
+pub mod tools;
 
 use rsl_core_protocol::{engine, format, types, wire};
 #[cfg(feature = "os")]

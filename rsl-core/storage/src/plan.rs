@@ -51,8 +51,8 @@ pub struct PlannedStart {
 }
 
 /// A simulated application. It loads every state that `usable` accepts, and executes any request.
-struct SimulatedApplication<'a> {
-    usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool,
+pub(super) struct SimulatedApplication<'a> {
+    pub(super) usable: &'a mut dyn FnMut(&mut CheckpointReader) -> bool,
 }
 
 impl RestoreTarget for SimulatedApplication<'_> {

@@ -294,7 +294,7 @@ pub fn change_checkpoint(
     version: Option<ProtocolVersion>,
     members: MemberSet,
 ) -> Result<(), RewriteError> {
-    rewrite(disk, path, version, members, false)
+    rewrite(disk, path, path, version, members, false)
 }
 
 /// Like [`change_checkpoint`], for the members of a new replica set. If the next vote is a reconfiguration, it gets
@@ -308,12 +308,14 @@ pub fn change_set(
     version: Option<ProtocolVersion>,
     members: MemberSet,
 ) -> Result<(), RewriteError> {
-    rewrite(disk, path, version, members, true)
+    rewrite(disk, path, path, version, members, true)
 }
 
-fn rewrite(
+/// Writes the checkpoint at `path` to `target`, with other members.
+pub(super) fn rewrite(
     disk: &Arc<dyn Disk>,
     path: &Path,
+    target: &Path,
     version: Option<ProtocolVersion>,
     members: MemberSet,
     next_vote: bool,
@@ -327,9 +329,9 @@ fn rewrite(
             other => RewriteError::Io(io::Error::other(other)),
         })?;
     }
-    mark_intent(&**disk, parent(path), &header)?;
+    mark_intent(&**disk, parent(target), &header)?;
     // The closure closes the source at its end, because Windows may refuse to replace an open file.
-    replace(disk, path, header, move |file| {
+    replace(disk, target, header, move |file| {
         let mut buffer = vec![0; 1 << 20];
         loop {
             match reader.read(&mut buffer) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Content, SimDisk};
+use super::SimDisk;
 
 impl SimDisk {
     /// Copies everything below `from` on another disk, as a process there would read it now.
@@ -14,13 +14,7 @@ impl SimDisk {
             source.names.iter().filter_map(|(path, id)| Some((moved(path)?, source.files[*id].live.clone())));
         let files: Vec<_> = files.collect();
         drop(source);
-        let mut state = self.state();
-        state.directories.extend(directories);
-        for (path, live) in files {
-            let id = state.files.len();
-            state.files.push(Content { durable: live.clone(), live, ..Content::default() });
-            state.durable_names.insert(path.clone(), id);
-            state.names.insert(path, id);
-        }
+        self.state().directories.extend(directories);
+        files.iter().for_each(|(path, bytes)| self.put(path, bytes));
     }
 }

@@ -51,71 +51,68 @@ struct Target {
     vote: Option<u64>,
 }
 
-impl Content {
-    /// Takes some pages out of what survived behind `synced`, never the last one. True when something is missing.
-    pub(super) fn tear(&mut self, synced: usize, rng: &mut Rng) -> bool {
-        let first = synced.next_multiple_of(PAGE_SIZE);
-        let mut torn = false;
-        for at in (first..self.durable.len()).step_by(PAGE_SIZE) {
-            if at + PAGE_SIZE < self.durable.len() && rng.chance(300) {
-                self.durable[at..at + PAGE_SIZE].fill(0);
-                torn = true;
-            }
+/// Takes some pages out of what survived behind `synced`, never the last one. True when something is missing.
+pub(super) fn tear(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
+    let first = synced.next_multiple_of(PAGE_SIZE);
+    let mut torn = false;
+    for at in (first..content.durable.len()).step_by(PAGE_SIZE) {
+        if at + PAGE_SIZE < content.durable.len() && rng.chance(300) {
+            content.durable[at..at + PAGE_SIZE].fill(0);
+            torn = true;
         }
-        self.live.clone_from(&self.durable);
-        torn
     }
-
-    fn put_page(&mut self, offset: usize, page: &[u8]) {
-        self.durable[offset..offset + page.len()].copy_from_slice(page);
-        self.live[offset..offset + page.len()].copy_from_slice(page);
-    }
-
-    /// Every record but the last. Only a vote with another one after it can be told from one that landed in its place.
-    fn records(&self, file: usize) -> Vec<Target> {
-        let (mut targets, mut last_vote) = (Vec::new(), None);
-        let Ok(mut scanner) = LogScanner::new(&self.durable[..]) else { return targets };
-        while let Ok(Step::Record { offset, record }) = scanner.step() {
-            let vote = match &record {
-                Record::Vote(vote) => {
-                    last_vote = Some(targets.len());
-                    Some(vote.decree().0)
-                }
-                Record::Prepare(_) | Record::Decision(_) => None,
-            };
-            let length = record.encode().map_or(0, |bytes| bytes.len());
-            targets.push(Target { file, offset: super::to_usize(offset), length, vote });
-        }
-        targets.pop();
-        if let Some(last) = last_vote.and_then(|at| targets.get_mut(at)) {
-            last.vote = None;
-        }
-        targets
-    }
-
-    /// The blocks of a checkpoint, which have checksums from version 4 on.
-    fn body(&self, file: usize) -> Option<Target> {
-        let version = u16::from_le_bytes(*self.durable.first_chunk()?);
-        let header = u32::from_le_bytes(*self.durable.get(2..)?.first_chunk()?);
-        let offset = usize::try_from(header).ok()?;
-        let length = self.durable.len().checked_sub(offset).filter(|length| *length > 0)?;
-        (version >= 4).then_some(Target { file, offset, length, vote: None })
-    }
+    content.live.clone_from(&content.durable);
+    torn
 }
 
-impl State {
-    /// Whether a file has a name, and is not set aside.
-    fn is_used(&self, id: usize) -> bool {
-        self.names
-            .iter()
-            .any(|(path, file)| *file == id && path.extension().is_none_or(|end| end != "unreachable"))
+fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
+    content.durable[offset..offset + page.len()].copy_from_slice(page);
+    content.live[offset..offset + page.len()].copy_from_slice(page);
+}
+
+/// Every record but the last. Only a vote with another one after it can be told from one that landed in its place.
+fn records(content: &Content, file: usize) -> Vec<Target> {
+    let (mut targets, mut last_vote) = (Vec::new(), None);
+    let Ok(mut scanner) = LogScanner::new(&content.durable[..]) else { return targets };
+    while let Ok(Step::Record { offset, record }) = scanner.step() {
+        let vote = match &record {
+            Record::Vote(vote) => {
+                last_vote = Some(targets.len());
+                Some(vote.decree().0)
+            }
+            Record::Prepare(_) | Record::Decision(_) => None,
+        };
+        let length = record.encode().map_or(0, |bytes| bytes.len());
+        targets.push(Target { file, offset: super::to_usize(offset), length, vote });
     }
+    targets.pop();
+    if let Some(last) = last_vote.and_then(|at| targets.get_mut(at)) {
+        last.vote = None;
+    }
+    targets
+}
+
+/// The blocks of a checkpoint, which have checksums from version 4 on.
+fn body(content: &Content, file: usize) -> Option<Target> {
+    let version = u16::from_le_bytes(*content.durable.first_chunk()?);
+    let header = u32::from_le_bytes(*content.durable.get(2..)?.first_chunk()?);
+    let offset = usize::try_from(header).ok()?;
+    let length = content.durable.len().checked_sub(offset).filter(|length| *length > 0)?;
+    (version >= 4).then_some(Target { file, offset, length, vote: None })
+}
+
+/// Whether a file has a name, and is not set aside.
+fn is_used(state: &State, id: usize) -> bool {
+    state
+        .names
+        .iter()
+        .any(|(path, file)| *file == id && path.extension().is_none_or(|end| end != "unreachable"))
 }
 
 impl SimDisk {
     /// The next power failure may leave holes.
     pub(crate) fn allow_holes(&self, allow: bool) {
-        self.state().holes = allow;
+        self.condition.lock().holes = allow;
     }
 
     /// While nobody uses the disk, a stored page goes bad. What was done, if there was anything to be done it to.
@@ -139,8 +136,8 @@ impl SimDisk {
                     targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
                 }
                 _ if harm == Harm::Journal => targets.extend(path.starts_with(JOURNAL).then(|| start(16))),
-                Some(FileName::Log(_)) => targets.extend(content.records(file)),
-                Some(FileName::Checkpoint(_)) if harm == Harm::Flip => targets.extend(content.body(file)),
+                Some(FileName::Log(_)) => targets.extend(records(content, file)),
+                Some(FileName::Checkpoint(_)) if harm == Harm::Flip => targets.extend(body(content, file)),
                 _ => {}
             }
         }
@@ -172,9 +169,9 @@ impl SimDisk {
         }
         let file = target.file;
         let text = format!("{harm:?} of file {file} at {offset}");
-        state.files[file].put_page(offset, &bad);
-        state.has_been_harmed = true;
-        state.wounds.push(Wound::Page { file, offset, good, bad });
+        put_page(&mut state.files[file], offset, &bad);
+        self.condition.lock().has_been_harmed = true;
+        self.condition.lock().wounds.push(Wound::Page { file, offset, good, bad });
         Some(text)
     }
 
@@ -209,20 +206,21 @@ impl SimDisk {
 
     /// Whether a replica may find something wrong.
     pub(crate) fn is_wounded(&self) -> bool {
-        !self.state().wounds.is_empty()
+        !self.condition.lock().wounds.is_empty()
     }
 
     /// Whether a stored page has ever gone bad, or a power failure has left holes.
     pub(crate) fn has_been_harmed(&self) -> bool {
-        self.state().has_been_harmed
+        self.condition.lock().has_been_harmed
     }
 
     /// Whether a file that is still in use has a bad page.
     pub(crate) fn has_damaged_file(&self) -> bool {
         let state = self.state();
-        state.wounds.iter().any(|wound| match wound {
+        self.condition.lock().wounds.iter().any(|wound| match wound {
             Wound::Page { file, offset, bad, .. } => {
-                state.is_used(*file) && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
+                is_used(&state, *file)
+                    && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
             }
             Wound::Holes { .. } => false,
         })
@@ -230,7 +228,7 @@ impl SimDisk {
 
     /// A replica has started: what was torn has been cut off.
     pub(crate) fn holes_are_cut(&self) {
-        self.state().wounds.retain(|wound| matches!(wound, Wound::Page { .. }));
+        self.condition.lock().wounds.retain(|wound| matches!(wound, Wound::Page { .. }));
     }
 
     /// Somebody who knows what was stored puts it back, as far as it is still in use. False if a damaged file is gone or set aside.
@@ -238,7 +236,7 @@ impl SimDisk {
         let state = &mut *self.state();
         let mut is_whole = true;
         // The last damage first: a page may have been damaged twice.
-        for wound in std::mem::take(&mut state.wounds).into_iter().rev() {
+        for wound in std::mem::take(&mut self.condition.lock().wounds).into_iter().rev() {
             match wound {
                 Wound::Holes { file, synced } => {
                     let content = &mut state.files[file];
@@ -252,11 +250,11 @@ impl SimDisk {
                     content.live.clone_from(&content.durable);
                 }
                 Wound::Page { file, offset, good, bad } => {
-                    is_whole &= state.is_used(file);
+                    is_whole &= is_used(state, file);
                     let content = &mut state.files[file];
                     let same = |bytes: &[u8]| bytes.get(offset..offset + bad.len()) == Some(&bad[..]);
                     if same(&content.durable) && same(&content.live) {
-                        content.put_page(offset, &good);
+                        put_page(content, offset, &good);
                     }
                 }
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::disk::{Crash, Harm, Loss};
 use crate::misreport::Misreport;
 use crate::rng::Rng;
+use crate::tools::Tool;
 
 /// What happens to messages that a partition stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ pub(crate) enum Fault {
     /// The operator makes these nodes the members, whichever they were.
     Replace { members: Vec<usize> },
     /// The operator makes a new set of `size` members from copies of these directories.
-    NewSet { left: Vec<usize>, size: usize, converts: bool },
+    NewSet { left: Vec<usize>, size: usize, tool: Tool },
     /// The operator vouches for the directory, if it is new.
     Vouch { node: usize },
     /// The fault hits the primary, if there is one.

@@ -8,6 +8,7 @@ use super::fault::{COMMON_KINDS, common};
 use super::{Fault, Plan, Service, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
+use crate::tools::Tool;
 use rsl_core_protocol::engine::Window;
 use rsl_core_protocol::types::ProtocolVersion;
 use rsl_core_storage::Retention;
@@ -77,7 +78,7 @@ fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
         Kind::Holes => Fault::Holes { node, down },
         Kind::Unload => Fault::Unload { node },
         Kind::NewSet => {
-            Fault::NewSet { left: some_of(rng, nodes), size: rng.pick(&[1, 3]), converts: rng.chance(300) }
+            Fault::NewSet { left: some_of(rng, nodes), size: rng.pick(&[1, 3]), tool: rng.pick(&Tool::MIX) }
         }
         Kind::Vouch => Fault::Vouch { node },
         Kind::CopyState => Fault::CopyState { node, source: rng.index(nodes) },

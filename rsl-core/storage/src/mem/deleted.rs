@@ -32,15 +32,15 @@ impl State {
 mod tests {
     use std::path::Path;
 
-    use rsl_core_storage::{Disk, OpenMode};
+    use crate::{Disk, OpenMode};
 
-    use super::super::SimDisk;
+    use super::super::MemDisk;
     use super::*;
 
     #[test]
     fn only_files_that_cannot_be_read_again_are_freed() {
         let root = Path::new("d");
-        let disk = SimDisk::with_directory(root);
+        let disk = MemDisk::with_directory(root);
         let create = |name: &str| {
             let file = disk.open(&root.join(name), OpenMode::Create).unwrap();
             file.write_at(0, name.as_bytes()).unwrap();

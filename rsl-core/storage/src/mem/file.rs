@@ -1,17 +1,21 @@
-//! One file of the simulated disk: its bytes in the cache and on the device, and a handle to it.
+//! One file of the disk in memory: its bytes in the cache and on the device, and a handle to it.
 
 use std::io;
+use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use super::{Rng, SimDisk, State};
-use rsl_core_protocol::format::ReadAt;
-use rsl_core_storage::{DiskFile, write_anew};
+use super::{MemDisk, PowerFailure, State};
+use crate::format::ReadAt;
+use crate::{DiskFile, write_anew};
 
+/// One file.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Content {
-    pub(super) live: Vec<u8>,
-    pub(super) durable: Vec<u8>,
+pub struct Content {
+    /// The bytes that a read returns.
+    pub live: Vec<u8>,
+    /// The bytes on the device.
+    pub durable: Vec<u8>,
     /// What was done since the last sync that succeeded, in order.
     pub(super) unsynced: Vec<Change>,
     /// So many of these changes a failed sync has lost.
@@ -36,22 +40,22 @@ impl Change {
         }
     }
 
-    fn weight(&self) -> u64 {
+    fn weight(&self) -> usize {
         match self {
-            Change::Write(_, bytes) => bytes.len() as u64,
+            Change::Write(_, bytes) => bytes.len(),
             Change::Resize(_) => 1,
         }
     }
 
-    fn apply(&self, content: &mut Vec<u8>, keep: u64) {
+    fn apply(&self, content: &mut Vec<u8>, keep: usize) {
         match self {
-            Change::Write(offset, bytes) => write(content, *offset, &bytes[..to_usize(keep)]),
+            Change::Write(offset, bytes) => write(content, *offset, &bytes[..keep]),
             Change::Resize(size) => content.resize(to_usize(*size), 0),
         }
     }
 }
 
-pub(super) fn to_usize(number: u64) -> usize {
+fn to_usize(number: u64) -> usize {
     usize::try_from(number).expect("a file in memory")
 }
 
@@ -63,39 +67,18 @@ fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
     content.extend_from_slice(beyond);
 }
 
-/// The pieces of a write that a disk, or persistent memory, writes at once, and where.
-fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
-    std::iter::from_fn(move || {
-        let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));
-        let start = at;
-        (at, bytes) = (at + page.len(), rest);
-        (!page.is_empty()).then_some((start, page))
-    })
-}
-
 impl Content {
-    /// Any of the pieces of this size may be lost, in any order.
-    pub(super) fn survive(&mut self, piece: usize, rng: &mut Rng) {
+    /// Keeps of the unsynced changes what `failure` chooses.
+    pub(super) fn survive(&mut self, path: &Path, failure: &mut dyn PowerFailure) {
         self.lost = 0;
-        let total: u64 = self.unsynced.iter().map(Change::weight).sum();
-        let mut left = match rng.below(4) {
-            _ if total == 0 => 0,
-            0 => 0,
-            1 => total,
-            2 => rng.below(total + 1),
-            _ => rng.below(total + 1) / 512 * 512,
-        };
+        let total = self.unsynced.iter().map(Change::weight).sum();
+        let mut left = if total > 0 { failure.kept_bytes(path, total) } else { 0 };
         for change in std::mem::take(&mut self.unsynced) {
             let part = change.weight().min(left);
             left -= part;
             match &change {
-                Change::Write(offset, bytes) if to_usize(*offset) + bytes.len() <= self.durable.len() => {
-                    let kept = rng.pick(&[0, 500, 900, 1000]);
-                    for (at, page) in pages(to_usize(*offset), bytes, piece) {
-                        if rng.chance(kept) {
-                            self.durable[at..at + page.len()].copy_from_slice(page);
-                        }
-                    }
+                Change::Write(offset, bytes) if change.end() <= self.durable.len() as u64 => {
+                    failure.overwrite(path, &mut self.durable, to_usize(*offset), bytes, part);
                 }
                 _ if part > 0 => change.apply(&mut self.durable, part),
                 _ => {}
@@ -105,15 +88,15 @@ impl Content {
     }
 }
 
-pub(super) struct SimFile {
-    pub(super) disk: SimDisk,
+pub(super) struct MemFile {
+    pub(super) disk: MemDisk,
     pub(super) id: usize,
     pub(super) epoch: u64,
     pub(super) writable: bool,
     pub(super) _handle: Arc<()>,
 }
 
-impl SimFile {
+impl MemFile {
     fn reading(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
         state.reachable()?;
@@ -135,18 +118,22 @@ impl SimFile {
         let mut state = self.writing()?;
         // What the power interrupts may yet arrive in part.
         let outcome = state.change();
+        if outcome.is_err() && !state.off {
+            return outcome;
+        }
+        let torn = state.torn.take_if(|_| matches!(change, Change::Write(..)));
         let now = state.now;
         let is_full = state.full;
         let content = &mut state.files[self.id];
         // What has its place is written on a full disk as well.
         let full = is_full && change.end() > content.live.len() as u64;
         let weight = change.weight();
-        let part = if full { weight / 2 } else { weight };
+        let part = if full { weight / 2 } else { torn.map_or(weight, |torn| torn.min(weight)) };
         if part > 0 {
             change.apply(&mut content.live, part);
             let change = match change {
                 Change::Write(offset, mut bytes) => {
-                    bytes.truncate(to_usize(part));
+                    bytes.truncate(part);
                     Change::Write(offset, bytes)
                 }
                 resize @ Change::Resize(_) => resize,
@@ -155,11 +142,11 @@ impl SimFile {
             content.modified = now;
         }
         outcome?;
-        if full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if full || torn.is_some() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 
-impl ReadAt for SimFile {
+impl ReadAt for MemFile {
     fn size(&self) -> io::Result<u64> {
         Ok(self.reading()?.files[self.id].live.len() as u64)
     }
@@ -169,7 +156,7 @@ impl ReadAt for SimFile {
     }
 }
 
-impl DiskFile for SimFile {
+impl DiskFile for MemFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.put(Change::Write(offset, bytes.to_vec()))
     }
@@ -180,13 +167,14 @@ impl DiskFile for SimFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut state = self.writing()?;
-        state.change()?;
-        let broken = state.broken;
+        let synced = state.sync();
+        // A call that ends the process loses nothing by itself.
+        state.reachable()?;
         let content = &mut state.files[self.id];
-        if broken {
+        if synced.is_err() {
             // Only who writes the bytes again makes them durable.
             content.lost = content.unsynced.len();
-            return Err(io::Error::other("the sync failed"));
+            return synced;
         }
         let lost = std::mem::take(&mut content.lost);
         for change in std::mem::take(&mut content.unsynced).into_iter().skip(lost) {

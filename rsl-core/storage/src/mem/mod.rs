@@ -1,5 +1,11 @@
-//! An in-memory file system for tests and simulations. A simulated power failure loses everything that was not
-//! synced. Later syncs do not recover the bytes that a failed sync lost.
+//! The file system in memory, for tests and the simulator. It loses what was not synced, tears writes, and fails on demand.
+//!
+//! It exploits what [`Disk`] allows. The death of a process alone loses nothing, but what it did not sync stays unsynced. A sync that
+//! fails loses what was not synced, but the cache still returns it until the power fails: later syncs do not bring it back.
+
+mod deleted;
+mod faults;
+mod file;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,7 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
-use crate::format::ReadAt;
+pub use faults::PowerFailure;
+pub use file::Content;
+use file::MemFile;
 
 /// Files in memory. Clones share the files.
 #[derive(Clone, Debug, Default)]
@@ -16,71 +24,71 @@ pub struct MemDisk {
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Debug, Default)]
-struct State {
+/// All of a disk. The public fields are for a simulator that damages it.
+#[derive(Clone, Debug, Default)]
+pub struct State {
     /// The directories. Creating one is durable immediately.
-    directories: BTreeSet<PathBuf>,
-    /// The current names, and the names after a power failure.
-    names: BTreeMap<PathBuf, usize>,
-    durable_names: BTreeMap<PathBuf, usize>,
+    pub directories: BTreeSet<PathBuf>,
+    /// The current names, each with its index in `files`.
+    pub names: BTreeMap<PathBuf, usize>,
+    /// The names on the device.
+    pub durable_names: BTreeMap<PathBuf, usize>,
     /// Files are never removed from this list, so that open handles stay usable.
-    files: Vec<Content>,
+    pub files: Vec<Content>,
+    /// The unsynced changes of each directory, with their places in the order of all changes.
+    renames: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
+    rename_count: u64,
+    /// The unsynced renames of directories, each with the old and the new path.
+    moves: Vec<(PathBuf, PathBuf)>,
     locked: BTreeSet<PathBuf>,
+    /// The time that files get, and the times that a test has set instead.
+    now: Duration,
     modified: BTreeMap<PathBuf, Duration>,
+    /// Handles and locks of an earlier epoch are dead.
+    epoch: u64,
+    changes: u64,
     /// The number of further changes that succeed before they fail.
     fail_after: Option<u64>,
+    /// The number of further changes that succeed before the power goes off.
+    power: Option<u64>,
+    off: bool,
     /// The number of bytes of the next write that are stored before it fails.
     torn: Option<usize>,
-    changes: u64,
+    /// Writes that extend a file fail.
+    full: bool,
+    /// Syncs fail.
+    broken: bool,
     /// The size of the disk, if it tells how much is free.
     capacity: Option<u64>,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Content {
-    live: Vec<u8>,
-    durable: Vec<u8>,
-    /// The changes since the last successful sync, in order.
-    unsynced: Vec<Change>,
-    /// The number of these changes that a failed sync has lost.
-    lost: usize,
-}
-
 #[derive(Clone, Debug)]
-enum Change {
-    Write(u64, Vec<u8>),
-    Resize(u64),
+enum NameChange {
+    Set { path: PathBuf, id: usize, from: Option<PathBuf> },
+    Remove(PathBuf),
 }
 
-impl Change {
-    /// The number of bytes of the change. Any prefix of them may survive a power failure.
-    fn weight(&self) -> usize {
+impl NameChange {
+    /// The directory whose sync makes it durable.
+    fn directory(&self) -> Option<&Path> {
         match self {
-            Change::Write(_, bytes) => bytes.len(),
-            Change::Resize(_) => 1,
+            NameChange::Set { path, .. } | NameChange::Remove(path) => path.parent(),
         }
     }
 
-    fn apply(&self, content: &mut Vec<u8>, keep: usize) {
+    fn apply(&self, names: &mut BTreeMap<PathBuf, usize>) {
         match self {
-            Change::Write(offset, bytes) => write(content, *offset, &bytes[..keep]),
-            Change::Resize(size) => content.resize(to_usize(*size), 0),
+            NameChange::Set { path, id, from } => {
+                if let Some(from) = from {
+                    names.remove(from);
+                }
+                names.insert(path.clone(), *id);
+            }
+            NameChange::Remove(path) => {
+                names.remove(path);
+            }
         }
     }
-}
-
-fn to_usize(offset: u64) -> usize {
-    usize::try_from(offset).expect("a file in memory")
-}
-
-fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
-    let start = to_usize(offset);
-    if content.len() < start {
-        content.resize(start, 0);
-    }
-    let inside = bytes.len().min(content.len() - start);
-    content[start..start + inside].copy_from_slice(&bytes[..inside]);
-    content.extend_from_slice(&bytes[inside..]);
 }
 
 impl State {
@@ -88,16 +96,32 @@ impl State {
         self.names.values().map(|&id| self.files[id].live.len() as u64).sum()
     }
 
-    fn change(&mut self) -> io::Result<()> {
-        self.changes += 1;
-        match &mut self.fail_after {
-            Some(0) => Err(io::ErrorKind::StorageFull.into()),
-            Some(left) => {
-                *left -= 1;
-                Ok(())
-            }
-            None => Ok(()),
+    /// Gives a directory and all below it another path. What was not synced in there stays unsynced.
+    fn move_directory(&mut self, from: &Path, to: &Path) {
+        let moved =
+            |path: &PathBuf| path.strip_prefix(from).map_or_else(|_| path.clone(), |rest| to.join(rest));
+        self.directories = self.directories.iter().map(moved).collect();
+        for names in [&mut self.names, &mut self.durable_names] {
+            *names = names.iter().map(|(path, id)| (moved(path), *id)).collect();
         }
+        for (directory, mut changes) in std::mem::take(&mut self.renames) {
+            for (_, change) in &mut changes {
+                match change {
+                    NameChange::Set { path, from, .. } => {
+                        (*path, *from) = (moved(path), from.as_ref().map(moved))
+                    }
+                    NameChange::Remove(path) => *path = moved(path),
+                }
+            }
+            self.renames.insert(moved(&directory), changes);
+        }
+    }
+
+    fn rename_to(&mut self, change: NameChange) {
+        change.apply(&mut self.names);
+        self.rename_count += 1;
+        let directory = change.directory().map(Path::to_owned).unwrap_or_default();
+        self.renames.entry(directory).or_default().push((self.rename_count, change));
     }
 }
 
@@ -110,7 +134,9 @@ impl MemDisk {
         disk
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    /// Locks the disk, and gives access to its bytes.
+    #[doc(hidden)]
+    pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -122,6 +148,10 @@ impl MemDisk {
         state.files.push(Content { live, durable, ..Content::default() });
         state.names.insert(path.to_owned(), id);
         state.durable_names.insert(path.to_owned(), id);
+        if path.parent().is_some_and(|parent| state.renames.contains_key(parent)) {
+            // An earlier change of this name must not win when it is synced.
+            state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
+        }
     }
 
     /// Sets the modification time of a file. The default is zero.
@@ -151,56 +181,13 @@ impl MemDisk {
             names: state.names.clone(),
             durable_names: state.durable_names.clone(),
             files: state.files.clone(),
+            renames: state.renames.clone(),
+            rename_count: state.rename_count,
+            moves: state.moves.clone(),
             modified: state.modified.clone(),
             ..State::default()
         };
         MemDisk { state: Arc::new(Mutex::new(state)) }
-    }
-
-    /// The disk after a power failure. For each file with unsynced bytes, `keep` gets the number of these bytes and
-    /// returns how many survive. Names that were not synced are gone, and all locks are free.
-    #[must_use]
-    pub fn after_power_failure(&self, mut keep: impl FnMut(&Path, usize) -> usize) -> MemDisk {
-        let copy = self.fork();
-        {
-            let mut state = copy.state();
-            let names = state.durable_names.clone();
-            for (path, &id) in &names {
-                let content = &mut state.files[id];
-                let unsynced = std::mem::take(&mut content.unsynced);
-                let total = unsynced.iter().map(Change::weight).sum();
-                let mut left = if total > 0 { keep(path, total).min(total) } else { 0 };
-                let mut bytes = std::mem::take(&mut content.durable);
-                for change in &unsynced {
-                    let part = change.weight().min(left);
-                    left -= part;
-                    if part > 0 {
-                        change.apply(&mut bytes, part);
-                    }
-                }
-                *content = Content { durable: bytes.clone(), live: bytes, ..Content::default() };
-            }
-            state.names = names;
-        }
-        copy
-    }
-
-    /// Makes every change after the next `count` fail, as on a full disk. `None` means that no change fails.
-    pub fn fail_after(&self, count: Option<u64>) {
-        self.state().fail_after = count;
-    }
-
-    /// Sizes the disk so that `bytes` are free.
-    #[cfg(test)]
-    pub(super) fn leave_free(&self, bytes: u64) {
-        let mut state = self.state();
-        state.capacity = Some(state.used() + bytes);
-    }
-
-    /// Makes the next write fail after `bytes` bytes.
-    #[cfg(test)]
-    pub(super) fn tear_next_write(&self, bytes: usize) {
-        self.state().torn = Some(bytes);
     }
 
     /// The number of changes so far.
@@ -210,69 +197,9 @@ impl MemDisk {
     }
 }
 
-struct MemFile {
-    disk: MemDisk,
-    id: usize,
-    writable: bool,
-}
-
-impl MemFile {
-    fn changing(&self) -> io::Result<MutexGuard<'_, State>> {
-        let mut state = self.disk.state();
-        if !self.writable {
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        state.change()?;
-        Ok(state)
-    }
-}
-
-impl ReadAt for MemFile {
-    fn size(&self) -> io::Result<u64> {
-        Ok(self.disk.state().files[self.id].live.len() as u64)
-    }
-
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.disk.state().files[self.id].live.read_at(offset, into)
-    }
-}
-
-impl DiskFile for MemFile {
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.changing()?;
-        let torn = state.torn.take();
-        let bytes = &bytes[..torn.unwrap_or(usize::MAX).min(bytes.len())];
-        let content = &mut state.files[self.id];
-        write(&mut content.live, offset, bytes);
-        content.unsynced.push(Change::Write(offset, bytes.to_vec()));
-        if torn.is_some() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
-    }
-
-    fn set_len(&self, size: u64) -> io::Result<()> {
-        let mut state = self.changing()?;
-        let content = &mut state.files[self.id];
-        content.live.resize(to_usize(size), 0);
-        content.unsynced.push(Change::Resize(size));
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        let synced = self.changing().map(drop);
-        let mut state = self.disk.state();
-        let Content { durable, unsynced, lost, .. } = &mut state.files[self.id];
-        if synced.is_err() {
-            *lost = unsynced.len();
-            return synced;
-        }
-        for change in unsynced.drain(..).skip(std::mem::take(lost)) {
-            change.apply(durable, change.weight());
-        }
-        Ok(())
-    }
-}
-
 struct MemLock {
     disk: MemDisk,
+    epoch: u64,
     directory: PathBuf,
 }
 
@@ -280,13 +207,17 @@ impl DirLock for MemLock {}
 
 impl Drop for MemLock {
     fn drop(&mut self) {
-        self.disk.state().locked.remove(&self.directory);
+        let mut state = self.disk.state();
+        if state.epoch == self.epoch {
+            state.locked.remove(&self.directory);
+        }
     }
 }
 
 impl Disk for MemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state();
+        state.reachable()?;
         let id = match (mode, state.names.get(path).copied()) {
             (OpenMode::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
             (OpenMode::Create, None) => {
@@ -294,32 +225,50 @@ impl Disk for MemDisk {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 state.change()?;
+                state.free_deleted();
                 let id = state.files.len();
-                state.files.push(Content::default());
-                state.names.insert(path.to_owned(), id);
+                let modified = state.now;
+                state.files.push(Content { modified, ..Content::default() });
+                state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
                 id
             }
-            (_, found) => found.ok_or(io::ErrorKind::NotFound)?,
+            (OpenMode::Read | OpenMode::Write, found) => found.ok_or(io::ErrorKind::NotFound)?,
         };
-        Ok(Arc::new(MemFile { disk: self.clone(), id, writable: mode != OpenMode::Read }))
+        let (epoch, handle) = (state.epoch, Arc::clone(&state.files[id].handles));
+        drop(state);
+        let writable = mode != OpenMode::Read;
+        Ok(Arc::new(MemFile { disk: self.clone(), id, epoch, writable, _handle: handle }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.change()?;
-        let id = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        state.names.insert(to.to_owned(), id);
+        if state.directories.contains(from) {
+            if state.directories.contains(to) {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            state.move_directory(from, to);
+            state.moves.push((from.to_owned(), to.to_owned()));
+            return Ok(());
+        }
+        let id = state.names.get(from).copied().ok_or(io::ErrorKind::NotFound)?;
+        state.rename_to(NameChange::Set { path: to.to_owned(), id, from: Some(from.to_owned()) });
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.change()?;
-        state.names.remove(path).map(|_| ()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        if !state.names.contains_key(path) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        state.rename_to(NameChange::Remove(path.to_owned()));
+        Ok(())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.state();
+        state.reachable()?;
         if !state.directories.contains(directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -327,23 +276,34 @@ impl Disk for MemDisk {
             let name = (path.parent() == Some(directory)).then(|| path.file_name()).flatten()?;
             Some(name.to_string_lossy().into_owned())
         };
-        let entry = |path: &Path, is_file, size| {
-            let modified = state.modified.get(path).copied().unwrap_or_default();
-            Some(DirEntry { name: child(path)?, is_file, size, modified })
+        let entry = |path: &Path, content: Option<&Content>| {
+            let name = child(path)?;
+            let (size, written) =
+                content.map(|content| (content.live.len() as u64, content.modified)).unwrap_or_default();
+            Some(DirEntry {
+                name,
+                is_file: content.is_some(),
+                size,
+                modified: state.modified.get(path).copied().unwrap_or(written),
+            })
         };
-        let directories = state.directories.iter().filter_map(|path| entry(path, false, 0));
-        let files =
-            state.names.iter().filter_map(|(path, &id)| entry(path, true, state.files[id].live.len() as u64));
+        let directories = state.directories.iter().filter_map(|path| entry(path, None));
+        let files = state.names.iter().filter_map(|(path, &id)| entry(path, Some(&state.files[id])));
         Ok(directories.chain(files).collect())
     }
 
     fn free_space(&self, _: &Path) -> io::Result<u64> {
         let state = self.state();
+        state.reachable()?;
+        if state.full {
+            return Ok(0);
+        }
         Ok(state.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(state.used())))
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
+        state.reachable()?;
         if state.directories.contains(directory) {
             return Ok(());
         }
@@ -357,20 +317,22 @@ impl Disk for MemDisk {
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.change()?;
-        let inside = |path: &Path| path.parent() == Some(directory);
-        let State { names, durable_names, .. } = &mut *state;
-        durable_names.retain(|path, _| !inside(path) || names.contains_key(path));
-        for (path, &id) in names.iter().filter(|(path, _)| inside(path)) {
-            durable_names.insert(path.clone(), id);
+        state.sync()?;
+        state.moves.retain(|(_, to)| to.parent() != Some(directory));
+        for (_, change) in state.renames.remove(directory).unwrap_or_default() {
+            change.apply(&mut state.durable_names);
         }
         Ok(())
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        if !self.state().locked.insert(directory.to_owned()) {
+        let mut state = self.state();
+        state.reachable()?;
+        if !state.locked.insert(directory.to_owned()) {
             return Err(LockError::Held { holder: "another replica".to_owned() });
         }
-        Ok(Box::new(MemLock { disk: self.clone(), directory: directory.to_owned() }))
+        let epoch = state.epoch;
+        drop(state);
+        Ok(Box::new(MemLock { disk: self.clone(), epoch, directory: directory.to_owned() }))
     }
 }

@@ -1,0 +1,206 @@
+//! An operator makes the directories of a new set with the tools that ship, on a machine whose power fails within and after them.
+
+use std::fmt::Display;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::checker::Violation;
+use super::disk::{Crash, SimDisk};
+use super::process::DIRECTORY;
+use super::rng::Rng;
+use rsl_core_protocol::format::FileName;
+use rsl_core_protocol::types::{Decree, Node};
+use rsl_core_storage::tools::{self, BackupFile, Exactly, NewSet};
+use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor};
+
+/// The working directory of the new members.
+pub(super) const NEW: &str = "new";
+const BACKUP: &str = "backups/latest";
+const EARLIER_BACKUP: &[u8] = b"an earlier backup";
+
+/// How a new set is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tool {
+    /// `rsl recover`, from all directories that are left.
+    Recover,
+    /// `rsl convert --members`, from the first of them.
+    Convert,
+    /// `rsl backup` of a running member, then `rsl restore`.
+    Restore,
+}
+
+impl Tool {
+    pub(super) const MIX: [Tool; 4] = [Tool::Recover, Tool::Recover, Tool::Convert, Tool::Restore];
+}
+
+/// Why there is no new set.
+pub(super) enum NoSet {
+    /// A tool does not accept what it was given.
+    Refused(String),
+    Violation(Violation),
+}
+
+pub(super) fn refused(why: impl Display) -> NoSet {
+    NoSet::Refused(why.to_string())
+}
+
+fn violated(text: impl Display) -> NoSet {
+    NoSet::Violation(Violation::new("tools", text.to_string()))
+}
+
+fn is_usable(state: &mut CheckpointReader) -> bool {
+    state.verify_rest().is_ok()
+}
+
+fn directory_of(node: &Node) -> PathBuf {
+    Path::new(NEW).join(node.id.to_string())
+}
+
+/// The operator's machine.
+pub(super) struct Machine {
+    files: SimDisk,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) rng: Rng,
+}
+
+impl Machine {
+    pub(super) fn new(seed: u64) -> Machine {
+        let files = SimDisk::with_directory(Path::new(NEW));
+        Machine { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
+    }
+
+    /// Runs a tool. If it succeeds, it may run again from the beginning with a power failure at any of its writes, and must then
+    /// succeed when it is repeated. Its result must survive another power failure.
+    fn run<T>(&mut self, tool: impl Fn(&mut Machine) -> Result<T, NoSet>) -> Result<T, NoSet> {
+        let (before, changes) = (self.files.keep(), self.files.changes());
+        let mut result = tool(self)?;
+        if self.rng.chance(600) {
+            let calls = self.rng.below(self.files.changes() - changes);
+            self.files.put_back(before);
+            self.files.arm(calls);
+            result = match tool(self) {
+                Err(NoSet::Refused(_)) => {
+                    self.files.crash(Crash::Power, &mut self.rng);
+                    tool(self).map_err(|error| match error {
+                        NoSet::Refused(why) => {
+                            violated(format_args!("a tool cannot be repeated after a power failure: {why}"))
+                        }
+                        violation @ NoSet::Violation(_) => violation,
+                    })?
+                }
+                ended => ended?,
+            };
+        }
+        self.files.crash(Crash::Power, &mut self.rng);
+        Ok(result)
+    }
+
+    /// Copies the disk of a node, and makes the copy independent of its journal. `None` if it has no history.
+    pub(super) fn fetch(&mut self, node: usize, from: &SimDisk) -> Result<Option<Survivor>, NoSet> {
+        let place = PathBuf::from(format!("old-{node}"));
+        self.files.copy_from(from, Path::new(""), &place);
+        let path = place.join(DIRECTORY);
+        self.run_conversion(&path, None)?;
+        if tools::without_history(&*self.disk, &path).is_some() {
+            return Ok(None);
+        }
+        tools::examine_survivor(&self.disk, &path, &mut is_usable)
+            .map_err(refused)?
+            .map(Some)
+            .map_err(refused)
+    }
+
+    fn run_conversion(&mut self, path: &Path, members: Option<&[Node]>) -> Result<(), NoSet> {
+        self.run(|machine| {
+            let mut conversion = Conversion::new(&machine.disk, path);
+            conversion.members = members.map(<[Node]>::to_vec);
+            let problems = tools::convert(&conversion, false, &mut is_usable).map_err(refused)?.problems;
+            if problems.is_empty() { Ok(()) } else { Err(refused(problems.join("; "))) }
+        })
+    }
+
+    pub(super) fn convert(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
+        self.run_conversion(from.path(), Some(nodes))?;
+        nodes.iter().for_each(|node| self.files.copy_from(&self.files, from.path(), &directory_of(node)));
+        Ok(())
+    }
+
+    pub(super) fn recover(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
+        self.run(|Machine { disk, rng, .. }| {
+            let made: Vec<_> =
+                nodes.iter().map(directory_of).filter(|path| disk.list(path).is_ok()).collect();
+            if made.len() == nodes.len() {
+                return Ok(());
+            }
+            // The members must come from one run, which gives them the identity of their set.
+            for path in made {
+                disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
+            }
+            let into = Path::new(NEW);
+            let stage = &into.join(format!("recover-{}", rng.bits()));
+            tools::create_directories(&**disk, stage).map_err(refused)?;
+            let mut random = || Ok((u128::from(rng.bits()) + 1).to_le_bytes());
+            NewSet { nodes, into, stage, now: 0 }.make(disk, from, &mut random).map(drop).map_err(refused)
+        })
+    }
+
+    /// Replaces an earlier backup with the bytes of a checkpoint.
+    pub(super) fn back_up_checkpoint(&mut self, bytes: &[u8]) -> Result<Decree, NoSet> {
+        self.back_up(bytes, |file, stream| {
+            file.write_checkpoint(&mut Exactly(stream.take(bytes.len() as u64)))
+        })
+    }
+
+    /// Replaces an earlier backup with what a member has sent. The connection breaks at the first attempt.
+    fn back_up(
+        &mut self,
+        sent: &[u8],
+        write: impl Fn(BackupFile<'_>, &[u8]) -> std::io::Result<Decree>,
+    ) -> Result<Decree, NoSet> {
+        let path = Path::new(BACKUP);
+        let attempt = |machine: &mut Machine, stream: &[u8]| {
+            write(
+                BackupFile { disk: &machine.disk, path, random: machine.rng.bits(), protect: &|_, _| Ok(()) },
+                stream,
+            )
+            .map_err(refused)
+        };
+        self.disk.create_dir(&path.with_file_name("")).map_err(violated)?;
+        attempt(self, sent)?;
+        let whole = self.files.get(path);
+        self.files.put(path, EARLIER_BACKUP);
+        self.files.settle();
+        let broken = &sent[..self.rng.index(sent.len())];
+        if attempt(self, broken).is_ok() {
+            return Err(violated("a part of a state is taken for a backup"));
+        }
+        let decree = self.run(|machine| {
+            let found = machine.files.get(path);
+            if found != whole && found.as_deref() != Some(EARLIER_BACKUP) {
+                return Err(violated("a failed backup has destroyed the earlier one"));
+            }
+            attempt(machine, sent)
+        })?;
+        if self.files.get(path) == whole {
+            Ok(decree)
+        } else {
+            Err(violated("a power failure takes a finished backup"))
+        }
+    }
+
+    pub(super) fn restore(&mut self, nodes: &[Node]) -> Result<(), NoSet> {
+        let backup = Path::new(BACKUP);
+        let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
+        let members = tools::restored_members(&header, nodes.to_vec());
+        nodes.iter().map(directory_of).try_for_each(|own| {
+            self.run(|machine| {
+                // A directory that has its checkpoint counts as complete. Its start will tell.
+                if machine.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
+                    return Ok(());
+                }
+                tools::restore_directory(&machine.disk, backup, &own, members.clone()).map_err(refused)
+            })
+        })
+    }
+}

@@ -1,0 +1,171 @@
+//! The faults of the disk in memory: calls that fail, the death of its process, and power failures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use super::{Content, MemDisk, State};
+
+/// Chooses what survives a power failure.
+pub trait PowerFailure {
+    /// How many of the unsynced changes of names survive, oldest first.
+    fn kept_names(&mut self, unsynced: usize) -> usize;
+
+    /// How many of the unsynced bytes of a file survive, in the order of their writes.
+    fn kept_bytes(&mut self, path: &Path, unsynced: usize) -> usize;
+
+    /// Stores what survives of a write over durable bytes at offset `at` of `file`. That may be any of its pages. `prefix` is its
+    /// share of [`kept_bytes`](Self::kept_bytes).
+    fn overwrite(&mut self, path: &Path, file: &mut [u8], at: usize, bytes: &[u8], prefix: usize);
+}
+
+/// Keeps no unsynced name, and the prefix of each file that a function chooses.
+struct Prefixes<F>(F);
+
+impl<F: FnMut(&Path, usize) -> usize> PowerFailure for Prefixes<F> {
+    fn kept_names(&mut self, _: usize) -> usize {
+        0
+    }
+
+    fn kept_bytes(&mut self, path: &Path, unsynced: usize) -> usize {
+        self.0(path, unsynced)
+    }
+
+    fn overwrite(&mut self, _: &Path, file: &mut [u8], at: usize, bytes: &[u8], prefix: usize) {
+        file[at..at + prefix].copy_from_slice(&bytes[..prefix]);
+    }
+}
+
+/// Counts a call. Returns true if none was left.
+const fn has_run_out(calls: &mut Option<u64>) -> bool {
+    match calls {
+        Some(0) => return true,
+        Some(left) => *left -= 1,
+        None => {}
+    }
+    false
+}
+
+impl State {
+    /// Admits a call that changes something.
+    pub(super) fn change(&mut self) -> io::Result<()> {
+        self.changes += 1;
+        self.off |= has_run_out(&mut self.power);
+        self.reachable()?;
+        if has_run_out(&mut self.fail_after) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    /// Admits a sync.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        self.change()?;
+        if self.broken { Err(io::Error::other("the sync failed")) } else { Ok(()) }
+    }
+
+    pub(super) fn reachable(&self) -> io::Result<()> {
+        if self.off { Err(io::Error::other("the power is off")) } else { Ok(()) }
+    }
+}
+
+impl MemDisk {
+    /// The disk after a power failure. For each file with unsynced bytes, `keep` gets the number of these bytes and
+    /// returns how many survive. Names that were not synced are gone, and all locks are free.
+    #[must_use]
+    pub fn after_power_failure(&self, keep: impl FnMut(&Path, usize) -> usize) -> MemDisk {
+        let copy = self.fork();
+        copy.lose_power(&mut Prefixes(keep));
+        copy
+    }
+
+    /// Makes every change after the next `count` fail, as on a full disk. `None` means that no change fails.
+    pub fn fail_after(&self, count: Option<u64>) {
+        self.state().fail_after = count;
+    }
+
+    /// Sizes the disk so that `bytes` are free.
+    #[cfg(test)]
+    pub(crate) fn leave_free(&self, bytes: u64) {
+        let mut state = self.state();
+        state.capacity = Some(state.used() + bytes);
+    }
+
+    /// Makes the next write fail after `bytes` bytes.
+    #[cfg(test)]
+    pub(crate) fn tear_next_write(&self, bytes: usize) {
+        self.state().torn = Some(bytes);
+    }
+
+    /// The time that files get.
+    pub fn set_now(&self, now: Duration) {
+        self.state().now = now;
+    }
+
+    /// While the disk is full, a write that extends a file stores half of its bytes, and fails.
+    pub fn set_full(&self, full: bool) {
+        self.state().full = full;
+    }
+
+    /// While the disk is broken, syncs fail.
+    pub fn set_broken(&self, broken: bool) {
+        self.state().broken = broken;
+    }
+
+    /// The power goes off at the call after the next `calls` that change something.
+    pub fn arm(&self, calls: u64) {
+        self.state().power = Some(calls);
+    }
+
+    /// Takes back [`arm`](Self::arm).
+    pub fn disarm(&self) {
+        self.state().power = None;
+    }
+
+    /// Whether the power has gone off. All calls fail then, until the process has ended.
+    #[must_use]
+    pub fn is_off(&self) -> bool {
+        self.state().off
+    }
+
+    /// Everything that was written is on the disk.
+    pub fn settle(&self) {
+        let state = &mut *self.state();
+        state.renames.clear();
+        state.moves.clear();
+        state.durable_names = state.names.clone();
+        for content in &mut state.files {
+            content.unsynced.clear();
+            content.lost = 0;
+            content.durable.clone_from(&content.live);
+        }
+    }
+
+    /// The process that used the disk is gone. Its handles are dead, and its locks are free.
+    pub fn end_process(&self) {
+        let mut state = self.state();
+        state.epoch += 1;
+        state.locked.clear();
+        (state.power, state.off) = (None, false);
+    }
+
+    /// The power fails and returns.
+    pub fn lose_power(&self, failure: &mut dyn PowerFailure) {
+        self.end_process();
+        let state = &mut *self.state();
+        let moves = std::mem::take(&mut state.moves);
+        for (from, to) in moves.iter().skip(failure.kept_names(moves.len())).rev() {
+            state.move_directory(to, from);
+        }
+        let changes: BTreeMap<_, _> = std::mem::take(&mut state.renames).into_values().flatten().collect();
+        for change in changes.values().take(failure.kept_names(changes.len())) {
+            change.apply(&mut state.durable_names);
+        }
+        state.names = state.durable_names.clone();
+        for (path, &id) in &state.names {
+            state.files[id].survive(path, failure);
+        }
+        let used: BTreeSet<&usize> = state.names.values().collect();
+        for (_, content) in state.files.iter_mut().enumerate().filter(|(id, _)| !used.contains(id)) {
+            *content = Content::default();
+        }
+    }
+}

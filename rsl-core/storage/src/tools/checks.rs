@@ -1,0 +1,83 @@
+//! Whether a tool can take a directory for the history of a replica.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::Usable;
+use crate::format::{JOURNAL_FILE, TEMP_DIRECTORY};
+use crate::history::settings;
+use crate::plan::{SimulatedApplication, plan_for};
+use crate::replay::Help;
+use crate::types::{MemberId, MemberSet, ProtocolVersion};
+use crate::{Disk, IdentityAtStart, Listing, Plan, RestoreSettings, missing_from_logs};
+
+/// Returns a problem if the logs may be incomplete, because the journal holds further writes or
+/// cannot be read.
+#[must_use]
+pub fn journal_problem(disk: &dyn Disk, dir: &Path) -> Option<String> {
+    match missing_from_logs(disk, dir) {
+        Ok(0) => None,
+        Ok(count) => Some(format!(
+            "{JOURNAL_FILE}: {count} writes are in the journal, but not in the log; a start of the replica repeats them, and so \
+             does `rsl convert DIR --leave-journal`"
+        )),
+        Err(error) => Some(format!("{JOURNAL_FILE}: {error}")),
+    }
+}
+
+/// Predicts the start of a replica whose id and version are unknown. See [`RestoreSettings`] for the other settings.
+pub fn plan_start(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    initial_members: Option<Arc<MemberSet>>,
+    zeroes_ahead: usize,
+    usable: Usable<'_>,
+) -> Plan {
+    // Id and version affect only the initial state of a new configuration, and whether promises in logs older than a copied
+    // checkpoint count. Here they do not count.
+    let settings =
+        RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
+    plan_for(disk, dir, &settings, Help::None, &mut SimulatedApplication { usable }).0
+}
+
+/// Returns why a directory cannot restore a replica's history: either the error that a start would report, or that it holds no history.
+#[must_use]
+pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String> {
+    match (IdentityAtStart::read(disk, dir), &plan.outcome) {
+        (identity @ IdentityAtStart::Unreadable(_), _) => {
+            Some(format!("this library does not start: {identity}"))
+        }
+        (_, Ok(_)) => without_history(disk, dir),
+        (_, Err(error)) => Some(format!("this library does not start: {error}")),
+    }
+}
+
+/// [`start_refusal`] for a start that names some members.
+pub(super) fn refusal(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    zeroes_ahead: usize,
+    usable: Usable<'_>,
+) -> Option<String> {
+    start_refusal(&**disk, dir, &plan_start(disk, dir, Some(Arc::default()), zeroes_ahead, usable))
+}
+
+/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists subdirectories that do, in case
+/// the user named the parent directory.
+#[must_use]
+pub fn without_history(disk: &dyn Disk, dir: &Path) -> Option<String> {
+    let holds_some = |listing: &Listing| !listing.logs.is_empty() || !listing.checkpoints.is_empty();
+    let listing = Listing::read(disk, dir).unwrap_or_default();
+    if holds_some(&listing) {
+        return None;
+    }
+    let nothing = "the directory holds no log and no checkpoint";
+    let is_member = |name: &&str| {
+        *name != TEMP_DIRECTORY && Listing::read(disk, &dir.join(name)).is_ok_and(|inner| holds_some(&inner))
+    };
+    let members: Vec<&str> = listing.entries.iter().map(|entry| &*entry.name).filter(is_member).collect();
+    if members.is_empty() {
+        return Some(nothing.to_owned());
+    }
+    Some(format!("{nothing}; name one of the directories in it that do: {}", members.join(", ")))
+}

@@ -1,0 +1,75 @@
+//! All that the tools decide and write, on any [`Disk`]. The command line adds arguments, output, randomness and the time.
+//!
+//! If the power fails within a tool, each of its results is complete, or another run of the tool completes it.
+
+mod backup;
+mod checks;
+mod recover;
+mod restore;
+
+use std::io;
+use std::path::Path;
+
+pub use backup::{BackupFile, Exactly, Stage};
+pub use checks::{journal_problem, plan_start, start_refusal, without_history};
+pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
+pub use restore::{BackupError, restore_directory, restored_members};
+
+use crate::directory::sync_name;
+use crate::format::FileName;
+use crate::{CheckpointReader, Conversion, ConversionPlan, Disk, Listing, missing_from_logs, read_promise};
+
+/// Whether the application can load a state; see [`plan()`](crate::plan()).
+pub type Usable<'a> = &'a mut dyn FnMut(&mut CheckpointReader) -> bool;
+
+/// `rsl convert`: checks the directory, and changes it unless the returned plan has problems or this is a dry run.
+///
+/// # Errors
+/// When a replica uses the directory, the disk fails, or the result is wrong.
+pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -> io::Result<ConversionPlan> {
+    let (disk, dir) = (conversion.disk, conversion.dir);
+    // A dry run takes no lock, because that writes a file.
+    let _lock = if dry_run { None } else { Some(disk.lock(dir).map_err(io::Error::other)?) };
+    let mut plan = ConversionPlan::default();
+    if conversion.changes_history() || missing_from_logs(&**disk, dir).is_err() {
+        plan.problems.extend(journal_problem(&**disk, dir).or_else(|| checks::refusal(disk, dir, 0, usable)));
+    }
+    if plan.problems.is_empty() {
+        plan = conversion.plan()?;
+    }
+    if plan.problems.is_empty() && !dry_run {
+        conversion.perform(&plan)?;
+    }
+    Ok(plan)
+}
+
+/// `rsl vouch`: [vouches](crate::vouch) for a directory whose replica waits because it is empty or has lost something.
+///
+/// # Errors
+/// When the directory does not wait, or the disk fails.
+pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+    let listing = Listing::read(disk, directory)?;
+    if listing.logs.is_empty() {
+        return Err(io::Error::other("no replica has started in this directory: it has no log file"));
+    }
+    let is_empty = listing.logs.iter().all(|log| listing.size(FileName::Log(*log)) == 0);
+    if !is_empty && read_promise(disk, directory)?.relearn.is_none() {
+        return Err(io::Error::other(
+            "its replica has found nothing missing, so there is nothing to vouch for",
+        ));
+    }
+    crate::vouch(disk, directory)
+}
+
+/// Creates a directory and its missing parents, and makes their names durable.
+///
+/// # Errors
+/// When the disk fails.
+pub fn create_directories(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if let Err(error) = disk.create_dir(path) {
+        let parent = path.parent().filter(|_| error.kind() == io::ErrorKind::NotFound).ok_or(error)?;
+        create_directories(disk, parent)?;
+        disk.create_dir(path)?;
+    }
+    sync_name(disk, path)
+}

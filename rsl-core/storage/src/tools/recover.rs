@@ -1,0 +1,113 @@
+//! `rsl recover`: examines the directories that are left of a set, chooses one, and makes the directories of a new set from it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::Usable;
+use super::checks::{journal_problem, refusal};
+use crate::format::Identity;
+use crate::types::{DirectoryId, Node, SetId};
+use crate::{Directory, Disk, Preallocation, Survivor, data_directory, read_identity};
+
+/// Examines a directory. Returns the state that a replica would start with, or why it would not start.
+///
+/// # Errors
+/// When the directory cannot be judged. It may be the most up to date, so no other may be chosen instead.
+pub fn examine_survivor(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    usable: Usable<'_>,
+) -> io::Result<Result<Survivor, String>> {
+    if let Some(problem) = journal_problem(&**disk, path) {
+        return Err(io::Error::other(problem));
+    }
+    // The files do not record whether the log was preallocated with zeroes, so try both.
+    if let Some(why) = refusal(disk, path, 0, usable)
+        && refusal(disk, path, Preallocation::ZEROES, usable).is_some()
+    {
+        return Ok(Err(why));
+    }
+    Survivor::examine(disk, path, usable).map(Ok)
+}
+
+/// Why no directory is chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoChoice {
+    /// Their histories cannot be compared.
+    #[error("the directories belong to different sets, {0} and {1}")]
+    DifferentSets(SetId, SetId),
+    /// There is none.
+    #[error("no directory can be used: restore a backup (docs/RECOVERY.md)")]
+    NoSurvivor,
+}
+
+/// Chooses the directory that the new set continues from.
+///
+/// # Errors
+/// When there is none, or they belong to different sets.
+pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result<&'a Survivor, NoChoice> {
+    let set_of = |survivor: &Survivor| read_identity(disk, survivor.path()).ok().flatten()?.claim.settled;
+    let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();
+    if let Some(other) = sets.iter().find(|set| **set != sets[0]) {
+        return Err(NoChoice::DifferentSets(sets[0], *other));
+    }
+    Survivor::best(survivors).ok_or(NoChoice::NoSurvivor)
+}
+
+/// A new set that is to be made.
+#[derive(Clone, Copy, Debug)]
+pub struct NewSet<'a> {
+    /// Its members.
+    pub nodes: &'a [Node],
+    /// An existing directory. Each member gets a subdirectory that is named after its id.
+    pub into: &'a Path,
+    /// An empty directory on the same volume, which the caller removes afterwards.
+    pub stage: &'a Path,
+    /// The time in seconds since 1970.
+    pub now: u64,
+}
+
+impl NewSet<'_> {
+    /// Makes the directories of all members, and then renames them into place. Returns the identity of the set, and the directories.
+    ///
+    /// # Errors
+    /// When one of the directories exists, the disk or `random` fails, or a result is wrong.
+    pub fn make(
+        &self,
+        disk: &Arc<dyn Disk>,
+        from: &Survivor,
+        random: &mut dyn FnMut() -> io::Result<[u8; 16]>,
+    ) -> io::Result<(SetId, Vec<PathBuf>)> {
+        let directories = self
+            .nodes
+            .iter()
+            .map(|node| self.unused_directory(&**disk, node))
+            .collect::<io::Result<Vec<_>>>()?;
+        let set = SetId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
+        let staged = |node: &Node| self.stage.join(node.id.to_string());
+        for node in self.nodes {
+            from.make_member(disk, &staged(node), self.nodes)?;
+            let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
+            let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
+            let opened = Directory::open(Arc::clone(disk), &staged(node)).map_err(io::Error::other)?;
+            opened.assign_set(&identity, set, self.now)?;
+        }
+        for (node, directory) in self.nodes.iter().zip(&directories) {
+            disk.rename(&staged(node), directory)?;
+        }
+        disk.sync_dir(self.into)?;
+        Ok((set, directories))
+    }
+
+    fn unused_directory(&self, disk: &dyn Disk, node: &Node) -> io::Result<PathBuf> {
+        let directory = data_directory(self.into, node.id, true).map_err(io::Error::other)?;
+        match disk.list(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(directory),
+            Ok(_) | Err(_) => {
+                let kind = io::ErrorKind::AlreadyExists;
+                Err(io::Error::new(kind, format!("{}: {kind}", directory.display())))
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! `rsl restore`: makes the directory of a member of a new set from a backup.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::create_directories;
+use crate::format::{CheckpointHeader, FileName};
+use crate::rewrite::rewrite;
+use crate::types::{MemberSet, Node};
+use crate::{CheckpointReader, DirectoryError, Disk, RewriteError, StoredPosition};
+
+/// Why a backup cannot be restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// Reading or writing failed.
+    #[error("{}: {error}", path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// The reason.
+        error: io::Error,
+    },
+    /// The directory has files of a replica already.
+    #[error("{} is not empty: a backup is restored to a new directory", .0.display())]
+    NotEmpty(PathBuf),
+    /// The id is no name for a directory.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The backup is damaged, or the members cannot be used.
+    #[error(transparent)]
+    Rewrite(#[from] RewriteError),
+}
+
+/// The members of a set that is restored from a backup with this header.
+#[must_use]
+pub fn restored_members(backup: &CheckpointHeader, nodes: Vec<Node>) -> MemberSet {
+    // It belongs to the application, like the state.
+    let cookie = backup.configuration.as_ref().map(|old| old.members.cookie.clone()).unwrap_or_default();
+    MemberSet { nodes, cookie }
+}
+
+/// Makes the data directory `own` of a member of a new set. Every member is made from the same backup, with the same members. The
+/// new set gets an identity of its own, so that it cannot be taken for the old one.
+///
+/// # Errors
+/// When the directory has files already, or the backup is damaged.
+pub fn restore_directory(
+    disk: &Arc<dyn Disk>,
+    backup: &Path,
+    own: &Path,
+    members: MemberSet,
+) -> Result<(), BackupError> {
+    let failed = |path: &Path| {
+        let path = path.to_owned();
+        move |error| BackupError::Io { path, error }
+    };
+    let unreadable = |error| RewriteError::Unreadable { path: backup.to_owned(), error };
+    let mut state = CheckpointReader::open(&**disk, backup).map_err(unreadable)?;
+    if StoredPosition::pointer_in(&mut state).map_err(failed(backup))?.is_some() {
+        return Err(failed(backup)(io::Error::other(
+            "it only points to a state on disk: take a backup with `rsl backup`",
+        )));
+    }
+    let name = FileName::Checkpoint(state.header().executed).to_string();
+    create_directories(&**disk, own).map_err(failed(own))?;
+    // The root of a volume has the first entry. An interrupted run leaves the second, which is overwritten unless it may be the backup.
+    let is_tolerated =
+        |entry: &str| entry == "lost+found" || (entry == format!("{name}.tmp") && !backup.ends_with(entry));
+    if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
+        return Err(BackupError::NotEmpty(own.to_owned()));
+    }
+    let target = own.join(name);
+    rewrite(disk, backup, &target, None, members, true).map_err(|error| match error {
+        RewriteError::Io(error) => failed(&target)(error),
+        error => error.into(),
+    })
+}
