@@ -33,7 +33,7 @@ pub(crate) struct Args {
     /// Fit the seeds and the fuzzing to this time, and begin no step after it. Steps that find more come first.
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u32>,
-    /// How long to fuzz each target. Default: 600, or one for each two minutes of the budget.
+    /// How long to fuzz each target. Default: 600, or one for each four minutes of the budget.
     #[arg(long, value_name = "SECONDS")]
     fuzz_seconds: Option<u64>,
     /// The first of the simulator's seeds. Other seeds find other faults.
@@ -55,7 +55,7 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     }
     let rsl = built_binary("release", "rsl");
     steps.after_build(|| optimised::rsl().map(drop), demos_and_conformance(&rsl));
-    let fuzz_seconds = fuzz_seconds.or(minutes.map(|minutes| minutes.div_ceil(2))).unwrap_or(600);
+    let fuzz_seconds = fuzz_seconds.or(minutes.map(|minutes| minutes.div_ceil(4))).unwrap_or(600);
     for target in fuzz_targets()? {
         steps.run(&format!("fuzz {target}"), || fuzz(&target, fuzz_seconds));
     }

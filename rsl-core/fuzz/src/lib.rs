@@ -1,6 +1,7 @@
 //! What the fuzz targets share.
 
-use rsl_core::wire::{MAGIC, message_checksum};
+use bytes::Bytes;
+use rsl_core::wire::{MAGIC, checksum, message_checksum};
 
 /// Where the magic number is in a message.
 const MAGIC_AT: usize = 14;
@@ -26,3 +27,12 @@ pub fn with_message_checksums(data: &[u8]) -> Vec<u8> {
     }
     data
 }
+
+/// `fields` with their checksum after them, as small files and trailers end.
+#[must_use]
+pub fn sealed(fields: &[u8]) -> Bytes {
+    [fields, &checksum(fields).to_le_bytes()].concat().into()
+}
+
+/// What separates the notes in an input of the target `replicated`.
+pub const NOTE_SEPARATOR: u8 = b'|';

@@ -1,6 +1,8 @@
 //! Writes the seeds of the fuzz targets into `corpus/TARGET`: the worked examples of the specification, and golden
 //! data when it is there (`RSL_GOLDEN_DIR`, or `../shared/golden` beside the repository).
 
+mod own;
+
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -63,7 +65,7 @@ fn main() -> Result<()> {
             marked.map(|(seed, mark)| [&[mark], &seed[..seed.len().min(LONGEST)]].concat()).collect();
         write(&here.join("corpus").join(target), &seeds)?;
     }
-    Ok(())
+    own::all()?.iter().try_for_each(|(target, seeds)| write(&here.join("corpus").join(target), seeds))
 }
 
 fn write(dir: &Path, seeds: &[Vec<u8>]) -> Result<()> {

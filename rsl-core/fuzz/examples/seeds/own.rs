@@ -1,0 +1,153 @@
+//! Seeds in our own formats, for which there is no golden data.
+
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use rsl_core::format::{Identity, Progress, Promise};
+use rsl_core::node::files::send_state;
+use rsl_core::node::replicated::{Clients, Kind, RequestId, Time};
+use rsl_core::storage::StoredPosition;
+use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::wire::admin::{Answer, Description, Edit, Request};
+use rsl_core::wire::{
+    Announcement, BatchId, Doubt, Forward, Header, InquiryResponse, LaneAddress, LogRange, Message, Named,
+    Placement, ReadIndexResponse, StatusResponse, offer_lane,
+};
+use rsl_core_fuzz::NOTE_SEPARATOR;
+
+use super::Result;
+
+type Seeds = Vec<Vec<u8>>;
+
+const IP: Ipv4Addr = Ipv4Addr::LOCALHOST;
+const DIRECTORY: DirectoryId = DirectoryId::from_bytes([1; 16]).expect("it is not zero");
+
+/// Each target with its seeds.
+pub fn all() -> Result<[(&'static str, Seeds); 6]> {
+    Ok([
+        ("named", [named(ProtocolVersion::V3)?, named(ProtocolVersion::V6)?].concat()),
+        ("admin", admin()?),
+        ("state_transfer", state_transfer()?),
+        ("side_files", side_files()?),
+        ("replicated", replicated()?),
+        ("settings", settings()),
+    ])
+}
+
+/// Without the checksum at the end, which the target adds.
+fn unsealed(bytes: Bytes) -> Vec<u8> {
+    bytes[..bytes.len() - 8].to_vec()
+}
+
+fn named(version: ProtocolVersion) -> Result<Seeds> {
+    let (member, id) = (MemberId::from_number(1), BatchId { run: 5, number: 6 });
+    let header = Header::new(version, member, Decree(3), 1, Ballot::new(7, member));
+    let (query, log, max_ballot) = (header.position(), LogRange::default(), header.ballot);
+    let status = StatusResponse { header, query, last_received_ago: 5, log, max_ballot, state: 2 };
+    let (mut forward, mut placement) = (Forward::default(), Placement::default());
+    (forward.requests, placement.batches) = (vec!["a".into(), "bc".into()], vec![(id, 0), (id, 2)]);
+    let doubt = Some(Doubt { run: 9, has_history: true });
+    let mut seeds = Vec::new();
+    for named in [
+        Named::Busy(header),
+        Named::TakeOver(header),
+        Named::TransferRequest(header),
+        Named::PreferredTransferRequest(header),
+        Named::Subscribe(header),
+        Named::Heartbeat(header, Default::default()),
+        Named::HeartbeatResponse(header, Default::default()),
+        Named::Chosen(header, Decree(3)),
+        Named::Forward(header, forward),
+        Named::ForwardPlaced(header, placement),
+        Named::ForwardRepeated(header, id),
+        Named::ForwardRefused(header, id),
+        Named::VoteLearned(header),
+        Named::ReadIndexQuery(Header::anonymous(version), 1),
+        Named::ReadIndexResponse(ReadIndexResponse { number: 1, status, is_chosen: true }),
+        Named::Inquiry(Header::anonymous(version), 1),
+        Named::InquiryResponse(InquiryResponse { number: 1, status, doubt }),
+    ] {
+        seeds.push(Message::from(named).encode_announcing(None)?.to_vec());
+    }
+    let (query, lane) = (Message::StatusQuery(header), LaneAddress([7; 32]));
+    let announcement = Announcement::new(1, DIRECTORY, IP, 1, 2);
+    for announcement in [announcement, announcement.with(Some(Decree(3)), Some(lane))] {
+        seeds.push(unsealed(query.encode_announcing(Some(&announcement))?));
+    }
+    seeds.push(unsealed(offer_lane(&query.encode()?, &lane)));
+    Ok(seeds)
+}
+
+fn admin() -> Result<Seeds> {
+    let (id, decree) = (MemberId::from_number(1), Decree(9));
+    let node = Node { id, ip: IP, rsl_port: 1, learn_port: 2, app_port: 0, host_name: "host".into() };
+    let members = MemberSet { nodes: vec![node.clone()], cookie: "cookie".into() };
+    let description =
+        Description { members: members.clone(), followers: vec![(id, decree)], ..Description::default() };
+    let changes = [Edit::Add(node), Edit::Promote(id), Edit::Remove(id)]
+        .map(|edit| Request::Change { edit, force: true });
+    let requests =
+        [Request::Describe, Request::Transfer(id), Request::Checkpoint(decree), Request::State(decree)];
+    let answers = [
+        Answer::Description(Box::new(description)),
+        Answer::Failed("why".into()),
+        Answer::File(8),
+        Answer::State(decree, 1, members),
+    ];
+    let frames =
+        changes.iter().chain(&requests).map(Request::encode).chain(answers.iter().map(Answer::encode));
+    frames.map(|frame| Ok(frame?.to_vec())).collect()
+}
+
+fn state_transfer() -> Result<Seeds> {
+    let stream = |pieces| {
+        let mut sent = Vec::new();
+        send_state(&mut sent, |into| {
+            (0..pieces).try_for_each(|_| into.write_all(b"piece").and_then(|()| into.flush()))
+        })?;
+        Ok(sent)
+    };
+    (0..3).map(stream).collect()
+}
+
+fn side_files() -> Result<Seeds> {
+    let promise = Promise { relearn: Some(Promise::all_lost(1)), ..Promise::default() };
+    let identity = Identity::new(DIRECTORY, MemberId::from_number(1), IP, 1, 2);
+    let mut seeds =
+        [Progress::default().encode(), promise.encode(), identity.encode()].map(unsealed).to_vec();
+    seeds.extend(["12.log", "12.codex", "12.copied"].map(Vec::from));
+    let mut pointer = Vec::new();
+    StoredPosition::default().write_pointer(Decree(1), &mut pointer)?;
+    seeds.push(pointer);
+    Ok(seeds)
+}
+
+fn replicated() -> Result<Seeds> {
+    let numbers =
+        |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+    let answers = [&numbers(&[1, 2, 3])[..], b"yes", &numbers(&[4, 5, u64::MAX])].concat();
+    let forgotten = [&[1][..], &numbers(&[3, 1, 8, 9])].concat();
+    let plain = [b"RSLAPP01", &numbers(&[2])[..], &answers].concat();
+    let with_forgotten = [b"RSLAPP02", &plain[8..], &forgotten].concat();
+    let with_time = [b"RSLAPP03", &numbers(&[7])[..], &[1], &forgotten, &with_forgotten].concat();
+    let head = [b"RSLNOTE1", &numbers(&[1, 1, 5, 7])[..], &2_u32.to_le_bytes()].concat();
+    let notes = [head, with_time.clone(), answers].join(&NOTE_SEPARATOR);
+    let mut seeds = vec![plain, with_forgotten, with_time];
+    seeds.iter().try_for_each(|seed| Clients::load(&mut &seed[..]).map(drop))?;
+    seeds.push(notes);
+    let id = RequestId { client: 1, number: 2 };
+    for kind in [Kind::Command, Kind::Numbered(id), Kind::Checked(id), Kind::Checkpoint, Kind::Alarm] {
+        seeds.extend([None, Some(Time(7))].map(|time| [&kind.bare(time)[..], b"command"].concat()));
+    }
+    Ok(seeds)
+}
+
+fn settings() -> Seeds {
+    let mut seeds =
+        ["1=127.0.0.1:7000", "a=[::1]:7000", "b=localhost:7000", "listen=[::1]:7000"].map(Vec::from).to_vec();
+    for setting in rsl_core::settings::ALL {
+        seeds.push(format!("{}={}", setting.name, setting.alone.unwrap_or(setting.default)).into());
+        seeds.extend(setting.other_name.map(|name| format!("{name}=10").into()));
+    }
+    seeds
+}
