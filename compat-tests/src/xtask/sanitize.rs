@@ -34,7 +34,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     });
     steps.run("loom: admission", || {
         let mut loom = cargo();
-        loom.args(["test", "--package", "rsl-core", "--lib", "--target-dir"]);
+        loom.args(["test", "--package", "rsl-core-node", "--lib", "--target-dir"]);
         loom.arg(crate::native::target().join("loom")).arg("explored");
         loom.env("RUSTFLAGS", "--cfg rsl_loom").env("LOOM_MAX_PREEMPTIONS", PREEMPTIONS);
         steps::test_command(&mut loom)

@@ -1,11 +1,42 @@
 //! All that a replica decides, without threads, sockets or clocks. The replica, the simulator and the model check run this code.
 //!
+//! A node has two halves, which run beside each other and share a [`NodeState`]:
+//!
+//! | part | job |
+//! |---|---|
+//! | [`ReplicaNode`] | takes a [`NodeEvent`], returns [`Action`]s: engine, identity, outbox, marks, batching, version 7, readiness |
+//! | [`ExecutionOrder`], [`Executor`] | call the application: decrees, notifications, saves, copies of a state on disk |
+//! | [`Change`] | checks a change of the members |
+//! | [`Batch`] | the records of a turn, and what follows them to the disk |
+//! | [`start`], [`files`] | the restart, and the files of a running replica, over the `Disk` trait |
+//! | [`replicated`] | the state of a `Replicated`, over bytes |
+//!
 //! Services depend on `rsl-core`, not on this crate.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic if the output is closed or the disk is full [HARD-581].
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod batch;
+mod changes;
+mod execution;
 pub mod files;
+mod node;
 pub mod replicated;
+mod shared;
 pub mod start;
+
+pub use batch::{Appended, Batch, SpaceCheck, Written};
+pub use changes::{Change, ChangeRefused, Check, LastChange, edited};
+pub use execution::{
+    Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote, Notification, Performed, Restoring,
+    Snapshot, SnapshotSave, Step, WholeState,
+};
+pub use node::{
+    Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, ReplicaNode, Sources,
+};
+use rsl_core_protocol::{engine, format, types, wire};
+use rsl_core_storage as storage;
+pub use shared::{
+    Admission, CallbackLock, Cookie, Grouping, Inside, NodeState, Progress, Refused, Stopwatch, Stored,
+};

@@ -1,28 +1,74 @@
-//! The application's side of a replica: what it answers, executes and saves.
+//! The threads of a process that call the application, and the checks of what they do.
 
-use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::app::App;
 use super::checker::Violation;
-use super::execution::{Job, Step};
+use super::machine::Call;
 use super::network::End;
-use super::process::Process;
+use super::process::{CallbackTask, Work};
 use super::world::{Check, Event, World};
-use rsl_core_node::files::Saved;
-use rsl_core_protocol::engine::{
-    Answer, Input, Notice, Question, QuestionId, RequestToken, SaveOutcome, SaveRequest,
-};
-use rsl_core_protocol::format::FileName;
+use rsl_core_node::{Cookie, Due, NextVote, NodeEvent, Notification, Performed, Step};
+use rsl_core_protocol::engine::{Answer, Event as EngineEvent, Question, QuestionId, SaveOutcome};
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::{CheckpointReader, PublishError, SaveAnswer, StoredPosition};
+use rsl_core_storage::{CheckpointReader, StoredPosition};
 
 impl World<'_> {
-    pub(super) fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
-        let healed = self.is_healed();
+    /// Lets the execution thread begin its next step, and the callback thread do what it can.
+    pub(super) fn work(&mut self, end: End) -> Check {
+        let slow = self.nodes[end.node].conditions.slow_execution > self.now;
+        loop {
+            self.run_callbacks(end)?;
+            let Some(process) = self.process(end).filter(|process| process.work.is_none()) else {
+                return Ok(());
+            };
+            let due = process.state.order.lock().next(&process.state);
+            let step = match due {
+                Due::Step(step) => step,
+                Due::Notifications => continue,
+                Due::Nothing | Due::End => return Ok(()),
+                Due::CopyState => {
+                    process.work = Some(Work::Copy(Default::default()));
+                    self.after(Duration::ZERO, Event::Worked(end));
+                    return Ok(());
+                }
+            };
+            let (saves, executes) = (matches!(step, Step::Save(..)), matches!(step, Step::Execute { .. }));
+            process.work = Some(Work::Step(step));
+            let cost = match (saves || executes, slow) {
+                (true, true) => self.rng.millis(20, 1_000),
+                (true, false) if saves => self.rng.millis(0, 100),
+                (true, false) => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
+                (false, _) => Duration::ZERO,
+            };
+            self.after(cost, Event::Worked(end));
+            return Ok(());
+        }
+    }
+
+    /// The tasks run in order, so a question waits for the notifications before it.
+    fn run_callbacks(&mut self, end: End) -> Check {
+        while let Some(process) = self.process(end) {
+            match process.callbacks.pop_front() {
+                None => break,
+                Some(CallbackTask::Ask(question, ask)) => self.ask(end, question, &ask),
+                Some(CallbackTask::Notify(last)) if process.state.order.lock().is_delivered(last) => {}
+                Some(waiting @ CallbackTask::Notify(_)) => {
+                    process.callbacks.push_front(waiting);
+                    let Some((due, reached)) = process.state.order.lock().take_due() else { break };
+                    process.machine.executor().deliver(due);
+                    process.state.order.lock().delivered(reached);
+                    self.check_calls(end)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
         let conditions = &self.nodes[end.node].conditions;
         let answer = match ask {
             Question::CanBecomePrimary => {
@@ -31,155 +77,159 @@ impl World<'_> {
             }
             Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed <= self.now),
         };
-        let slow = if healed { 2 } else { 40 };
-        let pause = self.rng.millis(0, slow);
+        let pause = self.rng.millis(0, if self.is_healed() { 2 } else { 40 });
         self.after(pause, Event::Answer(end, question, answer));
     }
 
-    /// Lets the execution context take its next step.
-    pub(super) fn work(&mut self, end: End) {
-        let slow = self.nodes[end.node].conditions.slow_execution > self.now;
-        let Some(process) = self.process(end) else { return };
-        let unlogged = process.first_unlogged();
-        let Some(step) = process.execution.start(|decree| unlogged.is_none_or(|first| decree < first)) else {
-            return;
-        };
-        let heavy = matches!(step, Step::Save(..) | Step::Job(Job::Execute { .. }));
-        let saves = matches!(step, Step::Save(..));
-        let cost = match (heavy, slow) {
-            (true, true) => self.rng.millis(20, 1_000),
-            (true, false) if saves => self.rng.millis(0, 100),
-            (true, false) => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
-            (false, _) => Duration::ZERO,
-        };
-        self.after(cost, Event::Worked(end));
-    }
-
+    /// The time of the execution thread's step is over.
     pub(super) fn worked(&mut self, end: End) -> Check {
-        if self.process(end).is_none() {
+        if self.dies(end) {
             return Ok(());
         }
-        if self.burns(end) {
-            self.burn_down(end);
-            return Ok(());
-        }
-        let saves_aside = self.plan.service.saves_aside && !self.plan.service.stores_state;
-        let Some(process) = self.process(end) else { return Ok(()) };
-        match process.execution.running.take() {
-            Some(Step::Job(job)) => self.finish(end, job)?,
-            Some(Step::Save(request, head)) if saves_aside => {
-                process.execution.aside = Some((request, head, process.execution.app.clone()));
-                let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
-                self.notice(end, Notice::SavesAside);
-                self.after(takes, Event::SavedAside(end));
-            }
-            Some(Step::Save(request, head)) => self.save(end, &request, head, None)?,
+        match self.process(end).and_then(|process| process.work.take()) {
+            Some(Work::Step(step)) => self.perform_step(end, step)?,
+            Some(Work::Copy(copy)) => self.continue_copy(end, copy)?,
             None => return Err(Violation::new("simulator", "a step ends that has not begun")),
         }
-        self.work(end);
-        Ok(())
+        self.work(end)
+    }
+
+    /// Brings the clocks and the faults of an application and its disk up to date.
+    pub(super) fn prepare_call(&self, node: usize) {
+        let known = &self.nodes[node];
+        known.disk.set_now(self.now.since(Instant(0)));
+        if let Some(process) = &known.process {
+            process.machine.now.set(process.clock.shows(self.now));
+            process.machine.refuses_saves.set(known.conditions.refuses_saves > self.now);
+        }
+    }
+
+    pub(super) fn perform_step(&mut self, end: End, step: Step) -> Check {
+        if let Step::Save(request, head) = &step
+            && let (Some(next_vote), _) | (None, Some(NextVote::Known(next_vote))) =
+                (&request.next_vote, head)
+        {
+            self.checker.saving(end.node, next_vote)?;
+        }
+        self.prepare_call(end.node);
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let now = process.machine.now.get();
+        if let Performed::Snapshot(save) = process.machine.executor().perform(step, &*process.files, now) {
+            if process.snapshot.replace(save).is_some() {
+                return Err(Violation::new(
+                    "XFER-33",
+                    format!("node {} writes two snapshots at once", end.node),
+                ));
+            }
+            let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
+            self.after(takes, Event::SavedAside(end));
+        }
+        self.check_calls(end)
     }
 
     pub(super) fn saved_aside(&mut self, end: End) -> Check {
-        if let Some((request, head, snapshot)) =
-            self.process(end).and_then(|process| process.execution.aside.take())
+        self.prepare_call(end.node);
+        if let Some(process) = self.process(end)
+            && let Some(save) = process.snapshot.take()
         {
-            self.save(end, &request, head, Some(&snapshot))?;
-            self.work(end);
+            process.machine.executor().save_snapshot(*save, &*process.files);
+        }
+        self.check_calls(end)?;
+        self.work(end)
+    }
+
+    /// Checks what the node has done with its application, and carries its events to the loop.
+    pub(super) fn check_calls(&mut self, end: End) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        for call in process.machine.take_calls() {
+            self.checker.called(end.node, &call)?;
+            match call {
+                Call::Loaded(_) => {}
+                Call::Answered(vote, cookies, _) => self.answered(end, &vote, &cookies)?,
+                Call::Finished(vote, state) => {
+                    let (node, decree) = (end.node, vote.decree());
+                    self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
+                    self.trace.note(
+                        self.now,
+                        &[8, node as u64, decree.0, state.map_or(0, |(_, digest)| digest[1])],
+                        || format!("node {node} executes {decree}: {} requests", vote.request_count()),
+                    );
+                }
+                Call::Notified(notification) => self.notified(end, notification)?,
+                Call::Posted(event, true) => {
+                    if let EngineEvent::Saved(outcome) = event {
+                        self.saved(end, outcome)?;
+                    }
+                    self.give(end, event);
+                }
+                Call::Posted(event, false) => {
+                    if let Some(process) = self.process(end) {
+                        process.mailbox.push(NodeEvent::Engine(event));
+                    }
+                }
+                Call::Stop(reason) => self.ask_to_stop(end, reason),
+            }
+        }
+        self.watch_alarm(end);
+        self.answer_reads(end)
+    }
+
+    fn answered(&mut self, end: End, vote: &Vote, cookies: &[Cookie]) -> Check {
+        for (Cookie(token), request) in
+            cookies.iter().zip(vote.request_slices()).filter(|(cookie, _)| !cookie.is_none())
+        {
+            if let Some(process) = self.process(end)
+                && let Some(last) =
+                    process.last_request.filter(|last| token > last && !process.forwarded.contains(token))
+            {
+                let text = format!("node {} executes token {token} after its last request {last}", end.node);
+                return Err(Violation::new("PROTO-99", text));
+            }
+            self.checker.ended_well(end.node, *token, Some(request), vote.decree())?;
         }
         Ok(())
     }
 
-    pub(super) fn finish(&mut self, end: End, job: Job) -> Check {
+    fn notified(&mut self, end: End, notification: Notification) -> Check {
         let node = end.node;
-        let Some(process) = self.process(end) else { return Ok(()) };
-        match job {
-            Job::Execute { vote, tokens, change } => {
-                let decree = vote.decree();
-                if !decree.follows(process.execution.executed) {
-                    let text = format!("node {node} executes {decree} after {}", process.execution.executed);
-                    return Err(Violation::new("PROTO-12", text));
-                }
-                if !tokens.is_empty() && tokens.len() != vote.request_count() as usize {
-                    return Err(Violation::new("DEC-12", format!("{} tokens for {decree}", tokens.len())));
-                }
-                let last = process.last_request.unwrap_or(u64::MAX);
-                if let Some(late) = tokens.iter().find(|token| {
-                    token.0 > last && **token != RequestToken::OTHER && !process.forwarded.contains(&token.0)
-                }) {
-                    let text = format!("node {node} executes token {} after its last request {last}", late.0);
-                    return Err(Violation::new("PROTO-99", text));
-                }
-                process.execution.executed = decree;
-                let is_skipped = process.execution.stored.is_some_and(|stored| decree <= stored);
-                let mut save = false;
-                for request in vote.requests().filter(|_| !is_skipped) {
-                    save |= process.execution.app.execute(decree, &request);
-                    process.execution.stored = process.execution.stored.and(Some(decree));
-                }
-                if save {
-                    process.execution.ask(decree);
-                }
-                let digest = process.execution.app.digest();
-                if process.execution.is_in_step() {
-                    self.checker.history.executed(&vote, digest)?;
-                }
-                for (token, request) in
-                    tokens.iter().zip(vote.requests()).filter(|(token, _)| **token != RequestToken::OTHER)
-                {
-                    self.checker.ended_well(node, token.0, Some(&request), decree)?;
-                }
-                if let Some(token) = change {
-                    self.checker.ended_well(node, token.0, None, decree)?;
-                    self.change_is_done(token.0, vote.header().configuration);
-                }
-                self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
-                self.trace.note(self.now, &[8, node as u64, decree.0, digest[1]], || {
-                    format!("node {node} executes {decree}: {} requests", vote.request_count())
-                });
-                self.give(end, Input::Executed { decree, save_state: save });
-            }
-            Job::Abort(token) => self.checker.aborted(node, token.0)?,
-            Job::AbortChange(token) => self.checker.aborted(node, token.0)?,
-            Job::Status(is_primary) => {
+        match notification {
+            Notification::Abort(Cookie(token), why) => self.aborted(end, token, why)?,
+            Notification::AbortChange(Cookie(token), _) => self.checker.aborted(node, token)?,
+            Notification::Status(is_primary) => {
                 self.counts.promotions += u64::from(is_primary);
                 self.trace.note(self.now, &[9, node as u64, u64::from(is_primary)], || {
                     format!("node {node} is primary: {is_primary}")
                 });
             }
-            Job::PrimaryRecovered | Job::StateCopied | Job::MembersPersisted => {}
+            Notification::ConfigurationChanged(Cookie(token @ 1..)) => {
+                let Some(process) = self.process(end) else { return Ok(()) };
+                let (decree, number) =
+                    (process.state.progress.executed(), process.state.configuration.lock().number);
+                self.checker.ended_well(node, token, None, decree)?;
+                self.change_is_done(token, number);
+            }
+            Notification::ConfigurationChanged(_)
+            | Notification::PrimaryRecovered
+            | Notification::StateSaved(_)
+            | Notification::StateCopied(_) => {}
         }
         Ok(())
     }
 
-    fn save(&mut self, end: End, request: &SaveRequest, head: Option<Vote>, snapshot: Option<&App>) -> Check {
-        let node = end.node;
-        if let Some(stored) = self.process(end).and_then(|process| process.stored()) {
-            self.nodes[node].store = stored;
+    fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
+        let (node, known) = (end.node, &self.nodes[end.node]);
+        let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
+        self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
+        match outcome {
+            SaveOutcome::Done { decree, .. } => {
+                self.counts.saved += 1;
+                self.verify_checkpoint(end, decree)
+            }
+            SaveOutcome::Failed if !may_fail => {
+                Err(Violation::new("XFER-34", format!("node {node} fails to save")))
+            }
+            SaveOutcome::Failed | SaveOutcome::Refused => Ok(()),
         }
-        let refuses = self.nodes[node].conditions.refuses_saves > self.now;
-        self.nodes[node].disk.set_now(self.now.since(Instant(0)));
-        let faulty = self.disk_is_faulty(node);
-        if let Some(next_vote) = request.next_vote.as_ref().or(head.as_ref()) {
-            self.checker.saving(node, next_vote)?;
-        }
-        let Some(process) = self.process(end) else { return Ok(()) };
-        let outcome =
-            if refuses { Ok(SaveOutcome::Refused) } else { save_state(process, request, head, snapshot) };
-        let outcome = match outcome {
-            Ok(outcome) => outcome,
-            Err(_) if faulty => SaveOutcome::Failed,
-            Err(error) => return Err(Violation::new("XFER-34", format!("node {node} saves: {error}"))),
-        };
-        self.trace.note(self.now, &[10, node as u64, request.at.0], || {
-            format!("node {node} saves at {}: {outcome:?}", request.at)
-        });
-        if let SaveOutcome::Done { decree, .. } = outcome {
-            self.counts.saved += 1;
-            self.verify_checkpoint(end, decree)?;
-        }
-        self.give(end, Input::Saved(outcome));
-        Ok(())
     }
 
     pub(super) fn disk_is_faulty(&self, node: usize) -> bool {
@@ -190,43 +240,18 @@ impl World<'_> {
     pub(super) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
         let node = end.node;
         let Some(process) = self.process(end) else { return Ok(()) };
-        let path = process.files.directory().file(FileName::Checkpoint(decree));
-        let mut reader = CheckpointReader::open(&**process.files.directory().disk(), &path)
-            .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
-        if matches!(StoredPosition::pointer_in(&mut reader), Ok(Some(_))) {
-            return Ok(());
-        }
-        // That of a first member set holds no state [STOR-52].
-        let state = if reader.header().state_saved { App::load(&mut reader) } else { Some(App::default()) };
-        let digest = state.map(|app| app.digest());
-        self.checker.checkpoint(node, decree, &reader, digest)
-    }
-}
-
-pub(super) fn save_state(
-    process: &mut Process,
-    request: &SaveRequest,
-    head: Option<Vote>,
-    snapshot: Option<&App>,
-) -> Result<SaveOutcome, PublishError> {
-    let executed = if snapshot.is_some() { request.at } else { process.execution.executed };
-    let other = |text: String| PublishError::Io(std::io::Error::other(text));
-    if request.at != executed {
-        return Err(other(format!("a checkpoint at {} is asked for at {executed}", request.at)));
-    }
-    let next_vote = request.next_vote.clone().or(head);
-    let Some(next_vote) = next_vote.filter(|vote| vote.decree().follows(executed)) else {
-        return Err(other(format!("the vote behind {executed} is not known")));
-    };
-    let mut write = |mut into: &mut dyn Write| {
-        let written = match process.stored() {
-            Some(stored) => stored.position().write_pointer(request.at, into),
-            None => snapshot.unwrap_or(&process.execution.app).save(&mut into),
+        let mut reader = CheckpointReader::open(
+            &**process.files.directory().disk(),
+            &process.files.checkpoint_path(decree),
+        )
+        .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
+        let digest = match StoredPosition::pointer_in(&mut reader) {
+            // Whoever has the state that it points to needs none of the log up to its decree.
+            Ok(Some(pointer)) => self.checker.history.state_after(pointer.decree),
+            _ if reader.header().state_saved => process.machine.digest_of(&mut reader),
+            // That of a first member set holds no state [STOR-52].
+            _ => Some(App::default().digest()),
         };
-        written.map_or(SaveAnswer::Failed, |()| SaveAnswer::Saved)
-    };
-    match process.files.save(request, &next_vote, &mut write) {
-        Saved::Done { size } => Ok(SaveOutcome::Done { decree: request.at, size }),
-        Saved::Refused | Saved::Failed => Err(other("the checkpoint could not be saved".to_owned())),
+        self.checker.checkpoint(node, decree, &reader, digest)
     }
 }

@@ -7,11 +7,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::history::{History, Key, value_of};
+use super::machine::Call;
 use super::plan::member;
+use super::rng::Rng;
+use super::service::{Population, payload_of};
 use rsl_core_protocol::engine::{AppendSeq, Fate, Role, Write};
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::{Ballot, Configuration, Decree, Position};
-use rsl_core_protocol::wire::{Message, Parcel, Prepare, PrepareAccepted, Pulse, StatusResponse, Vote};
+use rsl_core_protocol::wire::{Heartbeat, Message, Named, PrepareAccepted, StatusResponse, Vote};
 use rsl_core_storage::CheckpointReader;
 
 /// A rule that was broken.
@@ -95,6 +98,8 @@ impl Facts {
 #[derive(Debug)]
 pub(super) struct Checker {
     pub(super) history: History,
+    /// The clients of a service on the core of `Replicated`.
+    pub(super) population: Population,
     facts: Vec<Facts>,
     /// Requests acknowledged to clients.
     acknowledged: Vec<Vec<u8>>,
@@ -114,11 +119,12 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn new(models: Vec<bool>, configuration: &Configuration) -> Checker {
+    pub(super) fn new(models: Vec<bool>, configuration: &Configuration, seed: u64) -> Checker {
         let mut history = History::default();
         history.first_configuration(configuration.number, Arc::clone(&configuration.members));
         Checker {
             history,
+            population: Population::new(Rng::new(seed, 16)),
             facts: models.iter().map(|_| Facts::default()).collect(),
             acknowledged: Vec::new(),
             refused: Vec::new(),
@@ -264,10 +270,22 @@ impl Checker {
 
     /// A message leaves a replica.
     pub(super) fn sent(&mut self, node: usize, message: &Message) -> Check {
-        match message {
-            Message::Prepare(carrier) if Parcel::is_in(carrier) => return self.sent_parcel(node, carrier),
-            // It counts for nothing.
-            Message::VoteAccepted(header) if header.ballot == Ballot::EMPTY => return Ok(()),
+        match Named::from(message.clone()) {
+            Named::Chosen(header, chosen) | Named::Heartbeat(header, Heartbeat { chosen, .. }) => {
+                return self
+                    .history
+                    .said_chosen(Position::new(chosen, Ballot::new(header.ballot.id, member(node))));
+            }
+            Named::Unknown(_) => {
+                return Err(Violation::new("WIRE-62", format!("node {node} sends {message:?}")));
+            }
+            // These count for no decree.
+            Named::VoteLearned(_)
+            | Named::HeartbeatResponse(..)
+            | Named::Forward(..)
+            | Named::ForwardPlaced(..)
+            | Named::ForwardRepeated(..)
+            | Named::ForwardRefused(..) => return Ok(()),
             _ => {}
         }
         if self.history.is_non_voting(member(node), message.header().configuration) {
@@ -278,7 +296,7 @@ impl Checker {
                     | Message::Prepare(_)
                     | Message::PrepareAccepted(_)
             );
-            let text = || format!("node {node} sends {:?}", message.id());
+            let text = || format!("node {node} sends {:?}", message.kind());
             return if counts { Err(Violation::new("non-voting", text())) } else { Ok(()) };
         }
         match message {
@@ -308,24 +326,31 @@ impl Checker {
         }
     }
 
-    fn sent_parcel(&self, node: usize, carrier: &Prepare) -> Check {
-        let (ballot, parcel) =
-            Parcel::decode(&carrier.cookie).map_err(|error| Violation::new("parcel", error.to_string()))?;
-        match parcel {
-            Parcel::Chosen(chosen) | Parcel::Pulse(Pulse { chosen, .. }) => {
-                self.history.said_chosen(Position::new(chosen, Ballot::new(ballot, member(node))))
-            }
-            _ => Ok(()),
-        }
+    /// Forwarded requests end without an execution here.
+    pub(super) fn returned(&mut self, writes: &[(Write, Fate)]) {
+        let refused = writes.iter().filter(|(_, fate)| *fate != Fate::Unknown);
+        self.refused.extend(refused.map(|(write, _)| write.payload.to_vec()));
     }
 
-    /// Forwarded requests end without an execution here.
-    pub(super) fn returned(&mut self, node: usize, writes: Vec<(Write, Fate)>) -> Check {
-        for (write, fate) in writes {
-            self.refused.extend((fate != Fate::Unknown).then(|| write.payload.to_vec()));
-            self.aborted(node, write.token.0)?;
+    /// A node has called its application, in a restart or afterwards. Every state is that of the history [PROTO-12] [PROTO-24].
+    pub(super) fn called(&mut self, node: usize, call: &Call) -> Check {
+        match call {
+            Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
+                self.history.executed(vote, *digest)
+            }
+            Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
+                let known = self.history.is_state_after(*decree, *digest);
+                known.map_err(|text| {
+                    Violation::new("PROTO-24", format!("node {node} has loaded a wrong state: {text}"))
+                })
+            }
+            Call::Answered(vote, _, Some(executed)) => self.population.executed(vote, executed),
+            Call::Answered(..)
+            | Call::Finished(..)
+            | Call::Notified(_)
+            | Call::Posted(..)
+            | Call::Stop(_) => Ok(()),
         }
-        Ok(())
     }
 
     /// An answer is true when it leaves.
@@ -458,7 +483,7 @@ impl Checker {
         }
         self.answered = self.answered.max(decree);
         let number = format!("request {token} ");
-        if request.is_some_and(|request| {
+        if request.map(payload_of).is_some_and(|request| {
             request.starts_with(b"request ") && !request.starts_with(number.as_bytes())
         }) {
             return Err(Violation::new(

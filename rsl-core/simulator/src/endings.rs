@@ -2,21 +2,30 @@
 
 use std::time::Duration;
 
-use super::apply::save_state;
 use super::checker::Violation;
 use super::disk::Crash;
-use super::execution::{Job, Step};
-use super::marks::Written;
 use super::network::End;
 use super::plan::member;
+use super::process::Work;
 use super::world::{Check, Event, World};
-use rsl_core_protocol::engine::{Effect, Output, RequestToken, StopReason};
+use super::written::Written;
+use rsl_core_node::{Due, Step};
+use rsl_core_protocol::engine::StopReason;
 
 impl World<'_> {
+    /// Another thread asks the loop to end the replica.
+    pub(super) fn ask_to_stop(&mut self, end: End, reason: StopReason) {
+        if let Some(process) = self.process(end) {
+            process.stop.get_or_insert(reason);
+            self.wake_soon(end);
+        }
+    }
+
     /// The replica ends in good order: everything that is left is done, and it is started again.
     pub(super) fn stop(&mut self, end: End, reason: &StopReason) -> Check {
         let node = end.node;
         self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
+        let mut down = self.rng.millis(10, 1_000);
         match reason {
             // A failed assertion that a clause describes: the process is gone, and is started again.
             StopReason::Panicked(text) if self.plan.models[node] && text.contains("HARD-") => {
@@ -26,56 +35,66 @@ impl World<'_> {
                 return Ok(());
             }
             StopReason::CheckpointCopied => self.counts.reloads += 1,
-            StopReason::Relinquished => self.counts.relinquished += 1,
+            StopReason::Relinquished => {
+                self.counts.relinquished += 1;
+                self.nodes[node].abstains = self.rng.chance(500);
+            }
             StopReason::Unloaded => self.counts.unloaded += 1,
-            StopReason::LogFailed(_)
-            | StopReason::NetworkFailed(_)
-            | StopReason::ReloadFailed(_)
-            | StopReason::Panicked(_)
-            | _ => {
-                return Err(Violation::new("simulator", format!("node {node} stops: {reason:?}")));
-            }
+            // The old library fails an assertion.
+            StopReason::LogFailed(why) if self.plan.models[node] => return self.die_of_disk(end, why),
+            StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
+            StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
+            _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),
         }
-        let now = self.now;
+        let (now, mut actions) = (self.now, Vec::new());
         let Some(process) = self.process(end) else { return Ok(()) };
-        // What was admitted and has not reached the engine.
-        let mut output = Output::default();
-        let inputs = std::mem::take(&mut process.inbox);
-        process.core.step(process.clock.shows(now), inputs, &mut output);
-        for effect in output.effects {
-            if let Effect::Apply(apply) = effect {
-                process.execution.submit(apply);
+        // Requests that skip the admission are among these.
+        for event in std::mem::take(&mut process.mailbox) {
+            process.node.handle(process.clock.shows(now), event, &mut actions);
+        }
+        process.node.end(process.clock.shows(now), reason, &mut actions);
+        self.perform(end, actions)?;
+        // The end does not wait for a disk that hangs.
+        if self.rng.chance(700) {
+            while let Some(Ok(_)) = self.end_write(end)? {
+                self.begin_write(end)?;
+            }
+            if let Some(process) = self.process(end) {
+                // On a broken disk the restart does it.
+                let _ = process.log.close(process.files.directory());
             }
         }
-        // A state on disk must not get ahead of the log.
-        let mut is_cut = process.execution.lacks_state;
-        let unlogged = process.first_unlogged().filter(|_| process.execution.stored.is_some());
-        let jobs = process.execution.drain();
-        self.checker.returned(node, output.returned)?;
-        for job in jobs {
-            if let Job::Execute { vote, tokens, change } = &job {
-                is_cut |= unlogged.is_some_and(|first| vote.decree() >= first);
-                if is_cut {
-                    let own =
-                        tokens.iter().filter(|token| **token != RequestToken::OTHER).map(|token| token.0);
-                    own.chain(change.as_ref().map(|token| token.0))
-                        .try_for_each(|token| self.checker.aborted(node, token))?;
-                    continue;
+        self.make_last_calls(end)?;
+        self.crash(node, Crash::Kill, down);
+        Ok(())
+    }
+
+    /// Lets the execution run out, and delivers the last notifications.
+    fn make_last_calls(&mut self, end: End) -> Check {
+        if let Some(Work::Step(step)) = self.process(end).and_then(|process| process.work.take()) {
+            self.perform_step(end, step)?;
+        }
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let state = std::sync::Arc::clone(&process.state);
+        state.order.lock().engine_gone(&state);
+        state.order.lock().stop(&state);
+        while !self.dies(end) {
+            let due = state.order.lock().next(&state);
+            match due {
+                Due::Step(step) => self.perform_step(end, step)?,
+                Due::Notifications => {}
+                Due::CopyState | Due::Nothing => {
+                    return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));
+                }
+                Due::End => {
+                    let last = state.order.lock().take_last(&state);
+                    if let Some(process) = self.process(end) {
+                        process.machine.executor().deliver(last);
+                    }
+                    return self.check_calls(end).and_then(|()| self.checker.ended(end.node));
                 }
             }
-            if self.burns(end) {
-                self.burn_down(end);
-                return Ok(());
-            }
-            self.finish(end, job)?;
         }
-        self.checker.ended(node)?;
-        if let Some(process) = self.process(end) {
-            // On a broken disk the restart does it.
-            let _ = process.log.close(process.files.directory());
-        }
-        let pause = self.rng.millis(10, 1_000);
-        self.crash(node, Crash::Kill, pause);
         Ok(())
     }
 
@@ -91,17 +110,20 @@ impl World<'_> {
         let known = &mut self.nodes[node];
         let Some(mut process) = known.process.take() else { return };
         if self.rng.chance(700) {
-            if process.flushing.is_some() {
+            if process.write.is_some() {
                 known.disk.arm(self.rng.below(6));
                 let _ = process.log.flush();
-            } else if let Some(Step::Save(request, head)) = process.execution.running.take() {
-                known.store = process.stored().unwrap_or_default();
+            } else if let Some(Work::Step(save @ Step::Save(..))) = process.work.take() {
                 known.disk.arm(self.rng.below(12));
-                let _ = save_state(&mut process, &request, head, None);
+                process.machine.executor().perform(save, &*process.files, process.machine.now.get());
+            } else if let Some(save) = process.snapshot.take() {
+                known.disk.arm(self.rng.below(12));
+                process.machine.executor().save_snapshot(*save, &*process.files);
             }
         }
-        if let Some(stored) = process.stored().filter(|_| self.rng.chance(500)) {
-            known.store = stored;
+        // A store may keep what is not synced in the memory of its process.
+        if crash == Crash::Power || self.rng.chance(500) {
+            known.store.crash(&mut self.rng);
         }
         drop(process);
         if known.conditions.broken.take().is_some() {

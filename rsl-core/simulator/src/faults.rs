@@ -1,19 +1,16 @@
-//! Faults and clients.
+//! What each fault of a plan does.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::app::{PAD, SAVE};
-use super::checker::Violation;
+use super::clients::Way;
 use super::disk::{Crash, Harm};
-use super::marks::Written;
 use super::network::End;
 use super::plan::{Fault, LONG_PACKET, member};
-use super::world::{Check, Event, Phase, World};
-use rsl_core_protocol::engine::{
-    BootstrapToken, Command, Notice, ReadToken, Request, RequestToken, Role, StopReason, Write,
-};
+use super::world::{Check, Event, World};
+use super::written::Written;
+use rsl_core_node::{Grouping, NodeEvent};
+use rsl_core_protocol::engine::{BootstrapToken, Command, Event as EngineEvent, Role, StopReason};
 use rsl_core_protocol::types::Decree;
 
 impl World<'_> {
@@ -70,7 +67,7 @@ impl World<'_> {
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
                 if let Some(end) = self.end(a).filter(|_| self.plan.service.fast_failover > 0) {
-                    self.notice(end, Notice::Closed(member(b)));
+                    self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(b))));
                 }
             }
             Fault::BrokenSync { node, down } => {
@@ -90,6 +87,9 @@ impl World<'_> {
             }
             Fault::RefuseSaves { node, lasts } => {
                 self.nodes[node].conditions.refuses_saves = now + lasts;
+                if self.rng.chance(300) {
+                    self.allow_saving(node, false);
+                }
                 self.after(lasts, Event::Lifted(node));
             }
             Fault::Unelectable { node, lasts } => self.nodes[node].conditions.unelectable = now + lasts,
@@ -115,13 +115,26 @@ impl World<'_> {
             }
             Fault::HandOver { node, at_primary } => {
                 let told = if at_primary { self.open().last().copied() } else { self.end(node) };
-                told.into_iter().for_each(|end| self.notice(end, Notice::HandOver(member(node))));
+                told.into_iter().for_each(|end| self.give(end, EngineEvent::HandOver(member(node))));
             }
             Fault::LongRequest => self.submit_special(&[b'x'; LONG_PACKET], &[]),
             Fault::Reconfigure => self.reconfigure(None),
             Fault::SaveState => self.submit_special(SAVE, &[]),
             Fault::Pad { length } => self.submit_special(PAD, &length.to_le_bytes()),
-            Fault::Drain { lasts } => self.drain(lasts),
+            Fault::Checkpoint { node } => {
+                let decree = self.checker.history.last_executed();
+                self.end(node)
+                    .into_iter()
+                    .for_each(|end| self.give(end, EngineEvent::SaveCheckpoint(decree)));
+            }
+            Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
+            Fault::LoseStore { node, down } => {
+                if self.may_lose(node) {
+                    self.crash(node, Crash::Kill, down);
+                    self.empty_store(node);
+                }
+            }
+            Fault::Drain { lasts } => self.drain(lasts)?,
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
                 let hides_a_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
@@ -146,11 +159,11 @@ impl World<'_> {
                 self.nodes[node].disk.allow_holes(false);
             }
             Fault::Lose { node, loss, down } => self.lose(node, loss, down),
-            Fault::Unload { node } => {
-                if let Some(end) = self.end(node) {
-                    self.command(end, Command::Stop(StopReason::Unloaded));
-                }
-            }
+            Fault::Unload { node } => match self.end(node) {
+                Some(end) if self.plan.models[node] => self.command(end, Command::Stop(StopReason::Unloaded)),
+                Some(end) => self.ask_to_stop(end, StopReason::Unloaded),
+                None => {}
+            },
             Fault::CopyState { node, source } => return self.copy_state(node, source),
             // Who has no history of its own yet counts on every other member [HARD-395].
             Fault::Misreport { node, .. }
@@ -164,13 +177,20 @@ impl World<'_> {
     }
 
     fn freeze(&mut self, node: usize, lasts: Duration) {
-        let thaw = self.now + lasts;
+        let (now, thaw) = (self.now, self.now + lasts);
         let Some(end) = self.end(node) else { return };
         let Some(process) = self.process(end) else { return };
+        process.frozen_at = now;
         process.frozen_until = process.frozen_until.max(thaw);
         process.blocked_until = process.blocked_until.max(thaw);
         process.wake_at = None;
         self.wake(end, thaw);
+    }
+
+    fn allow_saving(&mut self, node: usize, allow: bool) {
+        if let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) {
+            self.command(end, process.state.allow_saving(allow));
+        }
     }
 
     /// Tells a replica what is allowed again.
@@ -182,7 +202,7 @@ impl World<'_> {
         self.nodes[node].disk.set_full(full);
         if let Some(end) = self.end(node) {
             if !refuses {
-                self.command(end, Command::AllowSaveState(true));
+                self.allow_saving(node, true);
             }
             if !closed {
                 self.command(end, Command::SetAcceptMessages(true));
@@ -192,25 +212,31 @@ impl World<'_> {
 
     /// A primary takes its last request; the operator ends it later. One that has other input to process first may refuse the
     /// request, and take others when it is primary again.
-    fn drain(&mut self, lasts: Duration) {
+    fn drain(&mut self, lasts: Duration) -> Check {
         let mut open = self.open();
         open.retain(|end| {
             let process = self.nodes[end.node].process.as_ref();
             process.is_some_and(|process| {
-                process.inbox.is_empty() && process.core.status().role == Role::Primary
+                process
+                    .mailbox
+                    .iter()
+                    .all(|event| matches!(event, NodeEvent::Engine(EngineEvent::Executed { .. })))
+                    && process.sockets.is_empty()
+                    && process.core().role() == Role::Primary
             })
         });
         if open.is_empty() {
-            return;
+            return Ok(());
         }
         let end = self.rng.pick(&open);
-        let request = Request { exclusive: true, last_decree: true, ..self.request(end) };
-        let last = self.requests;
-        if let Some(process) = self.process(end) {
+        let (request, last) = (self.request(end, Way::Plain)?, self.requests);
+        if self.submit(end, request, Grouping::LastDecree)
+            && let Some(process) = self.process(end)
+        {
             process.last_request.get_or_insert(last);
+            self.after(lasts, Event::Drained(end));
         }
-        self.command(end, Command::Replicate(vec![request]));
-        self.after(lasts, Event::Drained(end));
+        Ok(())
     }
 
     /// The end of a replica that was drained.
@@ -219,136 +245,6 @@ impl World<'_> {
             let down = self.rng.millis(10, 1_000);
             self.crash(end.node, Crash::Kill, down);
         }
-    }
-
-    /// The client reads from any replica that is new enough for what it has seen: it sees what the history says, and
-    /// never goes back [PROTO-180] [PROTO-183].
-    fn read(&mut self) -> Check {
-        let node = self.rng.index(self.nodes.len());
-        let Some(process) = &self.nodes[node].process else { return Ok(()) };
-        let (executed, digest) = (process.execution.executed, process.execution.app.digest());
-        if process.execution.is_in_step() {
-            self.counts.reads += u64::from(self.checker.read(node, executed, digest)?);
-        }
-        self.begin_read(node);
-        Ok(())
-    }
-
-    /// A client begins a read that must see everything that anybody has seen before.
-    fn begin_read(&mut self, node: usize) {
-        let Some(end) = self.end(node).filter(|_| self.rng.chance(self.plan.reads)) else { return };
-        let seen = self.checker.history.last_executed();
-        self.consistent_reads += 1;
-        let read = ReadToken(self.consistent_reads);
-        if let Some(process) = self.process(end) {
-            process.core.notice(Notice::Read(read));
-            process.reads.insert(read, seen);
-            self.wake(end, self.now);
-        }
-    }
-
-    /// Checks the decree that a replica has found for its reads.
-    pub(super) fn answer_reads(&mut self, end: End, found: Option<(ReadToken, Decree)>) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
-        let mut answered = 0;
-        if let Some((ReadToken(last), decree)) = found {
-            let later = process.reads.split_off(&ReadToken(last + 1));
-            for seen in std::mem::replace(&mut process.reads, later).into_values() {
-                if decree < seen {
-                    let text = format!("node {}: a read at {decree}, when {seen} was known", end.node);
-                    return Err(Violation::new("consistent reads", text));
-                }
-                answered += 1;
-            }
-        }
-        self.counts.consistent += answered;
-        Ok(())
-    }
-
-    /// The replicas that take requests.
-    pub(super) fn open(&self) -> Vec<End> {
-        let nodes = self.nodes.iter().enumerate();
-        nodes
-            .filter(|(_, node)| node.process.as_ref().is_some_and(|process| process.execution.open))
-            .map(|(index, node)| End { node: index, incarnation: node.incarnation })
-            .collect()
-    }
-
-    pub(super) fn client(&mut self) -> Check {
-        if matches!(self.phase, Phase::Convergence { .. } | Phase::Done) {
-            return Ok(());
-        }
-        self.read()?;
-        let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
-        let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
-        self.after(pause, Event::Client);
-        if !self.is_healed() && !self.rng.chance(self.plan.writes) {
-            return Ok(());
-        }
-        if self.plan.service.forwards > 0 && self.rng.chance(self.plan.service.forwards) && self.forward() {
-            return Ok(());
-        }
-        let open = self.open();
-        let stray = !self.is_healed() && self.rng.chance(20);
-        let target = if stray {
-            let node = self.rng.index(self.nodes.len());
-            self.end(node)
-        } else if open.is_empty() {
-            None
-        } else {
-            Some(self.rng.pick(&open))
-        };
-        let Some(end) = target else { return Ok(()) };
-        let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
-        let requests = (0..count).map(|_| self.request(end)).collect();
-        self.command(end, Command::Replicate(requests));
-        Ok(())
-    }
-
-    /// Gives requests to any member that can forward them.
-    fn forward(&mut self) -> bool {
-        let node = self.rng.index(self.nodes.len());
-        let Some(end) = self.end(node).filter(|_| self.nodes[node].version.has_primary_cookie()) else {
-            return false;
-        };
-        let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
-        let requests: Vec<Request> = (0..count).map(|_| self.request(end)).collect();
-        let delay = self.plan.settings.election_delay;
-        let until = self.now + if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
-        let Some(process) = self.process(end) else { return false };
-        process.forwarded.extend(requests.iter().map(|request| request.token.0));
-        let until = process.clock.shows(until);
-        let write = |Request { payload, token, .. }| Write { payload, token, until };
-        self.notice(end, Notice::Forward(requests.into_iter().map(write).collect()));
-        true
-    }
-
-    fn request(&mut self, end: End) -> Request {
-        self.requests += 1;
-        let length = if self.plan.long_requests && self.rng.chance(30) {
-            self.rng.index(20_000)
-        } else {
-            self.rng.index(200)
-        };
-        let mut payload = format!("request {} ", self.requests).into_bytes();
-        payload.resize(payload.len() + length, b'x');
-        let exclusive = self.rng.chance(50);
-        self.checker.issued(end.node, self.requests);
-        Request { payload: payload.into(), token: RequestToken(self.requests), exclusive, last_decree: false }
-    }
-
-    pub(super) fn submit_special(&mut self, start: &[u8], argument: &[u8]) {
-        let open = self.open();
-        if open.is_empty() {
-            return;
-        }
-        let end = self.rng.pick(&open);
-        self.requests += 1;
-        let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
-        self.checker.issued(end.node, self.requests);
-        let (payload, token) = (Bytes::from(payload), RequestToken(self.requests));
-        let request = Request { payload, token, exclusive: false, last_decree: false };
-        self.command(end, Command::Replicate(vec![request]));
     }
 
     /// The operator gives the first members to one of them, again and again until there is a history.

@@ -400,16 +400,20 @@ impl History {
         }
     }
 
+    /// The digest of the state after `decree`, if anybody has executed that.
+    pub(super) fn state_after(&self, decree: Decree) -> Option<[u64; 4]> {
+        if decree == Decree::ZERO {
+            Some(App::default().digest())
+        } else {
+            Some(self.executed.get(&decree)?.digest)
+        }
+    }
+
     /// Compares a state that claims to be that after `decree`.
     pub(super) fn is_state_after(&self, decree: Decree, digest: [u64; 4]) -> Result<(), String> {
-        if decree == Decree::ZERO && digest == App::default().digest() {
-            return Ok(());
-        }
-        match self.executed.get(&decree) {
-            Some(executed) if executed.digest == digest => Ok(()),
-            Some(executed) => {
-                Err(format!("state after {decree}: {digest:?} instead of {:?}", executed.digest))
-            }
+        match self.state_after(decree) {
+            Some(known) if known == digest => Ok(()),
+            Some(known) => Err(format!("state after {decree}: {digest:?} instead of {known:?}")),
             None => Err(format!("a state after {decree}, which nobody has executed")),
         }
     }

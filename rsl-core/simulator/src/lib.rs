@@ -1,6 +1,6 @@
 //! The simulator: a cluster of production replicas on simulated disks, network and clocks, everything decided by one seed.
 //!
-//! It runs the production engine, outbox, codecs, log writer, recovery, checkpoint writer and copier. Only clock, disk,
+//! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`. Only clock, disk,
 //! network, application and scheduler are simulated. A run has two phases: *safety* (anything may go wrong, nothing
 //! may be violated) and *liveness* (everything is healed, a primary and equal states are demanded).
 //!
@@ -8,16 +8,18 @@
 //! |---|---|
 //! | `plan.rs` | what a seed means: cluster, settings, and faults (`plan/fault.rs`, `plan/swarm.rs`) |
 //! | `world.rs` | the scheduler and what happens at each event |
-//! | `perform.rs`, `apply.rs`, `endings.rs` | a replica's turn and its effects; its application's side; its stops and crashes |
-//! | `faults.rs`, `loss.rs` | faults and clients; lost disks and lost log files |
+//! | `start.rs`, `endings.rs` | the start of a process; its stops and crashes |
+//! | `perform.rs`, `messages.rs`, `writing.rs`, `identity.rs` | the turns of its node, and their actions on network and disk |
+//! | `apply.rs`, `state_copy.rs` | its threads that call the application |
+//! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
-//! | `operator.rs`, `marks.rs` | changes of members and `rsl vouch`; what a directory notes about its right to vote |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
+//! | `operator.rs` | changes of members and `rsl vouch` |
 //! | `liveness.rs` | the liveness phase |
-//! | `process.rs`, `execution.rs`, `app.rs` | one running replica and its application |
+//! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
 //! | `misreport.rs` | a member whose words are wrong in one value |
-//! | `checker.rs`, `history.rs` | what must hold |
+//! | `checker.rs`, `history.rs`, `written.rs` | what must hold |
 //! | `rng.rs`, `trace.rs`, `counts.rs` | chance; the trace and its hash; what happened how often |
 //!
 //! # What is checked, and where
@@ -27,25 +29,27 @@
 //! | PROTO-5, 20, 23 | a vote is proposed | `History::proposed`: the decree before it is chosen; decrees of a ballot in a row; none behind the end of its configuration |
 //! | PROTO-6, 7 | a vote or Prepare leaves | `History::proposed`, `Checker::sent_vote`: one value and the same bytes for a ballot; only its owner's; ballot durable first |
 //! | PROTO-11, 13 | a vote is acknowledged or durable at its owner | `History::acked`: one value for a position; one value chosen for a decree |
-//! | PROTO-12, 19 | a decree is executed | `History::executed`, `World::finish`, `Loader::execute`: chosen, in a row, the same value and the same state hash everywhere |
+//! | PROTO-12, 19 | a decree is executed | `History::executed`, `Checker::called`: chosen, in a row, the same value and the same state hash everywhere |
 //! | PROTO-14, 26 | a replica starts | `Checker::recovered`: no durable promise or vote is gone, or it knows what to learn anew |
 //! | PROTO-15, 17, 21 | a PrepareAccepted leaves | `Checker::sent_promise`: durable, not below what was said, reports what was acknowledged |
 //! | PROTO-16, 17 | a VoteAccepted leaves | `Checker::sent_vote_accepted`, `History::acked` |
 //! | PROTO-18 | a record is appended | `Checker::appended` |
 //! | PROTO-21 | a chosen value is proposed again | follows from PROTO-11 and PROTO-13: another value would be chosen in the end |
 //! | PROTO-22 | a VoteAccepted leaves | PROTO-17: below the promise nothing is acknowledged |
-//! | PROTO-24 | a checkpoint appears or is loaded | `Checker::checkpoint`, `Loader::load`: header, next vote, state hash of its decree |
-//! | PROTO-25 | a replica starts | `Start::check`, `World::save` |
-//! | PROTO-99, 168, DEC-12 | a request ends | `World::finish`, `Checker::end`, `Checker::ended`: executed or aborted once, none left, none after the last one |
+//! | PROTO-24 | a checkpoint appears or is loaded | `Checker::checkpoint`, `Checker::called`: header, next vote, state hash of its decree |
+//! | PROTO-25 | a replica starts | `Start::check` |
+//! | PROTO-99, 168, DEC-12 | a request ends | `World::answered`, `Checker::end`, `Checker::ended`: executed or aborted once, none left, none after the last one |
 //! | PROTO-141 | a configuration is entered | `Checker::entered` |
 //! | PROTO-180, 183 | a client reads | `Checker::read`: the state of the history, never older than what the client has seen |
-//! | V7-26, V7-27 | an identity is settled, a message arrives | `World::identify`, `World::recognize`: one identity for all, and no stranger |
+//! | V7-26, V7-27 | an identity is settled, a message arrives | `World::store_identity`, `World::observe`: one identity for all, and no stranger |
 //! | V7-12 | a record is appended | `Checker::appended`: an acknowledged vote is replaced only by a higher ballot |
 //! | V7-18 | a transfer is given up | `World::check_learned`: what an intact log holds can be learned |
 //! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::speaks_for`: chosen is chosen; it holds what was chosen with its help |
 //! | HARD-395 | a member votes after a loss | `Checker::check_return`: it has heard from all others |
 //! | HARD-398 | a replica starts | `Start::check`: a sound directory finds no loss |
-//! | consistent reads | a read gets its decree | `World::answer_reads`: not before any decree that was executed when it began |
+//! | consistent reads | a read gets its decree, or is answered | `World::index_reads`, `World::check_read`: not before any decree that was executed when it began |
+//! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
+//! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
 //! | non-voting | a message leaves | `Checker::sent`: such a member promises, proposes and acknowledges nothing that counts |
 //! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
@@ -60,17 +64,18 @@ mod apply;
 #[cfg(test)]
 mod busy;
 mod checker;
+mod clients;
 mod counts;
 mod disk;
 mod endings;
-mod execution;
 mod faults;
 mod history;
 mod identity;
 mod liveness;
 mod log;
 mod loss;
-mod marks;
+mod machine;
+mod messages;
 mod misreport;
 mod network;
 mod new_set;
@@ -82,11 +87,13 @@ mod rng;
 mod service;
 mod soundness;
 mod start;
-mod store;
+mod state_copy;
 mod tools;
 mod trace;
 mod transfer;
 mod world;
+mod writing;
+mod written;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

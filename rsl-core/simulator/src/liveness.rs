@@ -8,7 +8,6 @@ use super::disk::Crash;
 use super::plan::node_of;
 use super::process::Process;
 use super::world::{Check, Conditions, Event, Phase, World};
-use legacy_model::Core;
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::Decree;
 
@@ -29,6 +28,7 @@ impl World<'_> {
             self.nodes[node].conditions = Conditions::default();
             self.nodes[node].disk.set_full(false);
             self.nodes[node].disk.set_broken(false);
+            self.nodes[node].store.defuse();
             if let Some(process) = &mut self.nodes[node].process {
                 process.fuse = None;
                 self.lift(node);
@@ -79,11 +79,12 @@ impl World<'_> {
         // After its restart an old replica does not serve decree 0 [HARD-369]. Another old one then tries to learn that from it
         // instead of winning an election, until the operator stops the first one for a while.
         let hides_decree_0 = |process: &Process| {
-            process.core.is_model() && process.core.status().log_range.min_decree_in_log == Decree(1)
+            process.core().is_model() && process.core().status().log_range.min_decree_in_log == Decree(1)
         };
         let has_decree_0 = !self.plan.bootstrap;
         for node in 0..self.nodes.len() {
-            let behind = |process: &Process| process.core.is_model() && process.execution.executed < decree;
+            let behind =
+                |process: &Process| process.core().is_model() && process.state.progress.executed() < decree;
             if self.nodes[node].process.as_ref().is_some_and(behind) {
                 self.counts.legacy_restarts += 1;
                 self.crash(node, Crash::Kill, Duration::from_secs(1));
@@ -152,10 +153,11 @@ impl World<'_> {
         Ok(())
     }
 
-    /// There is one primary, and all members of its configuration have executed `decree`.
+    /// There is one primary, which is ready, and all members of its configuration have executed `decree`.
     fn has_converged(&self, decree: Decree) -> bool {
         let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
-        let leads = |node: &usize| process(*node).is_some_and(|process| process.core.role() == Role::Primary);
+        let leads =
+            |node: &usize| process(*node).is_some_and(|process| process.core().role() == Role::Primary);
         let liar = self.plan.liar;
         let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
         if leading.len() > 1 {
@@ -164,22 +166,25 @@ impl World<'_> {
         }
         let [lead] = leading[..] else { return false };
         let Some(primary) = process(lead) else { return false };
-        let members = primary.core.status().state_members;
+        if Some(lead) != liar && primary.node.unready(primary.clock.shows(self.now)).is_some() {
+            return false;
+        }
+        let members = primary.core().status().state_members;
         let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
         // A new member knows nobody but the primary until it has copied a checkpoint: it cannot ask another one. Neither
         // can one that was removed and is added again.
         let is_outside = |process: &Process| {
-            process.core.status().configuration == 0 || process.core.role() == Role::Inactive
+            process.core().status().configuration == 0 || process.core().role() == Role::Inactive
         };
         let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
         // With slow copies a member could execute anything by copying alone, and never follow.
         let follows = |process: &Process| {
             self.plan.copy_takes.is_zero()
                 || process.must_relearn()
-                || process.core.role() != Role::Initializing
+                || process.core().role() != Role::Initializing
         };
         let has_it = |process: &Process| {
-            (process.execution.executed >= decree && follows(process)) || is_misled(process)
+            (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
         };
         // One that cannot answer keeps those from voting that have lost something, but not from learning.
         let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
@@ -191,11 +196,11 @@ impl World<'_> {
         let state = |node: &super::world::Node| match &node.process {
             None => "down".to_owned(),
             Some(process) => {
-                let status = process.core.status();
-                let wait = if let Core::Engine(engine) = &process.core { engine.waits_for() } else { None };
+                let status = process.core().status();
+                let wait = process.node.unready(process.clock.shows(self.now));
                 format!(
-                    "{}{:?} {:?} in {} v{} accepted {} promised {} passed {} executed {} log {:?} waits for {wait:?}",
-                    if process.core.is_model() { "model " } else { "" },
+                    "{}{:?} {:?} in {} v{} accepted {} promised {} passed {} executed {} log {:?} unready {wait:?}",
+                    if process.core().is_model() { "model " } else { "" },
                     node.standing,
                     status.role,
                     status.configuration,
@@ -203,7 +208,7 @@ impl World<'_> {
                     status.accepted,
                     status.promised,
                     status.passed,
-                    process.execution.executed,
+                    process.state.progress.executed(),
                     status.log_range,
                 )
             }

@@ -7,11 +7,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rsl_core_node::files::{Releaser, open_journal, rotate_journal};
 use rsl_core_node::start::StartJournal;
-use rsl_core_protocol::format::{JournalKey, JournalMark, Record};
-use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::format::{JournalKey, JournalMark};
 use rsl_core_storage::{
-    Directory, Disk, EarlierRuns, FullJournal, Journal, LockError, LogIndex, LogWriteError, LogWriter,
-    SpareJournal,
+    Directory, Disk, EarlierRuns, FullJournal, Journal, LockError, LogWriteError, LogWriter, SpareJournal,
 };
 
 use super::plan::Plan;
@@ -28,12 +26,8 @@ impl SimLog {
         SimLog { log, journal }
     }
 
-    pub(super) const fn index(&self) -> &Arc<LogIndex> {
-        self.log.index()
-    }
-
-    pub(super) fn append(&mut self, record: &Record, new_log: Option<Decree>) -> Result<(), LogWriteError> {
-        self.log.append(record, new_log)
+    pub(super) const fn writer(&mut self) -> &mut LogWriter {
+        &mut self.log
     }
 
     /// Makes the appended records durable.

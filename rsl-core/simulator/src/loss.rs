@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::disk::{Crash, Loss, SimDisk};
-use super::marks::Written;
 use super::plan::Fault;
 use super::process::DIRECTORY;
 use super::rng::Rng;
 use super::soundness::{Standing, nodes_of};
 use super::world::World;
+use super::written::Written;
 use rsl_core_protocol::types::Decree;
 
 /// In one run of four, one to three losses.
@@ -62,8 +62,18 @@ impl World<'_> {
             self.nodes[node].would_found_alone = has_grown && node == 0;
             self.note_loss(node, Loss::Disk);
             self.note_identity_loss();
+            if self.plan.service.stores_state && self.rng.chance(500) {
+                self.empty_store(node);
+            }
         }
         is_noticed
+    }
+
+    /// Deletes the store of a node that is down. That is a loss like any other, until the member has a state again.
+    pub(super) fn empty_store(&mut self, node: usize) {
+        self.nodes[node].store.wipe();
+        self.nodes[node].has_lost_store = true;
+        self.trace.note(self.now, &[28, node as u64], || format!("node {node} has lost its store"));
     }
 
     fn note_loss(&mut self, node: usize, loss: Loss) {
@@ -90,8 +100,8 @@ impl World<'_> {
     pub(super) fn gets_founding_list(&self, node: usize) -> bool {
         let calls = |other: &super::world::Node| {
             other.process.as_ref().is_some_and(|run| {
-                let status = run.core.status();
-                run.execution.open
+                let status = run.core().status();
+                run.state.admission.is_open()
                     && run.frozen_until <= self.now
                     && status.configuration == status.state_configuration
                     && nodes_of(&status.state_members).contains(&node)

@@ -8,15 +8,14 @@ use std::time::Duration;
 use super::app::SAVE;
 use super::checker::Violation;
 use super::network::End;
-use super::plan::{address, member, member_set, node_at};
+use super::plan::{address, member, member_set, node_at, node_of};
 use super::process::{DIRECTORY, Process};
 use super::soundness::{Standing, nodes_of};
 use super::world::{Check, Event, World};
-use rsl_core_protocol::engine::{
-    ChangeToken, Command, ConnectionId, Direction, Engine, Input, Notice, Origin, Probe,
-};
+use rsl_core_node::{Cookie, NodeEvent};
+use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
 use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
-use rsl_core_protocol::wire::{Message, StatusResponse};
+use rsl_core_protocol::wire::{Announcement, Message, StatusResponse};
 use rsl_core_storage::tools::vouch;
 
 /// The connections on which added members are asked have this number plus that of their change.
@@ -26,14 +25,14 @@ const QUESTIONS: u64 = 1 << 62;
 #[derive(Debug)]
 pub(super) struct Change {
     primary: End,
-    members: Arc<MemberSet>,
-    /// The nodes that were asked, and those of them that were down.
+    proposal: rsl_core_node::Change,
+    /// The nodes that were asked, and those that were down.
     asked: Vec<usize>,
     down: Vec<usize>,
     /// The number of the configuration that it would begin.
     configuration: u32,
     /// The answers of the added members.
-    answers: Vec<(End, StatusResponse)>,
+    answers: Vec<(End, (StatusResponse, Option<Announcement>))>,
     token: Option<u64>,
     /// The primary has executed it as its own.
     is_done: bool,
@@ -43,9 +42,9 @@ pub(super) struct Change {
 
 /// The senders and configurations of the invitations among the inputs of a turn that name a run. Another one goes to all
 /// members, and may arrive alone.
-pub(super) fn invitations(inputs: &[Input]) -> Vec<(usize, u32)> {
-    let invitation = |input: &Input| match input {
-        Input::Message { from, message: Message::Join(join) } if join.header.checksum != 0 => {
+pub(super) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
+    let invitation = |input: &NodeEvent| match input {
+        NodeEvent::Packet(from, Message::Join(join), _) if join.known_run() != 0 => {
             Some((node_at(from.address), join.header.configuration))
         }
         _ => None,
@@ -62,29 +61,38 @@ impl World<'_> {
         }
         let primary = self.rng.pick(&open);
         let Some(process) = self.process(primary) else { return };
-        let status = process.core.status();
+        let (status, executed) = (process.core().status(), process.state.configuration.lock().clone());
         // A new member without history needs a checkpoint to join [PROTO-152].
         if status.log_range.checkpointed_decree == Decree::ZERO {
             return self.submit_special(SAVE, &[]);
         }
-        let present = nodes_of(&status.state_members);
+        let present = nodes_of(&executed.members);
         let members = wanted.unwrap_or_else(|| self.one_step_from(&present));
-        if status.configuration != status.state_configuration || !self.can_follow(&members) {
+        if status.configuration != executed.number || !self.can_follow(&members) {
             return;
         }
         let connection = ConnectionId(QUESTIONS + self.changes.len() as u64);
-        let adds = members.iter().any(|node| !present.contains(node));
-        let is_asked = |node: &usize| (adds || self.plan.checks_changes) && *node != primary.node;
-        let asked: Vec<usize> = members.iter().copied().filter(is_asked).collect();
-        let down = asked.iter().copied().filter(|node| self.end(*node).is_none()).collect();
-        let members = self.with_roles(&members);
+        let (members, links) = (self.with_roles(&members), self.links(primary));
+        let check = if self.plan.checks_changes {
+            self.rng.pick(&[rsl_core_node::Check::Majority, rsl_core_node::Check::Newcomers])
+        } else {
+            rsl_core_node::Check::Nothing
+        };
+        let Some(process) = self.process(primary) else { return };
+        let present = (executed.number, Arc::clone(&executed.members));
+        let proposal =
+            rsl_core_node::Change::new(&process.state, present, members, check).expect("the set is valid");
+        let connected = || links.iter().filter(|link| link.connected).map(|link| link.member).collect();
+        let asked = proposal.to_ask(member(primary.node), connected).into_iter();
+        let asked: Vec<usize> = asked.filter_map(|node| node_of(node.id)).collect();
+        let down = (0..self.nodes.len()).filter(|node| self.end(*node).is_none()).collect();
         for &node in &asked {
             let is_asked =
                 !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
             if let Some(end) = self.end(node).filter(|_| is_asked) {
                 let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
                 let message = Engine::question_for_newcomers(status.version);
-                self.give(end, Input::Message { from, message });
+                self.give(end, EngineEvent::Message { from, message });
             }
         }
         let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
@@ -93,7 +101,7 @@ impl World<'_> {
         let (answers, told) = (Vec::new(), BTreeSet::new());
         self.changes.push(Change {
             primary,
-            members,
+            proposal,
             asked,
             down,
             configuration,
@@ -105,7 +113,7 @@ impl World<'_> {
     }
 
     /// Takes the vote from some of the members, but not from all.
-    fn with_roles(&mut self, nodes: &[usize]) -> Arc<MemberSet> {
+    fn with_roles(&mut self, nodes: &[usize]) -> MemberSet {
         let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
             let certain = self.rng.index(nodes.len());
@@ -113,7 +121,7 @@ impl World<'_> {
                 *node = node.voting(place == certain || !self.rng.chance(self.plan.non_voting));
             }
         }
-        Arc::new(members)
+        members
     }
 
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
@@ -136,6 +144,7 @@ impl World<'_> {
         from: End,
         ConnectionId(connection): ConnectionId,
         message: &Message,
+        announcement: Option<Announcement>,
     ) -> bool {
         let Some(index) = connection.checked_sub(QUESTIONS).and_then(|index| usize::try_from(index).ok())
         else {
@@ -144,43 +153,43 @@ impl World<'_> {
         if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
             (message, &mut self.changes[index])
         {
-            change.answers.push((from, *answer));
+            change.answers.push((from, (*answer, announcement)));
         }
         true
     }
 
     /// The added members have had their time to answer: the primary gets the change.
     pub(super) fn submit_change(&mut self, index: usize) -> Check {
-        let Change { primary, members, answers, asked, down, .. } = &self.changes[index];
-        let (primary, members, answers) = (*primary, Arc::clone(members), answers.clone());
+        let Change { primary, proposal, answers, asked, down, .. } = &self.changes[index];
+        let (primary, proposal) = (*primary, proposal.clone());
         let answer =
-            |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| (*answer, None));
+            |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| *answer);
         let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
-        let has_majority = members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
-        let is_checked = self.plan.checks_changes;
-        let Some(process) = self.process(primary) else { return Ok(()) };
-        if let Some(engine) = process.engine() {
-            let absent = engine.absent_from(&members, &probes);
-            if is_checked && !members.has_majority(|id| absent.iter().all(|(member, _)| *member != id)) {
-                return Ok(());
-            }
-            if is_checked && !has_majority {
-                return Err(Violation::new("checked change", format!("no majority of {members:?} runs")));
-            }
-            answers.iter().for_each(|(_, answer)| engine.notice(Notice::Newcomer(answer)));
-        }
+        let has_majority = proposal.members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
         self.requests += 1;
         let token = self.requests;
-        self.changes[index].token = Some(token);
-        self.checker.issued(primary.node, token);
-        self.command(primary, Command::ChangeConfiguration { members, token: ChangeToken(token) });
+        self.wake_soon(primary);
+        let Some(Process { node, state, last_change, .. }) = self.process(primary) else { return Ok(()) };
+        let submitted =
+            proposal.review(state, probes, |members, probes| node.introduce(&members, &probes)).and_then(
+                |()| Ok(proposal.submit(state, last_change, Cookie(token), || Some(node.core().status()))?),
+            );
+        self.trace
+            .note(self.now, &[29, token], || format!("node {} takes a change: {submitted:?}", primary.node));
+        if submitted.is_ok() {
+            if self.plan.checks_changes && !has_majority {
+                return Err(Violation::new("checked change", "no majority of the new members runs"));
+            }
+            self.changes[index].token = Some(token);
+            self.checker.issued(primary.node, token);
+        }
         Ok(())
     }
 
-    /// A primary has executed its change, which ends the configuration `ended`.
-    pub(super) fn change_is_done(&mut self, token: u64, ended: u32) {
+    /// A primary has executed its change, which begins the configuration with this number.
+    pub(super) fn change_is_done(&mut self, token: u64, number: u32) {
         for change in self.changes.iter_mut().filter(|change| change.token == Some(token)) {
-            change.is_done = change.configuration == ended + 1;
+            change.is_done = change.configuration == number;
         }
     }
 
@@ -204,7 +213,10 @@ impl World<'_> {
     /// The operator vouches for a directory if it has never voted, which is always true to say.
     pub(super) fn vouch(&mut self, node: usize) {
         let known = &self.nodes[node];
-        let waits = known.process.as_ref().is_some_and(|run| run.must_relearn() && !run.is_vouched);
+        let waits = known
+            .process
+            .as_ref()
+            .is_some_and(|run| run.must_relearn() && !run.files.directory().is_vouched());
         // On a failing disk the operator tries again later.
         if known.standing == Standing::New && waits && vouch(&known.disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
@@ -215,7 +227,7 @@ impl World<'_> {
     /// Vouches for the new directories that the set does not know, but only where the fault model says that they wait: a member
     /// cannot answer, the sound ones are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
-        let has_promised = |run: &Process| run.core.promised() > Ballot::EMPTY;
+        let has_promised = |run: &Process| run.core().promised() > Ballot::EMPTY;
         let is_begun = self
             .nodes
             .iter()

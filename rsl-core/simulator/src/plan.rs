@@ -1,6 +1,7 @@
 //! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
 
 mod fault;
+mod node;
 mod service;
 mod swarm;
 
@@ -14,6 +15,7 @@ use super::loss::losses;
 use super::rng::Rng;
 pub(super) use fault::{Fault, Stop};
 use fault::{errands, faults, harmful, lie};
+use node::NodePlan;
 use rsl_core_protocol::engine::{Settings, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
@@ -131,6 +133,7 @@ pub(super) struct Plan {
     /// The share of the members of a change that do not vote, in 1000.
     pub(super) non_voting: u64,
     pub(super) service: Service,
+    pub(super) node: NodePlan,
     /// A primary refuses a change without a majority.
     pub(super) checks_changes: bool,
     /// The node that asks for leadership.
@@ -145,7 +148,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
         if profile == Profile::Swarm {
-            return Plan::swarm(seed);
+            return Plan::swarm(seed).with_node();
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
@@ -246,12 +249,14 @@ impl Plan {
             exceeds_model: false,
             non_voting: 0,
             service: Service::default(),
+            node: NodePlan::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,
             long_packet_takes: Duration::ZERO,
             faults,
-        };
+        }
+        .with_node();
         if pipelines { plan.with_long_tails() } else { plan }
     }
 

@@ -1,19 +1,21 @@
 //! One run of a simulated replica: what a process holds, and its clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::execution::Execution;
-use super::identity::Keeper;
 use super::log::SimLog;
+use super::machine::Machine;
 use super::rng::Rng;
+use super::state_copy::StateCopy;
 use super::transfer::Transfer;
+use super::writing::Write;
 use legacy_model::Core;
 use rsl_core_node::files::Files;
-use rsl_core_protocol::engine::{AppendSeq, FetchId, Input, Outbox, ReadToken};
-use rsl_core_protocol::format::{Progress, Record};
-use rsl_core_protocol::types::{Decree, Instant, MemberId, Position};
+use rsl_core_node::{Batch, LastChange, NodeEvent, NodeState, ReplicaNode, SnapshotSave, SpaceCheck, Step};
+use rsl_core_protocol::engine::{Consensus, FetchId, Question, QuestionId, ReadToken, StopReason};
+use rsl_core_protocol::types::{Decree, Instant, MemberId};
+use rsl_core_protocol::wire::{Announcement, Message};
 
 /// The data directory on every disk.
 pub(super) const DIRECTORY: &str = "data";
@@ -49,78 +51,148 @@ impl Clock {
     }
 }
 
+/// What the execution thread is doing.
+pub(super) enum Work {
+    Step(Step),
+    Copy(StateCopy),
+}
+
+/// What the callback thread has to do.
+pub(super) enum CallbackTask {
+    /// Deliver the notifications up to this one.
+    Notify(u64),
+    Ask(QuestionId, Question),
+}
+
 /// A running replica.
 pub(super) struct Process {
-    pub(super) member: MemberId,
-    pub(super) core: Core,
-    pub(super) outbox: Outbox,
-    /// `None`: an old replica.
-    pub(super) identity: Option<Keeper>,
+    pub(super) node: ReplicaNode<Core>,
+    pub(super) state: Arc<NodeState>,
+    pub(super) machine: Machine,
     pub(super) files: Arc<Files>,
     pub(super) log: SimLog,
-    pub(super) execution: Execution,
     pub(super) clock: Clock,
-    pub(super) inbox: Vec<Input>,
-    /// The last append of the log write under way, and what is appended meanwhile, for the next one.
-    pub(super) flushing: Option<AppendSeq>,
-    pub(super) next_write: Vec<(AppendSeq, Record, Option<Decree>)>,
-    /// The lowest decree of a vote in the write under way.
-    pub(super) flushing_from: Option<Decree>,
-    /// The tokens of the requests that it has forwarded.
-    pub(super) forwarded: BTreeSet<u64>,
-    /// Numbers to be noted as defunct, each with the append it waits for.
-    pub(super) defunct: Vec<(u32, Option<AppendSeq>)>,
-    /// The loop is in a write, and runs no turn before.
+
+    // The loop.
+    /// The events of its other threads, and those of the network.
+    pub(super) mailbox: Vec<NodeEvent>,
+    pub(super) sockets: Vec<NodeEvent>,
+    /// Another thread has asked it to end.
+    pub(super) stop: Option<StopReason>,
+    /// It is in a write, and runs no turn before.
     pub(super) blocked_until: Instant,
+    /// Nothing of the process runs between these times.
+    pub(super) frozen_at: Instant,
+    pub(super) frozen_until: Instant,
     pub(super) wake_at: Option<Instant>,
     /// Turns since time has moved.
     pub(super) spins: u32,
-    /// Effect boundaries until it dies.
+    /// Actions and steps until it dies.
     pub(super) fuse: Option<u32>,
+
+    // The log.
+    pub(super) write: Option<Write>,
+    pub(super) batches: Vec<Batch>,
+    pub(super) space: SpaceCheck,
+    /// The time of the turn of the last batch, and what it knew to be chosen as a voter.
+    pub(super) last_turn: Option<(Instant, Decree)>,
+
+    // The network.
     pub(super) peers: Vec<MemberId>,
-    /// The first decree of its configuration.
-    pub(super) begins: Decree,
+    /// Its announcement and its greeting. `None`: an old replica.
+    pub(super) identity: Option<(Announcement, Message)>,
+    /// The nodes whose answers carry an announcement.
+    pub(super) announced: BTreeSet<usize>,
     pub(super) last_send: BTreeMap<MemberId, Instant>,
     pub(super) transfers: BTreeMap<FetchId, Transfer>,
+
+    // The threads that call the application.
+    pub(super) work: Option<Work>,
+    pub(super) snapshot: Option<Box<SnapshotSave>>,
+    pub(super) callbacks: VecDeque<CallbackTask>,
+    pub(super) alarm_at: Instant,
+    pub(super) last_change: LastChange,
+
+    // What the checks remember.
+    /// The first decree of its configuration.
+    pub(super) begins: Decree,
     /// The node that it has last asked for votes.
     pub(super) last_source: usize,
-    pub(super) saving_refused: bool,
+    /// The tokens of the requests that it has forwarded.
+    pub(super) forwarded: BTreeSet<u64>,
     /// The last request it takes [PROTO-99].
     pub(super) last_request: Option<u64>,
+    /// The consistent reads that wait, each with the last decree that somebody had executed when it began.
+    pub(super) reads: BTreeMap<ReadToken, Decree>,
+    /// Those that have their decree, which comes first.
+    pub(super) indexed_reads: VecDeque<(Decree, Decree)>,
     /// It has to learn a part of its history anew [HARD-374].
     pub(super) relearns: bool,
     /// Damage has taken promises or votes.
     pub(super) is_repaired: bool,
-    /// Turns go on during every log write, not only during a long one.
-    pub(super) writes_aside: bool,
-    /// What the directory says of a return without history.
-    pub(super) return_mark: Option<Position>,
-    /// The consistent reads that wait, each with the last decree that somebody had executed when it began.
-    pub(super) reads: BTreeMap<ReadToken, Decree>,
-    /// Nothing of the process runs before.
-    pub(super) frozen_until: Instant,
-    /// Until when, by its own clock, its application reads without a turn.
-    pub(super) lease: Option<Instant>,
-    /// The directory has been told that nothing is missing.
-    pub(super) has_relearned: bool,
-    /// The engine knows that the operator has vouched.
-    pub(super) is_vouched: bool,
-    /// The progress that goes with the write under way, and with the next one.
-    pub(super) progress: PendingProgress,
-    pub(super) next_progress: PendingProgress,
 }
 
 impl Process {
-    /// The lowest decree of a vote that is not durable yet.
-    pub(super) fn first_unlogged(&self) -> Option<Decree> {
-        let votes = self.next_write.iter().filter(|(_, record, _)| matches!(record, Record::Vote(_)));
-        votes.map(|(_, record, _)| record.position().decree).chain(self.flushing_from).min()
+    pub(super) fn new(
+        node: ReplicaNode<Core>,
+        machine: Machine,
+        files: Arc<Files>,
+        log: SimLog,
+        clock: Clock,
+    ) -> Process {
+        Process {
+            node,
+            state: Arc::clone(&machine.state),
+            machine,
+            files,
+            log,
+            clock,
+            mailbox: Vec::new(),
+            sockets: Vec::new(),
+            stop: None,
+            blocked_until: Instant(0),
+            frozen_at: Instant(0),
+            frozen_until: Instant(0),
+            wake_at: None,
+            spins: 0,
+            fuse: None,
+            write: None,
+            batches: Vec::new(),
+            space: SpaceCheck::default(),
+            last_turn: None,
+            peers: Vec::new(),
+            identity: None,
+            announced: BTreeSet::new(),
+            last_send: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            work: None,
+            snapshot: None,
+            callbacks: VecDeque::new(),
+            alarm_at: Instant(0),
+            last_change: LastChange::default(),
+            begins: Decree::ZERO,
+            last_source: 0,
+            forwarded: BTreeSet::new(),
+            last_request: None,
+            reads: BTreeMap::new(),
+            indexed_reads: VecDeque::new(),
+            relearns: false,
+            is_repaired: false,
+        }
     }
 
-    pub(super) fn is_logged(&self, decree: Decree) -> bool {
-        self.first_unlogged().is_none_or(|first| decree < first)
+    pub(super) const fn core(&self) -> &Core {
+        self.node.core()
+    }
+
+    /// Whether it knows that it may not vote.
+    pub(super) fn must_relearn(&self) -> bool {
+        self.core().must_relearn()
+    }
+
+    /// The last decree that its log shows to be chosen, if it is one of ours and votes.
+    pub(super) fn chosen_as_voter(&self) -> Option<Decree> {
+        let core = self.core();
+        (!core.is_model() && !core.must_relearn()).then(|| core.passed().min(core.accepted().previous()))
     }
 }
-
-/// What the engine wants noted after a write, and the simulator's own account of the last turn in it.
-pub(super) type PendingProgress = (Option<Progress>, Option<(Instant, Decree)>);

@@ -33,7 +33,9 @@ impl World<'_> {
     /// A member that votes, and would also do so after a restart, is sound.
     pub(super) fn note_standing(&mut self, node: usize) {
         let known = &mut self.nodes[node];
-        if self.checker.has_voted(node) && known.process.as_ref().is_some_and(|run| run.return_mark.is_none())
+        known.has_lost_store &= known.process.as_ref().is_none_or(|run| run.state.progress.lacks_state());
+        if self.checker.has_voted(node)
+            && known.process.as_ref().is_some_and(|run| run.core().return_mark().is_none())
         {
             known.standing = Standing::Sound;
         }
@@ -42,7 +44,10 @@ impl World<'_> {
     /// Whether a node has lost nothing, has no damage that it may find later, and tells the truth.
     pub(super) fn is_intact(&self, node: usize) -> bool {
         let known = &self.nodes[node];
-        known.standing != Standing::Lost && !known.disk.has_damaged_file() && self.plan.liar != Some(node)
+        known.standing != Standing::Lost
+            && !known.has_lost_store
+            && !known.disk.has_damaged_file()
+            && self.plan.liar != Some(node)
     }
 
     /// Whether a node is intact and has voted.
@@ -91,7 +96,7 @@ impl World<'_> {
     /// Whether a directory may be unable to return before a majority has decided something: a change of members that an intact
     /// replica has accepted, or the decree of a vote which only that directory has held.
     pub(super) fn returns_need_a_majority(&self) -> bool {
-        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core.status().accepted);
+        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.core().status().accepted);
         let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
         // Journal entries that do not fit their log still prove their votes.
         let is_only_in_journal = |decree: Decree| {
@@ -100,7 +105,7 @@ impl World<'_> {
                 && intact().map(|position| position.decree).max().is_some_and(|newest| newest < decree)
         };
         let lacks_a_vote = self.nodes.iter().flat_map(|node| &node.process).any(|run| {
-            let Core::Engine(engine) = &run.core else { return false };
+            let Core::Engine(engine) = run.core() else { return false };
             (run.relearns && engine.must_relearn())
                 || matches!(engine.waits_for(), Some(Wait::History { decree }) if is_only_in_journal(decree))
         });

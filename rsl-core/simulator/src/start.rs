@@ -1,30 +1,27 @@
 //! Starts a simulated replica with the start that ships, and checks what that has found.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::app::App;
 use super::checker::{Checker, Violation};
 use super::disk::SimDisk;
-use super::execution::Execution;
-use super::identity::Keeper;
 use super::log::{SimJournal, SimLog};
+use super::machine::{Call, Machine};
 use super::plan::{self, Plan, member};
 use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
+use super::service::Store;
 use super::soundness::Standing;
-use super::store::Stored;
 use legacy_model::Core;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
-use rsl_core_node::start::{self, OtherRestore, StartError, StartTarget, Started};
-use rsl_core_protocol::engine::{Options, Outbox, Recovered, Settings};
+use rsl_core_node::start::{self, OtherRestore, StartError, Started};
+use rsl_core_node::{Action, NodeEvent, NodeSettings, ReplicaNode, Restoring};
+use rsl_core_protocol::engine::{Parameters, Recovered};
 use rsl_core_protocol::format::Promise;
-use rsl_core_protocol::types::{Configuration, Decree, Instant, Position, ProtocolVersion, SetId};
-use rsl_core_protocol::wire::Vote;
-use rsl_core_storage::{CheckpointReader, Disk, Note, RestoreError, RestoreTarget, Resume, SaveAnswer};
+use rsl_core_protocol::types::{Instant, Position, ProtocolVersion};
+use rsl_core_storage::{Disk, Note, RestoreError};
 
 /// The settings for the files of a node.
 pub(super) fn file_settings(plan: &Plan, node: usize) -> FileSettings {
@@ -45,8 +42,10 @@ pub(super) enum NoStart {
     Disk,
     /// The disk lies, and it said so: loudly, and without having done anything.
     Refused(String),
-    /// The application's state is ahead of a directory that has lost something. The operator empties it.
+    /// The application's state does not fit a directory that has lost something. The operator empties it, as the message says.
     Store,
+    /// The only member has lost its store.
+    NoSource,
     /// It should have started.
     Violation(Violation),
 }
@@ -63,7 +62,10 @@ pub(super) struct Start<'a> {
     pub(super) plan: &'a Plan,
     pub(super) version: ProtocolVersion,
     pub(super) disk: &'a SimDisk,
-    pub(super) store: Option<&'a Stored>,
+    pub(super) store: &'a Store,
+    pub(super) has_lost_store: bool,
+    /// It leaves the next election to the others.
+    pub(super) abstains: bool,
     /// Its disk may fail: a failed start proves nothing.
     pub(super) faulty: bool,
     pub(super) refuses_saves: bool,
@@ -79,9 +81,9 @@ pub(super) struct Start<'a> {
 
 impl Start<'_> {
     /// Restores the replica and compares what it has found with what it had.
-    pub(super) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<Process, NoStart> {
+    pub(super) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
         let failed = |error: &dyn std::fmt::Display| {
-            if self.faulty || self.disk.is_off() {
+            if self.faulty || self.disk.is_off() || self.store.has_died() {
                 return NoStart::Disk;
             }
             let text = format!("node {} does not start: {error}", self.node);
@@ -95,7 +97,7 @@ impl Start<'_> {
             Some(found) => Ok(found),
             None => self.attempt(None, rng, checker)?,
         };
-        let Found { started, execution } = match found {
+        let Found { mut started, machine, clock, mailbox } = match found {
             _ if self.disk.is_off() => return Err(NoStart::Disk),
             Ok(found) => found,
             Err(StartError::Mismatch(_)) if self.has_suffered || self.standing != Standing::Sound => {
@@ -104,71 +106,49 @@ impl Start<'_> {
             Err(StartError::Mismatch(mismatch)) => {
                 return Err(Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into());
             }
+            Err(StartError::NoSource) if self.has_lost_store => return Err(NoStart::NoSource),
             Err(error) => return Err(failed(&error)),
         };
-        let Started { files, log, journal, identity, recovered, votes, progress, saving_refused, .. } =
-            started;
-        let is_repaired = self.has_forgotten(&recovered);
-        let log = SimLog::new(log, journal);
-        let relearns = is_gap(recovered.relearn);
-        let clock = Clock::new(rng, self.now);
-        let settings =
-            Settings { member: member(self.node), version: self.version, ..self.plan.settings.clone() };
-        let (model, seed) = (self.plan.models[self.node], rng.bits());
-        let identity = identity.map(|file| Keeper::new(file, seed));
-        let mut options = Options::default();
-        (options.votes, options.steps_down_in_place) = (votes, self.plan.steps_down_in_place);
-        options.window = self.plan.window.unwrap_or_default();
-        options.prefers_to_lead = self.plan.preferred == Some(self.node);
-        options.spare_logs = if self.plan.copy_takes.is_zero() { 0 } else { u64::MAX };
-        let service = self.plan.service;
-        options.fast_failover = service.fast_failover > seed % 1000;
-        (options.read_lease, options.saves_in_turn) = (service.lease, service.saves_in_turn);
-        (options.stores_state, options.lacks_state) = (service.stores_state, execution.lacks_state);
-        options.progress = progress;
-        let core = Core::start(model, settings, recovered, options, seed, clock.shows(self.now));
-        if matches!(&core, Core::Engine(engine) if !engine.must_relearn()) && files.directory().is_vouched() {
-            files.directory().forget_vouch().map_err(|error| failed(&error))?;
+        let (is_model, now, mut actions) = (self.plan.models[self.node], clock.shows(self.now), Vec::new());
+        let open = |parameters, restart, seed, now| Core::open_as(is_model, parameters, restart, seed, now);
+        let settings = self.settings(rng, now);
+        machine.state.restored(&started, self.version);
+        let node = ReplicaNode::new(
+            open,
+            settings,
+            &machine.state,
+            &mut started,
+            &mut || rng.bits(),
+            now,
+            &mut actions,
+        );
+        let process = Process {
+            mailbox,
+            relearns: is_gap(started.recovered.relearn),
+            is_repaired: self.has_forgotten(&started.recovered),
+            ..Process::new(node, machine, started.files, SimLog::new(started.log, started.journal), clock)
+        };
+        Ok((process, actions))
+    }
+
+    fn settings(&self, rng: &mut Rng, now: Instant) -> NodeSettings {
+        let (plan, is_ours) = (self.plan, !self.plan.models[self.node]);
+        let mut engine = Parameters::from(plan.settings.clone());
+        (engine.member, engine.version) = (member(self.node), self.version);
+        engine.steps_down_in_place = plan.steps_down_in_place;
+        engine.window = plan.window.unwrap_or_default();
+        engine.prefers_to_lead = plan.preferred == Some(self.node);
+        engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
+        engine.fast_failover = rng.chance(plan.service.fast_failover);
+        (engine.read_lease, engine.saves_in_turn) = (plan.service.lease, plan.service.saves_in_turn);
+        NodeSettings {
+            pipelining: plan.node.pipelining,
+            found_with_pipelining: plan.node.found_with_pipelining,
+            accept_all_messages: plan.node.accept_all_messages && is_ours,
+            scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
+            no_candidate_until: self.abstains.then(|| now + engine.election_delay),
+            engine,
         }
-        let return_mark = core.return_mark();
-        Ok(Process {
-            member: member(self.node),
-            core,
-            outbox: Outbox::default(),
-            identity,
-            files,
-            log,
-            execution,
-            clock,
-            inbox: Vec::new(),
-            flushing: None,
-            flushing_from: None,
-            forwarded: BTreeSet::new(),
-            next_write: Vec::new(),
-            defunct: Vec::new(),
-            blocked_until: self.now,
-            wake_at: None,
-            spins: 0,
-            fuse: None,
-            peers: Vec::new(),
-            begins: Decree::ZERO,
-            last_send: BTreeMap::new(),
-            transfers: BTreeMap::new(),
-            last_source: self.node,
-            saving_refused,
-            last_request: None,
-            relearns,
-            is_repaired,
-            writes_aside: self.plan.writes_aside,
-            return_mark,
-            reads: BTreeMap::new(),
-            frozen_until: self.now,
-            lease: None,
-            has_relearned: false,
-            is_vouched: false,
-            progress: (None, None),
-            next_progress: (None, None),
-        })
     }
 
     /// A restart, and what it has found against what the replica had. The inner error: it does not start.
@@ -198,35 +178,27 @@ impl Start<'_> {
             files: file_settings(plan, self.node),
             timer: Arc::new(StoppedTimer),
         };
-        let mut loader = Loader {
-            node: self.node,
-            checker,
-            app: App::default(),
-            store: self.store.cloned(),
-            set: None,
-            resume: None,
-            loaded: Decree::ZERO,
-            executed: Decree::ZERO,
-            refuses_saves: self.refuses_saves,
-            fails_to_load: self.fails_to_load,
-            violation: None,
-        };
-        let id = rng.bits();
+        let (clock, id) = (Clock::new(rng, self.now), rng.bits());
+        let machine = Machine::new(plan, self.store, clock.shows(self.now));
+        machine.refuses_saves.set(self.refuses_saves);
+        machine.fails_to_load.set(self.fails_to_load);
+        let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
-            start.run(|path| SimJournal::open(&disk, path, plan, id), &mut loader, &mut || rng.bits());
-        let Loader { app, store, resume, loaded, executed, violation, .. } = loader;
-        let mut execution = Execution::new(app, executed);
-        execution.stored = store.map(|store| store.decree);
-        execution.lacks_state = resume.is_some_and(|resume| resume.lacks_state());
-        if let Some(violation) = violation {
-            return Err(violation);
+            start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
+        machine.fails_to_load.set(false);
+        let mut mailbox = Vec::new();
+        for call in machine.take_calls() {
+            checker.called(self.node, &call)?;
+            if let Call::Posted(event, _) = call {
+                mailbox.push(NodeEvent::Engine(event));
+            }
         }
         if let Ok(started) = &started
             && !self.disk.is_off()
         {
-            self.check(started, loaded, executed, checker)?;
+            self.check(started, &machine, checker)?;
         }
-        Ok(started.map(|started| Found { started, execution }))
+        Ok(started.map(|started| Found { started, machine, clock, mailbox }))
     }
 
     /// The restart of the old library. `None`: it does not start, as a HARD clause tells, or has forgotten what it had
@@ -280,11 +252,11 @@ impl Start<'_> {
     fn check(
         &self,
         started: &Started<SimJournal>,
-        loaded: Decree,
-        executed: Decree,
+        machine: &Machine,
         checker: &mut Checker,
     ) -> Result<(), Violation> {
-        let recovered = &started.recovered;
+        let (recovered, loaded, executed) =
+            (&started.recovered, machine.restored_from.get(), machine.state.progress.executed());
         if self.has_forgotten(recovered) {
             checker.lost_disk(self.node);
         }
@@ -324,95 +296,8 @@ fn is_gap(relearn: Option<Position>) -> bool {
 /// What a restart has found.
 struct Found {
     started: Started<SimJournal>,
-    execution: Execution,
-}
-
-/// The application while a replica restores.
-struct Loader<'a> {
-    node: usize,
-    checker: &'a mut Checker,
-    app: App,
-    /// The state on disk that it starts with. Its decree advances.
-    store: Option<Stored>,
-    set: Option<SetId>,
-    resume: Option<Resume>,
-    /// The decree of the checkpoint that it has loaded, or 0.
-    loaded: Decree,
-    executed: Decree,
-    refuses_saves: bool,
-    fails_to_load: bool,
-    violation: Option<Violation>,
-}
-
-impl RestoreTarget for Loader<'_> {
-    fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool {
-        (self.app, self.loaded, self.executed) = (App::default(), Decree::ZERO, Decree::ZERO);
-        if let Some(store) = &self.store {
-            self.loaded = state.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
-            (self.app, self.executed) = (store.app.clone(), self.loaded);
-            self.resume = Resume::new(store.position(), self.set, state).ok();
-            return self.resume.is_some();
-        }
-        let Some(reader) = state else { return true };
-        if std::mem::take(&mut self.fails_to_load) {
-            return false;
-        }
-        let decree = reader.header().executed;
-        let Some(app) = App::load(reader) else { return false };
-        (self.app, self.loaded, self.executed) = (app, decree, decree);
-        if let Err(text) = self.checker.history.is_state_after(decree, self.app.digest()) {
-            let text = format!("node {} loads {decree}.codex: {text}", self.node);
-            self.violation.get_or_insert(Violation::new("PROTO-24", text));
-        }
-        true
-    }
-
-    fn execute(&mut self, vote: &Vote) -> bool {
-        if !vote.decree().follows(self.executed) {
-            let text = format!("node {} replays {} after {}", self.node, vote.decree(), self.executed);
-            self.violation.get_or_insert(Violation::new("PROTO-12", text));
-        }
-        self.executed = vote.decree();
-        if self.resume.is_some_and(|resume| vote.decree() <= resume.skips_through()) {
-            return false;
-        }
-        let mut save = false;
-        for request in vote.requests() {
-            self.store.iter_mut().for_each(|store| store.decree = vote.decree());
-            save |= self.app.execute(vote.decree(), &request);
-        }
-        if let Err(violation) = self.checker.history.executed(vote, self.app.digest()) {
-            self.violation.get_or_insert(violation);
-        }
-        save
-    }
-
-    fn reconfigured(&mut self, _: &Configuration) {}
-
-    fn save(&mut self, mut into: &mut dyn Write) -> SaveAnswer {
-        // A state on disk is durable only when the start has succeeded.
-        if self.refuses_saves {
-            return SaveAnswer::Refused;
-        } else if self.store.is_some() {
-            return SaveAnswer::Failed;
-        }
-        match self.app.save(&mut into) {
-            Ok(()) => SaveAnswer::Saved,
-            Err(_) => SaveAnswer::Failed,
-        }
-    }
-}
-
-impl StartTarget for Loader<'_> {
-    fn identified(&mut self, set: Option<SetId>) {
-        self.set = set;
-    }
-
-    fn resume(&self) -> Option<Resume> {
-        self.resume
-    }
-
-    fn failure(&self) -> Option<String> {
-        None
-    }
+    machine: Machine,
+    clock: Clock,
+    /// What the application has posted meanwhile.
+    mailbox: Vec<NodeEvent>,
 }

@@ -6,12 +6,16 @@ use bytes::Bytes;
 
 use super::checker::Violation;
 use super::network::End;
+use super::plan::address;
 use super::process::{DIRECTORY, Process};
 use super::world::{Check, Event, World};
-use rsl_core_protocol::engine::{CheckpointInfo, Command, Effect, FetchId, FetchKind, FetchOutcome, Input};
+use rsl_core_node::{Action, NodeEvent, Offer};
+use rsl_core_protocol::engine::{
+    CheckpointInfo, Command, Event as EngineEvent, FetchId, FetchKind, FetchOutcome,
+};
 use rsl_core_protocol::format::{FileName, Record, RecordStream, StreamError, read_exact_at};
-use rsl_core_protocol::types::{Ballot, Decree, Instant, Position};
-use rsl_core_protocol::wire::{Header, Message};
+use rsl_core_protocol::types::{Decree, Instant, Position};
+use rsl_core_protocol::wire::Message;
 use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 
 /// The transfer that the application has asked for; the core never numbers its own that high.
@@ -78,9 +82,8 @@ impl Transfer {
 pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
     match request {
         Message::FetchVotes(header) => votes(process, header.decree),
-        Message::FetchCheckpoint(header) => {
-            let current = process.core.status().log_range.checkpointed_decree;
-            if current == header.decree { checkpoint(process.files.directory(), current) } else { Vec::new() }
+        Message::FetchCheckpoint(header) if process.files.is_current(header.decree) => {
+            checkpoint(process.files.directory(), header.decree)
         }
         _ => Vec::new(),
     }
@@ -88,7 +91,7 @@ pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
 
 fn votes(process: &Process, decree: Decree) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for segment in process.log.index().segments(decree) {
+    for segment in process.files.index().segments(decree) {
         let from = bytes.len();
         bytes.resize(from + usize::try_from(segment.length).unwrap_or(0), 0);
         if read_exact_at(&*segment.file, segment.offset, &mut bytes[from..]).is_err() {
@@ -136,14 +139,17 @@ impl World<'_> {
     }
 
     /// What the inputs of a turn teach, if they are nothing but the records of a transfer.
-    pub(super) fn lesson(&self, end: End, inputs: &[Input]) -> Option<Lesson> {
-        let ([Input::Fetched { fetch, records }]
-        | [Input::Fetched { fetch, records }, Input::FetchEnded { .. }]) = inputs
+    pub(super) fn lesson(&self, end: End, events: &[NodeEvent]) -> Option<Lesson> {
+        let ([NodeEvent::Engine(EngineEvent::Fetched { fetch, records })]
+        | [
+            NodeEvent::Engine(EngineEvent::Fetched { fetch, records }),
+            NodeEvent::Engine(EngineEvent::FetchEnded { .. }),
+        ]) = events
         else {
             return None;
         };
         let process = self.nodes[end.node].process.as_ref()?;
-        let status = process.core.status();
+        let status = process.core().status();
         let chosen = records.iter().filter_map(|record| match record {
             Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
                 Some(vote.chosen_before())
@@ -152,7 +158,7 @@ impl World<'_> {
         });
         let source = &self.nodes[process.last_source];
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
-        let checkpoint = source.process.as_ref()?.core.status().log_range.checkpointed_decree;
+        let checkpoint = source.process.as_ref()?.core().status().log_range.checkpointed_decree;
         let is_intact = self.plan.liar.is_none() && !source.disk.is_wounded();
         // By the old rules a transfer may also end well at the newest vote, if the cache has that too.
         let chosen = chosen.max().filter(|_| {
@@ -164,13 +170,13 @@ impl World<'_> {
     }
 
     /// Whatever an intact log holds after its checkpoint can be learned: its member may be the only one that is left to ask [V7-18].
-    pub(super) fn check_learned(&mut self, end: End, lesson: &Lesson, effects: &[Effect]) -> Check {
-        let gives_up = effects
+    pub(super) fn check_learned(&mut self, end: End, lesson: &Lesson, actions: &[Action]) -> Check {
+        let gives_up = actions
             .iter()
-            .any(|effect| matches!(effect, Effect::CancelFetch(fetch) if *fetch == lesson.fetch));
+            .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == lesson.fetch));
         let Some(process) = self.process(end).filter(|_| gives_up) else { return Ok(()) };
         let (Lesson { chosen, accepted, .. }, source) = (lesson, process.last_source);
-        if process.core.status().accepted == *accepted && accepted.decree < *chosen {
+        if process.core().status().accepted == *accepted && accepted.decree < *chosen {
             let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
             return Err(Violation::new("V7-18", text));
         }
@@ -181,17 +187,19 @@ impl World<'_> {
     pub(super) fn copy_state(&mut self, node: usize, source: usize) -> Check {
         let Some(end) = self.end(node).filter(|_| source != node) else { return Ok(()) };
         let Some(server) = self.end(source) else { return Ok(()) };
-        let range = self.process(server).map(|process| process.core.status().log_range);
+        let links = self.links(end);
+        let range = self.process(server).map(|process| process.core().status().log_range);
         let (Some(process), Some(offered)) = (self.process(end), range) else { return Ok(()) };
-        let status = process.core.status();
-        let decree = offered.checkpointed_decree;
-        let asked = process.transfers.contains_key(&FOR_APPLICATION);
-        if asked || decree == Decree::ZERO || decree < status.log_range.checkpointed_decree {
-            return Ok(());
+        let sources = process.node.checkpoint_sources(links);
+        let may_ask =
+            sources.peers.contains(&address(source)) && !process.transfers.contains_key(&FOR_APPLICATION);
+        match sources.judge(&offered, &process.files) {
+            Offer::Copy(request, CheckpointInfo { decree, size }) if may_ask => {
+                let kind = FetchKind::Checkpoint { decree, size, promised: sources.promised };
+                self.fetch(end, FOR_APPLICATION, source, &request, kind)
+            }
+            Offer::Copy(..) | Offer::Same(_) | Offer::TooOld => Ok(()),
         }
-        let header = Header::new(status.version, process.member, decree, 1, Ballot::EMPTY);
-        let kind = FetchKind::Checkpoint { decree, size: offered.checkpoint_size, promised: status.promised };
-        self.fetch(end, FOR_APPLICATION, source, &Message::FetchCheckpoint(header), kind)
     }
 
     /// A learn request reaches its server, which sends what it has in pieces.
@@ -270,11 +278,11 @@ impl World<'_> {
                     self.counts.learned += u64::from(!empty);
                 }
                 if !records.is_empty() {
-                    self.give(end, Input::Fetched { fetch, records });
+                    self.give(end, EngineEvent::Fetched { fetch, records });
                 }
                 if piece.last {
                     let outcome = FetchOutcome::VotesEnded { empty };
-                    self.give(end, Input::FetchEnded { fetch, outcome });
+                    self.give(end, EngineEvent::FetchEnded { fetch, outcome });
                 }
                 Ok(())
             }
@@ -310,7 +318,7 @@ impl World<'_> {
     /// Tells the core, or for the application that there is another checkpoint [XFER-27].
     fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
         if fetch != FOR_APPLICATION {
-            self.give(end, Input::FetchEnded { fetch, outcome });
+            self.give(end, EngineEvent::FetchEnded { fetch, outcome });
         } else if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
             self.counts.installed += 1;
             self.command(end, Command::InstallCheckpoint(CheckpointInfo { decree, size }));

@@ -7,19 +7,21 @@ use std::time::Duration;
 use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::{Crash, SimDisk};
-use super::marks::Written;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
 use super::operator::Change;
+use super::perform::FileTask;
 use super::plan::{Plan, at_least, member};
 use super::process::{DIRECTORY, Process};
 use super::rng::Rng;
+use super::service::Store;
 use super::soundness::Standing;
 use super::start::{NoStart, Start};
-use super::store::Stored;
 use super::trace::Trace;
 use super::transfer::Piece;
-use rsl_core_protocol::engine::{Answer, Command, FetchId, Input, Notice, QuestionId};
+use super::written::Written;
+use rsl_core_node::NodeEvent;
+use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion, SetId};
 
 pub(super) type Check = Result<(), Violation>;
@@ -43,8 +45,11 @@ pub(super) enum Event {
     Worked(End),
     /// The save from a snapshot is done.
     SavedAside(End),
-    /// A replica that lacks its state looks for it, or has this copy.
-    CopyStore(End, Option<Box<Stored>>),
+    FileTask(End, FileTask),
+    /// The thread of the alarm wakes, as it has planned for this time.
+    Alarm(End, Instant),
+    /// The write with this token is forwarded again, with this timeout.
+    Retry(End, u64, Duration),
     /// A replica finds its connection to a node closed.
     Closed(End, usize),
     Answer(End, QuestionId, Answer),
@@ -87,8 +92,12 @@ pub(super) struct Conditions {
 /// A replica's machine.
 pub(super) struct Node {
     pub(super) disk: SimDisk,
-    /// What is durable of an application with a state on disk.
-    pub(super) store: Stored,
+    /// The database of an application with a state on disk.
+    pub(super) store: Store,
+    /// That was deleted, and the member has not had a state since.
+    pub(super) has_lost_store: bool,
+    /// It restarts in place after it has given up leadership.
+    pub(super) abstains: bool,
     pub(super) version: ProtocolVersion,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
@@ -168,7 +177,9 @@ impl<'a> World<'a> {
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
         let node = |version: &ProtocolVersion| Node {
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
-            store: Stored::default(),
+            store: Store::default(),
+            has_lost_store: false,
+            abstains: false,
             version: *version,
             process: None,
             incarnation: 0,
@@ -189,7 +200,7 @@ impl<'a> World<'a> {
             serial: 0,
             network: Network::new(plan.weather, plan.long_packet_takes),
             nodes: plan.versions.iter().map(node).collect(),
-            checker: Checker::new(plan.models.clone(), &configuration),
+            checker: Checker::new(plan.models.clone(), &configuration, plan.seed),
             trace,
             counts: Counts::default(),
             phase: Phase::Safety,
@@ -279,7 +290,8 @@ impl<'a> World<'a> {
         if let Event::Flushed(end)
         | Event::Worked(end)
         | Event::SavedAside(end)
-        | Event::CopyStore(end, _)
+        | Event::FileTask(end, _)
+        | Event::Alarm(end, _)
         | Event::Piece(end, ..)
         | Event::Greet(end, _) = event
             && let Some(thaw) = self.process(end).map(|process| process.frozen_until)
@@ -295,22 +307,27 @@ impl<'a> World<'a> {
             Event::Deliver(delivery) => self.deliver(&delivery),
             Event::Traffic(end, node, delivery) => {
                 if self.network.carries(&delivery, self.now) {
-                    self.notice(end, Notice::Traffic(member(node)));
+                    self.arrive(end, NodeEvent::Engine(EngineEvent::Traffic(member(node))));
                 }
                 Ok(())
             }
             Event::Worked(end) => self.worked(end),
             Event::SavedAside(end) => self.saved_aside(end),
-            Event::CopyStore(end, copy) => {
-                self.copy_store(end, copy);
+            Event::FileTask(end, task) => self.run_file_task(end, task),
+            Event::Alarm(end, planned) => {
+                self.ring_alarm(end, planned);
+                Ok(())
+            }
+            Event::Retry(end, token, timeout) => {
+                self.retry(end, token, timeout);
                 Ok(())
             }
             Event::Closed(end, node) => {
-                self.notice(end, Notice::Closed(member(node)));
+                self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(node))));
                 Ok(())
             }
             Event::Answer(end, question, answer) => {
-                self.give(end, Input::Answered { question, answer });
+                self.give(end, EngineEvent::Answered { question, answer });
                 Ok(())
             }
             Event::Serve(end, fetch) => self.serve(end, fetch),
@@ -344,28 +361,26 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Gives an input to a running replica and sees to it that a turn follows.
-    pub(super) fn give(&mut self, end: End, input: Input) {
+    /// Gives an event to a running replica and sees to it that a turn follows.
+    pub(super) fn give(&mut self, end: End, event: EngineEvent) {
+        if let Some(process) = self.process(end) {
+            process.mailbox.push(NodeEvent::Engine(event));
+            self.wake_soon(end);
+        }
+    }
+
+    /// Wakes the loop, which takes a moment.
+    pub(super) fn wake_soon(&mut self, end: End) {
         let pause = if self.rng.chance(20) && !self.is_healed() {
             self.rng.between(Duration::ZERO, Duration::from_millis(10))
         } else {
             self.rng.between(Duration::from_micros(10), Duration::from_micros(200))
         };
-        if let Some(process) = self.process(end) {
-            process.inbox.push(input);
-            self.wake(end, self.now + pause);
-        }
-    }
-
-    pub(super) fn notice(&mut self, end: End, notice: Notice<'_>) {
-        if let Some(engine) = self.process(end).and_then(Process::engine) {
-            engine.notice(notice);
-            self.wake(end, self.now);
-        }
+        self.wake(end, self.now + pause);
     }
 
     pub(super) fn command(&mut self, end: End, command: Command) {
-        self.give(end, Input::Command(command));
+        self.give(end, EngineEvent::Command(command));
     }
 
     /// Schedules a turn, unless an earlier one is scheduled.
@@ -408,12 +423,15 @@ impl<'a> World<'a> {
         self.trace.explain(|| {
             known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
         });
+        known.store.restart();
         let start = Start {
             node,
             plan: &self.plan,
             version: known.version,
             disk: &known.disk,
-            store: self.plan.service.stores_state.then_some(&known.store),
+            store: &known.store,
+            has_lost_store: known.has_lost_store,
+            abstains: std::mem::take(&mut known.abstains),
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             fails_to_load,
@@ -424,15 +442,13 @@ impl<'a> World<'a> {
         };
         let version = known.version;
         match start.run(&mut self.rng, &mut self.checker) {
-            Ok(process) => {
+            Ok((process, actions)) => {
                 let known = &mut self.nodes[node];
                 known.disk.disarm();
                 known.disk.holes_are_cut();
                 known.incarnation += 1;
                 let end = End { node, incarnation: known.incarnation };
-                let status = process.core.status();
-                let (refused, lacks_state) = (process.saving_refused, process.execution.lacks_state);
-                known.store = process.stored().unwrap_or_default();
+                let status = process.core().status();
                 self.counts.relearned += u64::from(process.relearns);
                 self.counts.repaired += u64::from(process.is_repaired);
                 if process.relearns || process.is_repaired {
@@ -450,12 +466,9 @@ impl<'a> World<'a> {
                         status.accepted, status.promised, status.executed
                     )
                 });
-                if refused {
-                    self.command(end, Command::AllowSaveState(false));
-                }
-                if lacks_state {
-                    self.copy_store(end, None);
-                }
+                self.perform(end, actions)?;
+                self.work(end)?;
+                self.watch_alarm(end);
                 self.wake(end, self.now);
                 for other in (0..self.nodes.len()).filter(|other| *other != node) {
                     let pause = self.rng.between(Duration::ZERO, RECONNECT);
@@ -469,6 +482,7 @@ impl<'a> World<'a> {
                 self.trace.note(self.now, &[2, node as u64], || format!("node {node} fails to start"));
                 let crash = if self.rng.chance(500) { Crash::Power } else { Crash::Kill };
                 self.nodes[node].disk.crash(crash, &mut self.rng);
+                self.nodes[node].store.crash(&mut self.rng);
                 self.counts.crashes += 1;
                 let pause = self.rng.millis(10, 500);
                 self.after(pause, Event::Start(node));
@@ -491,8 +505,14 @@ impl<'a> World<'a> {
                 self.after(pause, Event::Start(node));
                 Ok(())
             }
+            Err(NoStart::NoSource) => {
+                self.nodes[node].is_stranded = true;
+                self.nodes[node].disk.disarm();
+                Ok(())
+            }
             Err(NoStart::Store) => {
-                self.nodes[node].store = Stored::default();
+                self.counts.refused += 1;
+                self.empty_store(node);
                 self.nodes[node].disk.disarm();
                 self.after(Duration::from_millis(100), Event::Start(node));
                 Ok(())

@@ -1,5 +1,7 @@
 //! A running replica: one thread handles engine and network, others call the application.
 //!
+//! This module moves bytes, time and callbacks. Whatever decides belongs to the [node](crate::node), which the simulator runs too.
+//!
 //! # Threads
 //!
 //! | thread | runs | owns |
@@ -23,21 +25,21 @@
 //!
 //! | folder | job |
 //! |---|---|
-//! | `shared/` | what all threads share: admission, queues, counters, the mailbox of the loop |
+//! | `shared/` | what all threads share: queues, counters, the mailbox of the loop |
 //! | `api/` | [`Replica`], which the application calls, and [`StateMachine`], which it implements |
-//! | `files/` | saves, copies, checks and deletes files |
+//! | `files/` | writes backups, and paces checkpoints |
 //! | `admin/` | answers the requests of operators' tools |
 //! | `peers/` | finds the addresses of the other members |
 //! | `commit/` | makes the records of a turn durable |
 //! | `catch_up/` | fetches and serves votes and checkpoints |
 //! | `apply/` | the execution thread and the callback thread |
-//! | `driver/` | the loop: passes input to the engine and performs its effects |
+//! | `driver/` | the loop: passes events to the node and performs its actions |
 //! | `start/` | restores the state, opens the ports and starts the threads |
 //!
 //! # One client request
 //!
 //! 1. [`Replica::replicate`] adds the request to the admission and wakes the loop.
-//! 2. `Driver::turn` passes the waiting requests to the engine, which assigns decree and ballot.
+//! 2. `ReplicaNode::turn` passes the waiting requests to the engine, which assigns decree and ballot.
 //! 3. `Driver::perform` sends the vote to the peers. Then `Log::submit` has it made durable, and the next turn tells
 //!    the engine.
 //! 4. The peers' answers arrive as messages of a later turn. When a majority has accepted the vote, it is chosen, and the
@@ -46,10 +48,9 @@
 //!
 //! # One incoming message
 //!
-//! 1. `PacketService` reads, checks and decodes the message. `Driver::turn` passes it to the engine with the other inputs
+//! 1. `PacketService` reads, checks and decodes the message. `ReplicaNode::turn` passes it to the engine with the other inputs
 //!    of the turn.
-//! 2. The engine returns effects. `Driver::perform` performs them in the order that
-//!    [`Effect`](crate::engine::Effect) requires.
+//! 2. The node returns [actions](crate::node::Action), and `Driver::perform` performs them in order.
 //! 3. An answer that depends on a new log record waits in the `Outbox` until the record is synced. Then it leaves on the
 //!    connection of the message.
 
@@ -81,7 +82,7 @@ pub use api::{
     default_resolve,
 };
 #[cfg(feature = "replicated")]
-pub(crate) use api::{WholeState, ask_one, describe};
+pub(crate) use api::{MachineHost, ask_one, describe};
 pub use files::{BackupError, restore_directory, write_backup};
 #[doc(hidden)]
 pub use files::{receive_state, write_state_backup};

@@ -9,8 +9,11 @@ use super::handle::blocking;
 use super::machine::{Reply, cookie_of};
 use super::settings::member_set;
 use super::{Member, Replicable, Replicated, WriteError};
+use crate::node::WholeState;
 use crate::node::replicated::Kind;
-use crate::replica::{BackupError, Replica, WholeState, restore_directory, write_backup, write_state_backup};
+use crate::replica::{
+    BackupError, MachineHost, Replica, restore_directory, write_backup, write_state_backup,
+};
 use crate::storage::data_directory;
 use crate::types::{Decree, MemberId};
 
@@ -64,8 +67,8 @@ impl<A: Replicable> Replicated<A> {
         let this = self.clone();
         let write = move || {
             let shared = this.0.replica.run();
-            let WholeState { decree, configuration, write } =
-                WholeState::of(&shared, &*this.0.machine, Decree::ZERO)?;
+            let host = MachineHost::new(&shared, &*this.0.machine, shared.config.working_dir());
+            let WholeState { decree, configuration, write } = host.executor().whole_state(Decree::ZERO)?;
             write_state_backup((decree, configuration.number, (*configuration.members).clone()), write, &path)
                 .map(drop)
         };

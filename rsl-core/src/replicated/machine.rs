@@ -13,7 +13,7 @@ use super::alarm::AlarmTimer;
 use super::calls::Calls;
 use super::state::Typed;
 use super::{ChangeError, Progress, Replicable, WriteError};
-use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Host, NUMBERED_SLOTS, Term};
+use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Term};
 use crate::replica::{
     Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
 };
@@ -264,10 +264,10 @@ impl<A: Replicable> StateMachine for Machine<A> {
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
-        let error = match why {
-            Refused::NotForwarded => WriteError::NotTaken,
-            Refused::QueueFull => WriteError::Busy,
-            _ => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
+        let error = match Failure::of_abort(why) {
+            Failure::NotTaken => WriteError::NotTaken,
+            Failure::Refused => WriteError::Busy,
+            Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
         self.calls.end(self.end_request(cookie).map(|call| (call, Err(error))));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::batch::{forgotten, repeated};
 use super::clients::MAX_CLIENTS;
 use super::{Application, Core, Kind, NoAnswer, RequestId, Time};
+use crate::Refused;
 
 /// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
@@ -114,6 +115,18 @@ pub enum Failure {
     Refused,
     /// It may be executed.
     Unknown,
+}
+
+impl Failure {
+    /// What the reason of an abort says about its request.
+    #[must_use]
+    pub const fn of_abort(why: Refused) -> Failure {
+        match why {
+            Refused::NotForwarded => Failure::NotTaken,
+            Refused::QueueFull => Failure::Refused,
+            _ => Failure::Unknown,
+        }
+    }
 }
 
 /// What follows a [`Failure`].

@@ -149,7 +149,7 @@ mod tests {
         let durable = |decree: u64| &votes[usize::try_from(decree).unwrap()];
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: member_set(0..3) };
-        let mut checker = Checker::new(vec![false], &configuration);
+        let mut checker = Checker::new(vec![false], &configuration, 0);
         let mut append =
             |seq, vote: Vote| checker.appended(0, AppendSeq(seq), &Record::Vote(vote), false).unwrap();
         (1..=5).for_each(|decree| append(decree, durable(decree).clone()));

@@ -57,6 +57,12 @@ pub(crate) enum Fault {
     Reconfigure,
     /// The application asks for a checkpoint with a request.
     SaveState,
+    /// `rsl checkpoint` at one member.
+    Checkpoint { node: usize },
+    /// The store of an application fails after so many writes.
+    StoreFails { node: usize, writes: u64 },
+    /// The store is deleted, and the directory stays.
+    LoseStore { node: usize, down: Duration },
     /// Checkpoints get longer or shorter.
     Pad { length: u64 },
     /// The primary replicates its last decree, and is ended later [PROTO-99].

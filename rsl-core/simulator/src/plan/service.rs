@@ -14,7 +14,14 @@ pub(crate) struct Service {
     pub(crate) saves_in_turn: bool,
     /// Checkpoints are written from a snapshot.
     pub(crate) saves_aside: bool,
+    /// The application runs on the core of `Replicated`, with or without a time. One with a state on disk always does.
+    pub(crate) is_replicated: bool,
+    pub(crate) is_timed: bool,
     pub(crate) stores_state: bool,
+    /// It asks for checkpoints while it executes, as a state on disk in C++ does.
+    pub(crate) saves_like_ported: bool,
+    /// The share of loads within which the store dies, per thousand.
+    pub(crate) dies_in_load: u64,
     /// The share of requests that go to any member, per thousand.
     pub(crate) forwards: u64,
 }
@@ -22,9 +29,8 @@ pub(crate) struct Service {
 impl Plan {
     pub(super) fn with_service(mut self) -> Plan {
         let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
-        // Both move a checkpoint without the state that it points to.
-        let moves_checkpoint =
-            |fault: &Fault| matches!(fault, Fault::NewSet { .. } | Fault::CopyState { .. });
+        // The new set runs the ported application.
+        let moves_checkpoint = |fault: &Fault| matches!(fault, Fault::NewSet { .. });
         let are_moved = self.faults.iter().any(|(_, fault)| match fault {
             Fault::AtPrimary(aimed) => moves_checkpoint(aimed),
             fault => moves_checkpoint(fault),
@@ -35,10 +41,23 @@ impl Plan {
                 lease: rng.chance(400).then(|| rng.between(delay / 2, delay * 3)),
                 saves_in_turn: rng.chance(500),
                 saves_aside: rng.chance(300),
-                stores_state: rng.chance(300) && !are_moved,
+                stores_state: rng.chance(400) && !are_moved,
                 forwards: rng.pick(&[0, 300, 1000]),
+                is_replicated: rng.chance(600) && !are_moved,
+                is_timed: rng.chance(500),
+                saves_like_ported: rng.chance(300),
+                dies_in_load: rng.pick(&[0, 300, 700]),
             };
         }
+        for _ in 0..if self.service.stores_state { rng.pick(&[0, 2, 6]) } else { 0 } {
+            let node = rng.index(self.models.len());
+            let fault = match rng.chance(500) {
+                true => Fault::StoreFails { node, writes: rng.below(8) },
+                false => Fault::LoseStore { node, down: rng.any_scale(delay) },
+            };
+            self.faults.push((rng.between(delay, self.safety), fault));
+        }
+        self.faults.sort_by_key(|(at, _)| *at);
         self
     }
 }

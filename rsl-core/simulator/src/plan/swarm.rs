@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
-use super::{Fault, Plan, Service, Stop, settings, versions, weather};
+use super::{Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
 use crate::tools::Tool;
@@ -167,6 +167,7 @@ impl Plan {
             exceeds_model: rng.chance(300),
             non_voting: 0,
             service: Service::default(),
+            node: NodePlan::default(),
             checks_changes: false,
             preferred: None,
             copy_takes: Duration::ZERO,
@@ -177,7 +178,7 @@ impl Plan {
         .with_service()
     }
 
-    /// Adds slow links, non-voting members, checked changes and handovers.
+    /// Adds slow links, non-voting members, checked changes, handovers and checkpoints on demand.
     fn with_operations(mut self) -> Plan {
         let (rng, nodes, delay) =
             (&mut Rng::new(self.seed, 14), self.models.len(), self.settings.election_delay);
@@ -195,6 +196,9 @@ impl Plan {
         for _ in 0..rng.pick(&[0, 0, 0, 4]) {
             let fault = Fault::HandOver { node: rng.index(nodes), at_primary: rng.chance(500) };
             self.faults.push((rng.between(delay, self.safety), fault));
+        }
+        for _ in 0..rng.pick(&[0, 0, 0, 4]) {
+            self.faults.push((rng.between(delay, self.safety), Fault::Checkpoint { node: rng.index(nodes) }));
         }
         self.faults.sort_by_key(|(at, _)| *at);
         self

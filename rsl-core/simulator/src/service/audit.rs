@@ -23,11 +23,6 @@ impl Audit {
         self.applied.contains_key(&(id.client, id.number))
     }
 
-    pub(super) fn forget_after(&mut self, decree: Decree) {
-        self.applied.retain(|_, (at, _)| at.decree <= decree);
-        self.times.retain(|at, _| *at <= decree);
-    }
-
     pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         let Executed { outcomes, commands, time, .. } = executed;
         if executed.error.is_some() && outcomes.is_empty() {

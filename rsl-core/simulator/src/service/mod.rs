@@ -1,7 +1,5 @@
 //! The application on the core of `Replicated`, in memory or on disk, with its clients.
 
-#![allow(dead_code, unused_imports, reason = "the world does not run a service yet")]
-
 mod application;
 mod audit;
 mod population;
@@ -173,9 +171,9 @@ impl Service {
         lock(&self.timer).has_changed
     }
 
-    /// Whether the application waits for its alarm.
-    pub(crate) fn has_alarm(&self) -> bool {
-        self.core.state().application().data.alarm.is_some()
+    /// The state has no command after this decree.
+    pub(crate) fn decree(&self) -> Decree {
+        self.core.state().decree()
     }
 
     /// Covers the application, the time and the clients. An empty service has that of an empty `App`.

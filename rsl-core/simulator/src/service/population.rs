@@ -207,12 +207,4 @@ impl Population {
         }
         Ok(())
     }
-
-    /// A new set continues from the state after this decree.
-    pub(crate) fn forget_after(&mut self, decree: Decree) {
-        self.audit.forget_after(decree);
-        for write in &mut self.forwarded {
-            write.applied.take_if(|at| at.decree > decree);
-        }
-    }
 }

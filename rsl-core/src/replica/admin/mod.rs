@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::engine::Notice;
+use crate::engine::Event;
 use crate::net::admin::Caller;
-use crate::replica::api::{ChangeRefused, Check, Replica, StateMachine, WholeState};
-use crate::replica::files::{Files, send_state};
+use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
+use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
 use crate::types::{Decree, MemberId};
@@ -94,11 +94,11 @@ impl Administration {
             }
             Request::Transfer(_) => Answer::NotPrimary,
             Request::Checkpoint(decree) => {
-                shared.mailbox.post(LoopMessage::Notice(Notice::SaveCheckpoint(*decree)));
+                shared.mailbox.event(Event::SaveCheckpoint(*decree));
                 Answer::Done
             }
             Request::CopyCheckpoint(decree) => {
-                shared.mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(*decree)));
+                shared.mailbox.event(Event::CopyCheckpoint(*decree));
                 Answer::Done
             }
             Request::Backup if shared.stored.is_on() => return self.send_state(Decree::ZERO, into),
@@ -115,14 +115,10 @@ impl Administration {
     }
 
     fn send_state(&self, at_least: Decree, into: &mut dyn Write) -> io::Result<()> {
-        match WholeState::of(&self.replica.run(), &*self.machine, at_least) {
-            Ok(WholeState { decree, configuration, write }) => {
-                tracing::info!(%decree, "the application's state is sent");
-                send(&Answer::State(decree, configuration.number, (*configuration.members).clone()), into)?;
-                send_state(into, write)
-            }
-            Err(error) => send(&failed(error), into),
-        }
+        let shared = self.replica.run();
+        MachineHost::new(&shared, &*self.machine, self.files.directory().path())
+            .executor()
+            .serve_state(at_least, into)
     }
 
     fn describe(&self) -> Option<Description> {

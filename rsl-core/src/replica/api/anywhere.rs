@@ -29,13 +29,11 @@ impl Replica {
         timeout: Duration,
     ) -> Result<(), Refused> {
         let shared = self.shared();
-        if shared.progress.lacks_state() {
-            return Err(Refused::NotForwarded);
-        } else if !shared.takes_reads() {
+        if !shared.takes_reads() {
             return Err(Refused::ShuttingDown);
         }
         let until = shared.clock.now() + timeout;
-        shared.admission.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
+        shared.forward(Write { payload: request.into(), token: RequestToken(cookie.0), until })?;
         shared.mailbox.wake();
         Ok(())
     }
@@ -45,9 +43,7 @@ impl Replica {
     #[must_use]
     pub fn is_current(&self) -> bool {
         let shared = self.shared();
-        // The lease comes first, because what had passed before it began says nothing.
-        shared.progress.lease().is_some_and(|until| shared.clock.now() < until)
-            && shared.reads.finished() >= shared.progress.passed()
+        shared.progress.is_current(|| shared.clock.now())
     }
 
     /// Ends this replica alone, because its application cannot continue. No further request is executed and no read sees the

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
-use parking_lot::Mutex;
 
-use super::changes::Term;
-use crate::engine::{Command, Input, Notice, Role, Status, StopReason};
+use crate::engine::{Command, Event, Role, Status, StopReason};
+use crate::node::LastChange;
 use crate::replica::shared::{
     Answer, Cookie, Grouping, Life, LoopMessage, PeerHealth, Refused, Shared, Stats, Watcher,
 };
@@ -35,8 +34,7 @@ pub struct Replica {
     node: Arc<Node>,
     /// Replaced when the replica restarts in place.
     current: Arc<ArcSwap<Shared>>,
-    /// When the last change from or to a set with non-voting members was submitted.
-    pub(super) last_change: Arc<Mutex<Option<Term>>>,
+    pub(super) last_change: Arc<LastChange>,
 }
 
 impl Replica {
@@ -140,7 +138,7 @@ impl Replica {
             return Err(Refused::ShuttingDown);
         }
         let read = shared.reads.submit_consistent(answer, timeout)?;
-        shared.mailbox.post(LoopMessage::Notice(Notice::Read(read)));
+        shared.mailbox.event(Event::Read(read));
         Ok(())
     }
 
@@ -187,7 +185,7 @@ impl Replica {
             .unwrap_or(Err(Refused::BootstrapFailed))?;
         // Services count on a primary that takes requests by then.
         let (shared, begun) = (self.current.load_full(), Instant::now());
-        while !shared.execution.is_told(shared.progress.role() == Role::Primary)
+        while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
             && begun.elapsed() < BOOTSTRAP_ROUND
         {
             std::thread::sleep(Duration::from_millis(1));
@@ -224,7 +222,7 @@ impl Replica {
     /// and then end with `NotPrimary`. Nothing happens if the member does not follow, declines, or runs an earlier release;
     /// [`leader`](Self::leader) shows the result.
     pub fn hand_over_to(&self, member: MemberId) {
-        self.shared().mailbox.post(LoopMessage::Notice(Notice::HandOver(member)));
+        self.shared().mailbox.event(Event::HandOver(member));
     }
 
     /// Relinquishes leadership. After a majority has accepted, the replica ends with `StopReason::Relinquished`
@@ -262,12 +260,11 @@ impl Replica {
 
     /// Disables or enables saving checkpoints [API-99].
     pub fn allow_save_state(&self, allow: bool) {
-        self.shared().allows_saving.store(allow, Ordering::SeqCst);
-        self.command(Command::AllowSaveState(allow));
+        self.command(self.shared().allow_saving(allow));
     }
 
     fn command(&self, command: Command) {
-        self.shared().mailbox.input(Input::Command(command));
+        self.shared().mailbox.event(Event::Command(command));
     }
 
     /// The last executed decree. Inside `execute`, the decree that is being executed [API-103].
@@ -292,7 +289,7 @@ impl Replica {
     /// Whether the replica is primary, and the callbacks have told the application of the end of every earlier term.
     #[cfg(feature = "replicated")]
     pub(crate) fn is_primary_as_told(&self) -> bool {
-        self.is_primary() && !self.shared().progress.has_untold_demotion()
+        self.shared().is_primary_as_told()
     }
 
     /// Whether the replica is a stable primary or a stable secondary [API-88].
@@ -335,7 +332,7 @@ impl Replica {
     /// Wants a checkpoint of `decree` or a later one. A primary copies it from the others, if there are any.
     #[cfg(feature = "replicated")]
     pub(crate) fn want_checkpoint(&self, decree: Decree) {
-        self.shared().mailbox.post(LoopMessage::Notice(Notice::CopyCheckpoint(decree)));
+        self.shared().mailbox.event(Event::CopyCheckpoint(decree));
     }
 
     /// The configuration in the executed state, and its number. The number is 0 before the bootstrap [API-93].
@@ -517,7 +514,7 @@ mod tests {
             replica.change_election_delay(given);
             let notes = replica.shared().mailbox.take();
             assert!(
-                matches!(notes[..], [LoopMessage::Input(Input::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
+                matches!(notes[..], [LoopMessage::Engine(Event::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
             );
         }
     }

@@ -4,14 +4,14 @@ mod anywhere;
 mod borrowed;
 mod changes;
 mod handle;
+mod host;
 mod names;
-mod state;
 mod state_machine;
 
-pub use changes::{ChangeRefused, Check};
+pub use crate::node::{ChangeRefused, Check};
 #[cfg(feature = "replicated")]
 pub(crate) use changes::{ask_one, describe};
 pub use handle::Replica;
+pub(crate) use host::{MachineHost, answer_read};
 pub(crate) use names::{LookUps, addresses};
-pub(crate) use state::{LoadedState, WholeState, save_state};
 pub use state_machine::{CookieSink, Execution, Snapshot, StateMachine, StateReader, default_resolve};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
 
-use super::announcing::announce;
-use crate::engine::{Answer, Input, Question, QuestionId, Status, StopReason};
-use crate::replica::api::{CookieSink, StateMachine};
+use crate::engine::{Answer, Event, Question, QuestionId, Status, StopReason};
+use crate::node::ExecutionOrder;
+use crate::replica::api::{CookieSink, MachineHost, StateMachine};
 use crate::replica::catch_up::{Copier, StateCopy};
 use crate::replica::peers::Resolver;
-use crate::replica::shared::{Announcement, Ending, Refused, Shared, aborts};
+use crate::replica::shared::{Ending, Refused, Shared};
 use crate::runtime::ThreadGroup;
 use crate::threads::{Signal, catch_panic};
 use crate::types::Node;
@@ -23,8 +23,8 @@ pub(crate) enum CallbackTask {
         /// The member that an AcceptMessage question concerns, if it is still a member.
         from: Option<Node>,
     },
-    /// Make the announcements up to this number, each when execution has reached it.
-    Announce(u64),
+    /// Deliver the notifications up to this number, each when execution has reached it.
+    Notify(u64),
     /// Look up the members of a new configuration.
     Resolve,
     /// Start a copy of a checkpoint for the application [XFER-26].
@@ -59,9 +59,8 @@ impl CallbackTasks {
         unloader: Option<Sender<Ending>>,
     ) {
         shared.mailbox.close();
-        shared.progress.set_lease(None);
-        shared.stored.canceller.cancel();
-        shared.execution.engine_gone();
+        shared.execution.change(ExecutionOrder::engine_gone);
+        shared.state_copy.cancel();
         if let Some(CallbackTask::Finish { reason, last, .. }) =
             self.send(CallbackTask::Finish { reason, last, unloader })
         {
@@ -104,8 +103,8 @@ pub(crate) struct CallbackThread {
     pub(crate) groups: ThreadGroups,
     pub(crate) copier: Arc<Copier>,
     pub(crate) reload: Box<dyn Reload>,
-    /// The number of the announcement that comes before the next task.
-    pub(crate) announcing: u64,
+    /// The number of the notification that comes before the next task.
+    pub(crate) notifying: u64,
 }
 
 impl CallbackThread {
@@ -113,7 +112,7 @@ impl CallbackThread {
     /// there is none at the moment.
     pub(crate) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
         while let Some(thread) = slot {
-            if !thread.announce() {
+            if !thread.notify() {
                 return false;
             }
             let task = match thread.tasks.try_recv() {
@@ -126,9 +125,9 @@ impl CallbackThread {
                 None => break,
                 Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
                     let answer = ask_application(&thread.shared, &*thread.machine, &ask, from.as_ref());
-                    thread.shared.mailbox.input(Input::Answered { question, answer });
+                    thread.shared.mailbox.event(Event::Answered { question, answer });
                 }),
-                Some(CallbackTask::Announce(last)) => thread.announcing = last,
+                Some(CallbackTask::Notify(last)) => thread.notifying = last,
                 Some(CallbackTask::Resolve) => thread.survive(|| {
                     let _inside = thread.shared.callbacks.unlocked();
                     thread.groups.resolving.resolve_due(&*thread.machine, &thread.shared.mailbox);
@@ -150,14 +149,14 @@ impl CallbackThread {
         }
     }
 
-    /// Makes the announcements that come before the next task. A task of the workers returns false when it has to wait.
-    fn announce(&mut self) -> bool {
-        let path = |decree| self.copier.checkpoint_path(decree);
-        let tell = |due| self.survive(|| announce(&self.shared, &*self.machine, path, due));
-        if self.announcing > 0 && self.shared.execution.announce(self.announcing, tell) {
-            self.announcing = 0;
+    /// Delivers the notifications that come before the next task. A task of the workers returns false when it has to wait.
+    fn notify(&mut self) -> bool {
+        let host = MachineHost::new(&self.shared, &*self.machine, self.copier.directory());
+        let tell = |due| self.survive(|| host.executor().deliver(due));
+        if self.notifying > 0 && self.shared.execution.deliver(self.notifying, tell) {
+            self.notifying = 0;
         }
-        self.announcing == 0
+        self.notifying == 0
     }
 
     /// Leaves the last callbacks to the caller that unloads the replica, or makes them. A task of the workers makes them on another
@@ -194,16 +193,10 @@ impl CallbackThread {
     fn make_last_callbacks(self, reason: StopReason, last: Option<Box<Status>>) {
         let CallbackThread { shared, machine, groups, copier, reload, .. } = self;
         copier.end();
-        let late = shared.admission.shut_down();
-        shared.execution.stop();
+        shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
-        let mut left = shared.execution.take_announcements();
-        left.extend(late.into_iter().flat_map(|command| aborts(command, Refused::ShuttingDown)));
-        let unsent = shared.admission.take_forwards().into_iter();
-        left.extend(
-            unsent.map(|write| Announcement::Abort { token: write.token, why: Refused::NotForwarded }),
-        );
-        announce(&shared, &*machine, |decree| copier.checkpoint_path(decree), left);
+        let left = shared.order.lock().take_last(&shared);
+        MachineHost::new(&shared, &*machine, copier.directory()).executor().deliver(left);
         // This releases the directory. It may be opened again as soon as the replica has ended.
         drop(copier);
         shared.reads.close();
@@ -242,9 +235,6 @@ fn ask_application(
     let _inside = shared.callbacks.unlocked();
     match ask {
         Question::CanBecomePrimary => {
-            if shared.no_candidate_until.is_some_and(|until| shared.clock.now() < until) {
-                return Answer::MayLead(None);
-            }
             let mut sink = CookieSink::with_limit(shared.admission.max_cookie_len());
             if !machine.can_become_primary(&mut sink) {
                 return Answer::MayLead(None);

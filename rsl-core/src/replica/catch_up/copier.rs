@@ -3,32 +3,19 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::engine::{CheckpointInfo, Command, Input, StopReason};
+use crate::engine::{CheckpointInfo, Command, Event, StopReason};
 use crate::net::learn::{self, LearnCanceller};
+use crate::node::{Offer, Sources};
 use crate::replica::api::StateMachine;
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, Shared};
 use crate::runtime::{Membership, Priority, ThreadGroup, ThreadSpawner, random};
-use crate::types::{Ballot, Decree, ProtocolVersion};
-use crate::wire::{Header, Message};
-
-/// The possible sources of a checkpoint, and what it must satisfy.
-#[derive(Debug)]
-pub(crate) struct Sources {
-    /// Learn ports of the peers.
-    pub(crate) peers: Vec<SocketAddrV4>,
-    /// The protocol version of the requests.
-    pub(crate) version: ProtocolVersion,
-    /// The highest ballot of the copy is raised to this value.
-    pub(crate) promised: Ballot,
-    /// Older checkpoints are rejected.
-    pub(crate) at_least: Decree,
-}
+use crate::types::Decree;
 
 /// Copies checkpoints for the application.
 pub(crate) struct Copier {
@@ -97,9 +84,9 @@ impl Copier {
         })
     }
 
-    /// Where a checkpoint is, or would be.
-    pub(crate) fn checkpoint_path(&self, decree: Decree) -> PathBuf {
-        self.files.checkpoint_path(decree)
+    /// The directory with the checkpoints.
+    pub(crate) fn directory(&self) -> &Path {
+        self.files.directory().path()
     }
 
     pub(crate) fn prepare(self: &Arc<Self>, cookie: Cookie, sources: Sources) -> StateCopy {
@@ -132,7 +119,7 @@ impl Copier {
         if let Some(info) = copied.filter(|info| info.size > 0) {
             // From this point on, other replicas can copy this checkpoint [XFER-27].
             self.files.set_checkpoint(info.decree);
-            self.shared.mailbox.input(Input::Command(Command::InstallCheckpoint(info)));
+            self.shared.mailbox.event(Event::Command(Command::InstallCheckpoint(info)));
         }
         let path: Option<PathBuf> = copied.map(|info| self.files.checkpoint_path(info.decree));
         let decree = copied.map_or(Decree::ZERO, |info| info.decree);
@@ -146,25 +133,19 @@ impl Copier {
         sources: &Sources,
         canceller: &LearnCanceller,
     ) -> Result<CheckpointInfo, String> {
-        let header = |decree| Header::new(sources.version, self.shared.node.id, decree, 1, Ballot::EMPTY);
-        let query = Message::StatusQuery(header(Decree::ZERO));
-        let answer = learn::status_with(peer, &query, self.shared.learn_timeouts(), &self.shared.tls);
+        let answer =
+            learn::status_with(peer, &sources.query(), self.shared.learn_timeouts(), &self.shared.tls);
         let (status, _) = answer.map_err(|error| error.to_string())?;
-        let decree = status.log.checkpointed_decree;
-        let is_bootstrap = decree == Decree::ZERO && sources.at_least == Decree::ZERO;
-        if is_bootstrap && status.log.checkpoint_size == 0 && self.files.checkpoint_path(decree).exists() {
-            // Both have only the checkpoint of their bootstrap. Legacy keeps the file that exists, and reports success.
-            return Ok(CheckpointInfo { decree, size: 0 });
-        }
-        if decree < sources.at_least || decree == Decree::ZERO && status.log.checkpoint_size == 0 {
-            return Err(format!("its checkpoint is {decree}"));
-        }
-        let request = Message::FetchCheckpoint(header(decree));
+        let (request, info) = match sources.judge(&status.log, &self.files) {
+            Offer::Copy(request, info) => (request, info),
+            Offer::Same(info) => return Ok(info),
+            Offer::TooOld => return Err(format!("its checkpoint is {}", status.log.checkpointed_decree)),
+        };
         let mut stream =
             learn::open_with(peer, &request, self.shared.learn_timeouts(), canceller, &self.shared.tls)
                 .map_err(|error| error.to_string())?;
         self.files
-            .copy(decree, status.log.checkpoint_size, sources.promised, &mut stream)
+            .copy(info.decree, info.size, sources.promised, &mut stream)
             .map_err(|error| error.to_string())
     }
 }

@@ -4,6 +4,6 @@ mod copier;
 mod serving;
 mod transfers;
 
-pub(crate) use copier::{Copier, Sources, StateCopy};
+pub(crate) use copier::{Copier, StateCopy};
 pub(crate) use serving::Servers;
 pub(crate) use transfers::Transfers;

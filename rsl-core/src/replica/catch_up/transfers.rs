@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::engine::{FetchId, FetchKind, FetchOutcome, Input, Notice, StopReason};
+use crate::engine::{Event, FetchId, FetchKind, FetchOutcome, StopReason};
 use crate::format::RecordStream;
 use crate::limits;
 use crate::net::lane::Lanes;
 use crate::net::learn::{self, LearnCanceller, LearnError, LearnStream};
 use crate::replica::files::Files;
-use crate::replica::shared::{LoopMessage, Shared};
+use crate::replica::shared::Shared;
 use crate::runtime::{Priority, ThreadGroup, ThreadSpawner};
 use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::Message;
@@ -92,7 +92,7 @@ impl Transfers {
                 }
             };
             transfer.canceller.cancel();
-            shared.mailbox.input(Input::FetchEnded { fetch, outcome });
+            shared.mailbox.event(Event::FetchEnded { fetch, outcome });
         };
         if let Err(error) = self.native("transfer", transfer) {
             let error = limits::explain_thread(error);
@@ -106,7 +106,7 @@ impl Transfers {
                 FetchKind::Votes => FetchOutcome::VotesEnded { empty: false },
                 FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
             };
-            self.shared.mailbox.input(Input::FetchEnded { fetch, outcome });
+            self.shared.mailbox.event(Event::FetchEnded { fetch, outcome });
         }
     }
 
@@ -134,7 +134,7 @@ impl Transfers {
         let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
         let scrub = move || {
             if files.scrub(&|| shared.is_running()) {
-                shared.mailbox.post(LoopMessage::Notice(Notice::FilesDamaged));
+                shared.mailbox.event(Event::FilesDamaged);
             }
         };
         if let Err(error) = self.native("scrub", scrub) {
@@ -226,7 +226,7 @@ impl Transfer<'_> {
         while self.shared.progress.unwritten() > MOST_UNWRITTEN && !self.canceller.is_cancelled() {
             std::thread::sleep(PAUSE);
         }
-        self.shared.mailbox.input(Input::Fetched { fetch: self.fetch, records });
+        self.shared.mailbox.event(Event::Fetched { fetch: self.fetch, records });
     }
 
     fn checkpoint<E: std::fmt::Display>(

@@ -6,13 +6,12 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::batch::Batch;
 use super::device::Device;
-use crate::engine::Notice;
 use crate::engine::StopReason;
-use crate::format::{Progress, Record};
+use crate::format::Record;
+use crate::node::{Appended, Batch, SpaceCheck, Written};
 use crate::replica::files::Files;
-use crate::replica::shared::{LoopMessage, Shared, Written};
+use crate::replica::shared::{LoopMessage, Shared};
 use crate::storage::{LogWriteError, LogWriter};
 use crate::threads::Signal;
 use crate::types::Instant;
@@ -32,14 +31,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time that the end of a replica waits for a disk that hangs.
 const LAST_WRITE: Duration = Duration::from_secs(2);
 
-/// Batches whose records are appended, but not durable yet.
+/// The write under way, with what the statistics need.
 #[derive(Debug)]
-struct Appended {
-    written: Written,
+struct Write {
+    batches: Appended,
     /// The lengths of the votes.
     votes: Vec<u64>,
-    defunct: Option<u32>,
-    progress: Option<Progress>,
     len: u64,
     started: Instant,
 }
@@ -81,10 +78,9 @@ struct State {
 struct Writer {
     files: LogWriter,
     /// What the device is making durable.
-    appended: Option<Result<Appended, LogWriteError>>,
+    appended: Option<Result<Write, LogWriteError>>,
     is_closed: bool,
-    /// When the free space was last looked at, and the bytes that were appended since.
-    room: (Instant, u64),
+    space: SpaceCheck,
 }
 
 /// The log. Its own writer is the thread that runs the turns while the disk is fast, and else the second thread.
@@ -109,7 +105,7 @@ impl Log {
     ) -> Arc<Log> {
         let (state, duty, written) = (Mutex::default(), Signal::default(), Condvar::new());
         let writer =
-            Mutex::new(Writer { files: log, appended: None, is_closed: false, room: Default::default() });
+            Mutex::new(Writer { files: log, appended: None, is_closed: false, space: SpaceCheck::default() });
         let log = Arc::new(Log {
             state,
             duty,
@@ -131,7 +127,7 @@ impl Log {
     /// Takes a batch from the loop, which is told with [`LoopMessage::Logged`] when it is durable. If the loop `may_wait` and the disk
     /// is fast, this returns true, and the caller must call [`write_here`](Self::write_here) at once.
     pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_wait: bool) -> bool {
-        self.shared.progress.add_unwritten(batch.len());
+        self.shared.progress.add_unwritten(batch.bytes());
         let mut state = self.state.lock();
         let is_first = state.queue.is_empty();
         state.queue.push(batch);
@@ -215,22 +211,20 @@ impl Log {
         let batches = std::mem::take(&mut state.queue);
         drop(state);
         let writer = &mut *self.writer.lock();
-        self.keep_room(&mut writer.room, batches.iter().map(Batch::len).sum());
-        writer.appended = Some(self.append(&mut writer.files, batches).and_then(|appended| {
-            appended.written.through.map_or(Ok(()), |_| flush(&mut writer.files)).map(|()| appended)
-        }));
-    }
-
-    /// Frees space for `len` more bytes. It looks once a second, and before a quarter of the reserve is used up.
-    fn keep_room(&self, (looked_at, appended): &mut (Instant, u64), len: u64) {
-        let now = self.shared.clock.now();
-        *appended += len;
-        if now.since(*looked_at) >= Duration::from_secs(1) || *appended >= self.files.settings.reserve / 4 {
-            (*looked_at, *appended) = (now, 0);
-            if !self.shared.span.in_scope(|| self.files.make_room(len)) {
-                self.shared.mailbox.post(LoopMessage::Notice(Notice::DiskFull));
-            }
+        let len = batches.iter().map(Batch::bytes).sum();
+        let span = self.shared.span.enter();
+        if let Some(event) = writer.space.before_append(&self.files, self.shared.clock.now(), len) {
+            self.shared.mailbox.event(event);
         }
+        drop(span);
+        let records = batches.iter().flat_map(|batch| &batch.records).map(|(record, _)| record);
+        let votes =
+            records.filter(|record| matches!(record, Record::Vote(_))).map(Record::padded_len).collect();
+        let started = self.shared.clock.now();
+        writer.appended = Some(Appended::new(&self.files, &mut writer.files, batches).and_then(|batches| {
+            batches.through().map_or(Ok(()), |_| flush(&mut writer.files))?;
+            Ok(Write { batches, votes, len, started })
+        }));
     }
 
     /// For the device: what was appended is durable, or has failed. After a failure the replica must not promise anything [PROTO-30].
@@ -265,53 +259,14 @@ impl Log {
         self.written.notify_all();
     }
 
-    /// Appends the records of the batches, and writes a member set.
-    fn append(&self, writer: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
-        let len = batches.iter().map(Batch::len).sum();
-        let mut appended = Appended {
-            written: Written::default(),
-            votes: Vec::new(),
-            defunct: None,
-            progress: None,
-            len,
-            started: self.shared.clock.now(),
-        };
-        for batch in batches {
-            for (record, new_log) in batch.records {
-                writer.append(&record, new_log)?;
-                if let Record::Vote(_) = &record {
-                    appended.votes.push(record.padded_len());
-                }
-            }
-            appended.written.through = batch.through.or(appended.written.through);
-            appended.defunct = batch.defunct.or(appended.defunct);
-            appended.progress = batch.progress.or(appended.progress);
-            if let Some(request) = batch.members {
-                let persisted = self.files.persist_members(&request);
-                appended.written.members = Some((request, persisted));
-            }
-        }
-        Ok(appended)
-    }
-
     /// Does what follows when the records are durable.
-    fn finish(&self, mut appended: Appended) -> Written {
-        if appended.written.through.is_some() {
-            let took = self.shared.clock.now().since(appended.started);
-            self.shared.counters.log_written(appended.votes.into_iter(), took);
-            appended.written.took = took;
+    fn finish(&self, write: Write) -> Written {
+        let took = self.shared.clock.now().since(write.started);
+        if write.batches.through().is_some() {
+            self.shared.counters.log_written(write.votes.into_iter(), took);
         }
-        self.shared.progress.remove_unwritten(appended.len);
-        if let Some(number) = appended.defunct {
-            self.files.write_defunct(number);
-        }
-        if let Some(Err(error)) =
-            appended.progress.map(|progress| self.files.directory().keep_progress(&progress))
-        {
-            // An older file is still true, and a disk that fails shows in the log writes.
-            tracing::debug!(%error, "cannot write the progress file");
-        }
-        appended.written
+        self.shared.progress.remove_unwritten(write.len);
+        write.batches.finish(&self.files, took)
     }
 
     /// Reports a write that hangs: when it starts to hang, then once a minute, and when it has finished. Returns when

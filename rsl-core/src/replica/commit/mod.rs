@@ -1,12 +1,10 @@
 //! Makes the records of a turn durable.
 //!
-//! The loop submits a [`Batch`] to the [`Log`], and is told when it is durable. `device.rs` has the two ways to get there: a sync
+//! The loop submits a batch to the [`Log`], and is told when it is durable. `device.rs` has the two ways to get there: a sync
 //! of the log file, and a commit of a journal.
 
-mod batch;
 mod device;
 mod log;
 
-pub(crate) use batch::Batch;
 pub(crate) use device::{Device, FileDevice, JournalDevice};
 pub(crate) use log::{Duty, Log};

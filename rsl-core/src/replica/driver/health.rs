@@ -1,4 +1,4 @@
-//! Whether this replica is ready, and what a primary knows about the members.
+//! What a primary knows about the members.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -10,23 +10,10 @@ use crate::replica::shared::PeerHealth;
 use crate::types::{Decree, Instant};
 
 impl<C: Consensus> Driver<C> {
-    /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
-    pub(super) fn unready(&self) -> Option<String> {
-        let (now, progress) = (self.shared.clock.now(), &self.shared.progress);
-        let lately = self.shared.config.election_delay.max(2 * self.shared.config.heartbeat_interval);
-        let is_far = self.lag.exceeds(lately, now, progress.executed());
-        let unready = self.engine.unready(now).map(|why| why.to_string());
-        unready.or_else(|| {
-            is_far.then(|| {
-                format!("its execution lags: {} chosen decrees wait for the application", progress.pending())
-            })
-        })
-    }
-
     /// The health of the peers and of this replica, in this order. Empty unless the replica is primary [PROTO-185]
     /// [PROTO-186].
     pub(super) fn health(&self) -> Vec<PeerHealth> {
-        let status = self.engine.status();
+        let status = self.node.core().status();
         if !status.is_primary && status.role != Role::Primary {
             return Vec::new();
         }

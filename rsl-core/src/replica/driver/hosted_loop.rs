@@ -63,7 +63,7 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
         let mut driver = threads.driver.lock();
         let mut turns = 0;
         let timeout = loop {
-            let wake_at = if driver.appends.are_pending() { threads.log.report() } else { None };
+            let wake_at = if driver.node.is_writing() { threads.log.report() } else { None };
             let Turned { batch, is_urgent: _, stop } = driver.turn();
             if let Some(batch) = batch {
                 assert!(!threads.log.submit(batch, false), "the event loop never writes");
@@ -80,7 +80,7 @@ impl<C: Consensus + 'static> Client for HostedLoop<C> {
             }
         };
         // Heartbeats may come together. Elections must not: their times are random, so that one candidate is first.
-        if driver.engine.role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
+        if driver.node.core().role() == Role::Primary { Turn::About(timeout) } else { Turn::Within(timeout) }
     }
 
     fn panicked(&mut self, text: String) {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::hosted_loop::HostedLoop;
 use super::{Driver, Turned};
 use crate::engine::{Consensus, StopReason};
+use crate::node::NodeEvent;
 use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Duty, Log};
 use crate::replica::shared::Shared;
@@ -135,7 +136,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
             if let Some(reason) = driver.ending.take() {
                 return Some(reason);
             }
-            let wake_at = if driver.appends.are_pending() { self.log.report() } else { None };
+            let wake_at = if driver.node.is_writing() { self.log.report() } else { None };
             let Turned { batch, is_urgent, stop } = driver.step(wake_at);
             driver.ending = stop;
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
@@ -144,7 +145,7 @@ impl<C: Consensus + 'static> LoopThreads<C> {
             drop(driver);
             let result = self.log.write_here()?;
             driver = self.driver.lock();
-            if let Err(reason) = driver.logged(result) {
+            if let Some(reason) = driver.give(NodeEvent::Written(result)) {
                 driver.ending = Some(reason);
             }
         }

@@ -1,63 +1,39 @@
-//! The loop: handles network, engine and log in turns.
+//! The loop: runs the turns of the node, and connects it to the network, the log and the other threads.
 
-mod appends;
-mod batch_delay;
+mod actions;
 mod callers;
-mod effects;
 mod health;
 mod hosted_loop;
-mod identity;
-mod lag;
 mod loop_threads;
-mod reports;
-mod returning;
+mod sockets;
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use self::appends::Appends;
-use self::batch_delay::BatchDelay;
 use self::callers::Callers;
-pub(crate) use self::identity::IdentityState;
-use self::lag::Lag;
 pub(crate) use self::loop_threads::LoopThreads;
-use self::reports::Reports;
-use self::returning::Marks;
-use crate::engine::{
-    Answer, Command, Consensus, Direction, Effect, FetchOutcome, Input, Notice, Output, Question, Role,
-    SaveOutcome, Status, StopReason,
-};
+use self::sockets::Sockets;
+use crate::engine::{Command, Consensus, Event, PeerLink, Status, StopReason};
 use crate::net::{NetEvent, PacketService};
+use crate::node::{Action, Batch, NodeEvent, ReplicaNode};
 use crate::replica::api::StateMachine;
 use crate::replica::apply::{CallbackTask, CallbackTasks};
-use crate::replica::catch_up::{Copier, Sources, Transfers};
-use crate::replica::commit::Batch;
-use crate::replica::files::{Files, Schedule};
+use crate::replica::catch_up::{Copier, Transfers};
+use crate::replica::files::Files;
 use crate::replica::peers::{Members, Resolver};
 use crate::replica::shared::{LoopMessage, LoopReading, Shared};
 use crate::types::{Configuration, Instant};
-
-/// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
-const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
+use crate::wire::Announcement;
 
 /// The longest sleep of the loop while it is paused.
 const PAUSED: Duration = Duration::from_millis(10);
 
-/// The state of the loop around a consensus core `C`. Services always use the engine as the core.
-///
-/// In each turn [PROTO-53] the loop takes all input from the sockets, the mailbox and the admission, and runs the
-/// engine once. Then it performs the effects of the engine in the order that [`Effect`] requires:
-/// 1. It sends the messages that need no durability. A vote leaves before the local log write starts [DEC-11].
-/// 2. It passes decrees to the execution thread.
-/// 3. It writes all records of the turn and syncs them once, through the log.
-/// 4. It sends the messages that waited for these records. The next turn follows immediately and tells the engine.
-///
-/// If the disk is slow, further turns run between steps 3 and 4.
+/// The state of the loop around a node with the consensus core `C`.
 pub(crate) struct Driver<C> {
     shared: Arc<Shared>,
-    engine: C,
+    node: ReplicaNode<C>,
     machine: Arc<dyn StateMachine>,
     net: PacketService,
     files: Arc<Files>,
@@ -65,44 +41,30 @@ pub(crate) struct Driver<C> {
     copier: Arc<Copier>,
     callback_tasks: CallbackTasks,
     members: Members,
-    appends: Appends,
     callers: Callers,
-    batch_delay: BatchDelay,
-    /// `None` if the core models a library without identities.
-    identity: Option<IdentityState>,
-    marks: Marks,
-    lag: Lag,
-    reports: Reports,
-    /// When the files are checked for damage, if they are.
-    scrub: Option<Schedule>,
-    /// The inputs and events of the next turn.
-    inputs: Vec<Input>,
+    /// For the answers on the learn port.
+    announcement: Option<Announcement>,
+    /// What the node has asked for, and what the network has reported for its next turn.
+    actions: Vec<Action>,
     events: Vec<NetEvent>,
-    /// The setting says so, or the set was founded so.
-    wants_pipelining: bool,
-    /// Until then, pipelining belongs to the founding of the set.
-    founds_until: Instant,
     paused: bool,
-    /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
-    /// checkpoint. So messages wait in their sockets.
-    persisting: bool,
+    has_ended: bool,
     /// The reason for ending the replica after its last batch is submitted.
     ending: Option<StopReason>,
 }
 
 /// What a start has made for the loop.
 pub(crate) struct Parts<C> {
-    pub(crate) engine: C,
+    pub(crate) node: ReplicaNode<C>,
+    pub(crate) actions: Vec<Action>,
     pub(crate) net: PacketService,
-    pub(crate) identity: Option<IdentityState>,
     pub(crate) configuration: Configuration,
-    pub(crate) inputs: Vec<Input>,
 }
 
 /// The work that a turn leaves to the thread that runs it.
 #[derive(Debug, Default)]
 struct Turned {
-    /// The thread makes this batch durable and then calls [`Driver::logged`].
+    /// The thread makes this batch durable and then tells the node.
     batch: Option<Batch>,
     /// The next vote does not wait for the disk, so another thread writes the batch.
     is_urgent: bool,
@@ -126,36 +88,28 @@ impl<C: Consensus> Driver<C> {
         callback_tasks: CallbackTasks,
         resolver: &Arc<Resolver>,
     ) -> Driver<C> {
-        let Parts { engine, net, identity, configuration, inputs } = parts;
-        let (config, waker) = (&shared.config, net.waker());
+        let Parts { node, actions, net, configuration } = parts;
+        let waker = net.waker();
         shared.mailbox.connect(move || waker.wake());
         let mut driver = Driver {
             shared: Arc::clone(shared),
             machine: Arc::clone(machine),
-            marks: Marks::new(engine.return_mark()),
-            engine,
+            node,
             net,
             files: Arc::clone(files),
             transfers,
             copier: Arc::clone(copier),
             callback_tasks,
             members: Members::new(shared.node.clone(), configuration, Arc::clone(resolver)),
-            appends: Appends::default(),
             callers: Callers::default(),
-            batch_delay: BatchDelay::default(),
-            identity,
-            lag: Lag::default(),
-            reports: Reports::default(),
-            scrub: config.repair_damage.then(|| Schedule::new(config.scrub_interval, shared.clock.now())),
-            inputs,
+            announcement: None,
+            actions,
             events: Vec::new(),
-            wants_pipelining: config.pipelining,
-            founds_until: Instant::default(),
             paused: false,
-            persisting: false,
+            has_ended: false,
             ending: None,
         };
-        driver.announce();
+        driver.perform(shared.clock.now());
         driver
     }
 
@@ -181,274 +135,128 @@ impl<C: Consensus> Driver<C> {
     /// Ends transfers and the engine. Returns the engine's last state.
     fn end(&mut self, reason: &StopReason) -> Box<Status> {
         self.transfers.cancel_all();
-        self.end_engine(reason);
-        Box::new(self.engine.status())
+        let now = self.shared.clock.now();
+        self.has_ended = true;
+        self.node.end(now, reason, &mut self.actions);
+        self.perform(now);
+        Box::new(self.node.core().status())
     }
 
     /// The maximum sleep of the loop, which ends at `wake_at`. `None` means until another thread wakes it.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
-        if self.is_paused() || self.persisting {
+        if self.is_paused() || !self.node.takes_messages() {
             return Some(PAUSED);
         }
-        if !self.inputs.is_empty() {
-            return Some(Duration::ZERO);
-        }
-        let others =
-            self.net.deadline().into_iter().chain(self.batch_delay.deadline()).chain(self.identity_due());
-        let deadline = self.engine.deadline().into_iter().chain(others).chain(wake_at).min();
+        let deadline = [self.node.deadline(), self.net.deadline(), wake_at].into_iter().flatten().min();
         deadline.map(|at| self.shared.clock.until(at))
     }
 
     /// Handles everything that has happened.
     fn turn(&mut self) -> Turned {
-        if let Some(reason) = self.read_mailbox() {
+        if let Some(reason) = self.shared.mailbox.take().into_iter().find_map(|message| self.read(message)) {
             return Turned::stop(reason);
         }
-        if self.paused && !C::HAS_IDENTITY && !self.callers.learn_queries.is_empty() {
-            return self.answer_learn_queries();
-        }
-        if self.is_paused() || self.persisting {
+        if self.paused {
+            let now = self.shared.clock.now();
+            self.node.paused_turn(now, &mut self.actions);
+            return self.perform(now);
+        } else if self.is_paused() || !self.node.takes_messages() {
             return Turned::default();
         }
         self.shared.counters.turn();
-        let mut events = std::mem::take(&mut self.events);
-        self.net.turn(self.shared.clock.now(), &mut events);
-        // The process may freeze at any moment, and a lease must not count from before its pulse has arrived.
-        let now = self.shared.clock.now();
-        self.take_events(now, &mut events);
-        self.events = events;
-        self.net.take_moving().into_iter().for_each(|member| self.engine.notice(Notice::Traffic(member)));
-        self.members.check_addresses(now, &mut self.net);
-        self.look_for_vouch(now);
-        if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
-            self.transfers.scrub();
-        }
-        let is_primary = self.engine.role() == Role::Primary;
-        self.allow_pipelining(now);
-        let is_pipelining = self.engine.is_pipelining();
-        self.batch_delay.set_pipelining(is_pipelining);
-        self.reports.check_legacy_members(now, is_pipelining && self.net.has_legacy_peers());
-        let (commands, waited) = self.batch_delay.take(now, is_primary, &self.shared.admission);
-        self.inputs.extend(commands.into_iter().map(Input::Command));
-        waited.into_iter().for_each(|waited| self.shared.counters.queued(waited));
-        if self.engine.deadline().is_some_and(|deadline| deadline <= now) {
-            let interval = if self.net.has_legacy_peers() { LEGACY_READ_INTERVAL } else { Duration::ZERO };
-            self.engine.notice(Notice::ReadInterval(interval));
-            self.inputs.push(Input::Links(self.net.links()));
-        }
-        let forwards = self.shared.admission.take_forwards();
-        if !forwards.is_empty() {
-            self.engine.notice(Notice::Forward(forwards));
-        }
-        let mut output = Output::default();
-        self.engine.step(now, std::mem::take(&mut self.inputs), &mut output);
-        if self.shared.config.accept_all_messages {
-            self.accept_messages(now, &mut output);
-        }
-        if output.lease.is_some() {
-            // A reader that sees the lease has to see all that was chosen before it.
-            self.shared.progress.set_passed(self.engine.passed());
-        }
-        self.shared.progress.set_lease(output.lease);
-        if let Some((last, decree)) = output.reads {
-            self.shared.reads.found(last, decree);
-        }
-        let progress = &self.shared.progress;
-        self.lag.note(now, progress.is_stable(), self.engine.passed(), progress.executed());
-        progress.set_version(self.engine.version());
-        progress.set_pipelining(self.engine.is_pipelining());
-        if self.shared.progress.set_role(self.engine.role()) {
-            tracing::info!(role = ?self.engine.role(), "role");
-            if self.engine.role() == Role::Preparing {
-                self.shared.counters.election();
-            }
-            if is_primary && self.engine.status().promised.member == self.shared.node.id {
-                // It has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
-                self.shared.current_primary.lock().take_if(|owner| owner.id == self.shared.node.id);
-            }
-            self.shared.reads.wake();
-        }
-        self.identify(now);
-        if let Err(reason) = self.keep_marks() {
-            return Turned::stop(reason);
-        }
-        let turned = self.perform(now, output);
-        if self.shared.progress.lacks_state() {
-            self.shared.progress.set_accepted(self.engine.accepted());
-        }
+        let Driver { shared, net, members, events, .. } = self;
+        let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
+        let turned = self.perform(now);
         // A learn query is answered in the same turn or never [WIRE-34].
         self.callers.learn_queries.clear();
         turned
     }
 
-    /// Gives a legacy core the status queries of the learn port and nothing else: legacy answers them in a pause [PROTO-171].
-    fn answer_learn_queries(&mut self) -> Turned {
-        let (now, mut output) = (self.shared.clock.now(), Output::default());
-        let is_query = |input: &mut Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
-        self.engine.step(now, self.inputs.extract_if(.., is_query).collect(), &mut output);
-        let turned = self.perform(now, output);
-        self.callers.learn_queries.clear();
-        turned
+    /// Gives the node an event between two turns. Returns the reason if that ends the replica.
+    fn give(&mut self, event: NodeEvent) -> Option<StopReason> {
+        let now = self.shared.clock.now();
+        self.node.handle(now, event, &mut self.actions);
+        let turned = self.perform(now);
+        assert!(turned.batch.is_none(), "only a turn writes");
+        turned.stop
     }
 
-    /// Answers for an application that accepts all messages. The acknowledgement is then ready when its record is durable.
-    fn accept_messages(&mut self, now: Instant, output: &mut Output) {
-        loop {
-            let mut answers = Vec::new();
-            output.effects.retain(|effect| {
-                let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
-                    return true;
-                };
-                answers.push(Input::Answered { question: *question, answer: Answer::Accept(true) });
-                false
-            });
-            if answers.is_empty() {
-                return;
+    /// Handles a message of another thread. Returns the reason if it ends the replica.
+    fn read(&mut self, message: LoopMessage) -> Option<StopReason> {
+        match message {
+            LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),
+            LoopMessage::Identity(file) => return self.give(NodeEvent::IdentityStored(file)),
+            LoopMessage::Logged(result) => return self.give(NodeEvent::Written(result)),
+            LoopMessage::LearnQuery { from, message, answer } => {
+                self.callers.learn_queries.insert(from.connection, answer);
+                return self.give(NodeEvent::Engine(Event::Message { from, message }));
             }
-            self.engine.step(now, answers, output);
-        }
-    }
-
-    /// Handles the messages of other threads.
-    fn read_mailbox(&mut self) -> Option<StopReason> {
-        let mut has_resolved = false;
-        for note in self.shared.mailbox.take() {
-            match note {
-                LoopMessage::Input(input) => {
-                    self.note_checkpoint(&input);
-                    self.inputs.push(input);
+            LoopMessage::Bootstrap { members, timeout, done } => {
+                let token = self.callers.begin_bootstrap(done);
+                return self.give(NodeEvent::Engine(Event::Command(Command::Bootstrap {
+                    members,
+                    timeout,
+                    token,
+                })));
+            }
+            LoopMessage::Resolved(node) => {
+                let (member, address) = (node.id, SocketAddrV4::new(node.ip, node.rsl_port));
+                self.net.set_address(member, address, node.effective_learn_port());
+                self.shared.resolved.lock().insert(member, node);
+                let mut primary = self.shared.current_primary.lock();
+                if primary.as_ref().is_some_and(|primary| primary.id == member) {
+                    *primary = self.members.node(member);
                 }
-                // The caller may have given up.
-                LoopMessage::Status(asker) => drop(asker.send(self.engine.status())),
-                LoopMessage::Health(asker) => drop(asker.send(self.health())),
-                LoopMessage::Metrics(asker) => {
-                    self.shared.progress.answer_probe();
-                    drop(asker.send(Box::new(self.reading())));
-                }
-                LoopMessage::LearnQuery { from, message, answer } => {
-                    self.callers.learn_queries.insert(from.connection, answer);
-                    self.inputs.push(Input::Message { from, message });
-                }
-                LoopMessage::Resolved(node) => {
-                    let address = SocketAddrV4::new(node.ip, node.rsl_port);
-                    self.net.set_address(node.id, address, node.effective_learn_port());
-                    if let Some(identity) = &mut self.identity {
-                        identity.moved(node.id, node.rsl_port);
-                    }
-                    self.shared.resolved.lock().insert(node.id, node);
-                    has_resolved = true;
-                }
-                LoopMessage::Identity(file) => {
-                    self.identity_stored(self.shared.clock.now(), file.map(|file| *file))
-                }
-                LoopMessage::Bootstrap { members, timeout, done } => {
-                    let token = self.callers.begin_bootstrap(done);
-                    self.inputs.push(Input::Command(Command::Bootstrap { members, timeout, token }));
-                }
-                LoopMessage::Introduce(members, probes, done) => {
-                    drop(done.send(self.introduce(&members, &probes)))
-                }
-                LoopMessage::Sources(asker) => {
-                    let (mut peers, primary) = (self.sources().peers, self.engine.promised().member);
-                    peers.sort_by_key(|peer| self.net.member_at(*peer) == Some(primary));
-                    drop(asker.send(peers));
-                }
-                LoopMessage::Notice(notice) => self.engine.notice(notice),
-                LoopMessage::CopyState { cookie, caller } => {
-                    let mut sources = self.sources();
-                    // Another member's checkpoint points to that member's disk.
-                    sources.peers.retain(|_| !self.shared.stored.is_on());
-                    let copy = self.copier.prepare(cookie, sources);
-                    match caller {
-                        Some(caller) => drop(caller.send(Box::new(|| copy.start()))),
-                        None => self.callback_task(CallbackTask::Start(copy)),
-                    }
-                }
-                LoopMessage::Pause(paused, done) => {
-                    if self.paused == paused {
-                        tracing::warn!(
-                            paused,
-                            "pause or resume ignored: the replica is in this state already"
-                        );
-                    }
-                    self.paused = paused;
-                    let _ = done.send(());
-                }
-                LoopMessage::Logged(result) => {
-                    if let Err(reason) = self.logged(result) {
-                        return Some(reason);
-                    }
-                }
-                LoopMessage::Stop(reason) => return Some(reason),
-                LoopMessage::Unload(unloader) => {
-                    self.callers.unloader = Some(unloader);
-                    return Some(StopReason::Unloaded);
+                drop(primary);
+                return self.give(NodeEvent::Resolved(member, address.port()));
+            }
+            // The caller may have given up.
+            LoopMessage::Status(asker) => drop(asker.send(self.node.core().status())),
+            LoopMessage::Health(asker) => drop(asker.send(self.health())),
+            LoopMessage::Metrics(asker) => {
+                self.shared.progress.answer_probe();
+                drop(asker.send(Box::new(self.reading())));
+            }
+            LoopMessage::Introduce(members, probes, done) => {
+                drop(done.send(self.node.introduce(&members, &probes)))
+            }
+            LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.heard_links()))),
+            LoopMessage::CopyState { cookie, caller } => {
+                let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.heard_links()));
+                match caller {
+                    Some(caller) => drop(caller.send(Box::new(|| copy.start()))),
+                    None => self.callback_task(CallbackTask::Start(copy)),
                 }
             }
-        }
-        if has_resolved {
-            let mut primary = self.shared.current_primary.lock();
-            *primary = primary.as_ref().and_then(|primary| self.members.node(primary.id));
-            // Once for all, because the list has an entry for each member.
-            self.inputs.push(Input::Links(self.net.links()));
+            LoopMessage::Pause(paused, done) => {
+                if self.paused == paused {
+                    tracing::warn!(paused, "pause or resume ignored: the replica is in this state already");
+                }
+                self.paused = paused;
+                let _ = done.send(());
+            }
+            LoopMessage::Stop(reason) => return Some(reason),
+            LoopMessage::Unload(unloader) => {
+                self.callers.unloader = Some(unloader);
+                return Some(StopReason::Unloaded);
+            }
         }
         None
     }
 
-    /// Offers a new current checkpoint to other replicas [XFER-27].
-    fn note_checkpoint(&self, input: &Input) {
-        match input {
-            Input::Saved(SaveOutcome::Done { decree, .. }) => self.files.set_checkpoint(*decree),
-            Input::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => {
-                self.files.set_checkpoint(*decree);
-            }
-            _ => {}
-        }
-    }
-
-    fn take_events(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        let mut announcements = self.net.take_announcements().into_iter();
-        for event in events.drain(..) {
-            match event {
-                NetEvent::Message { from, message } => {
-                    self.shared.counters.received();
-                    if self.admits(now, &from, &message, &mut announcements)
-                        && self.shared.hears(from.address)
-                    {
-                        self.inputs.push(Input::Message { from, message });
-                    }
-                }
-                NetEvent::Unreachable(member) => {
-                    self.members.unreachable(member, &self.net);
-                    self.engine.notice(Notice::Closed(member));
-                }
-            }
-        }
-    }
-
-    /// The peers from which a checkpoint can be copied: those with a known address.
-    fn sources(&self) -> Sources {
-        let status = self.engine.status();
-        let is_known = |member| self.identity.as_ref().is_none_or(|identity| identity.is_known(member));
-        let links = self.net.links().into_iter();
-        let links = links.filter(|link| !link.ip.is_unspecified() && is_known(link.member));
-        Sources {
-            peers: links
-                .map(|link| SocketAddrV4::new(link.ip, link.learn_port))
-                .filter(|peer| self.shared.hears(*peer))
-                .collect(),
-            version: status.version,
-            promised: status.promised,
-            at_least: status.log_range.checkpointed_decree,
-        }
+    /// The links to the peers, without those that a test has cut off.
+    fn heard_links(&self) -> Vec<PeerLink> {
+        let mut links = self.net.links();
+        links.retain(|link| self.shared.hears(SocketAddrV4::new(link.ip, link.learn_port)));
+        links
     }
 
     /// What only the loop knows of the metrics.
     fn reading(&self) -> LoopReading {
         LoopReading {
-            status: self.engine.status(),
-            is_pipelining: self.engine.is_pipelining(),
-            unready: self.unready(),
+            status: self.node.core().status(),
+            is_pipelining: self.node.core().is_pipelining(),
+            unready: self.node.unready(self.shared.clock.now()),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),
@@ -456,21 +264,5 @@ impl<C: Consensus> Driver<C> {
             tls: self.net.tls().clone(),
             directory: self.files.directory().path().to_owned(),
         }
-    }
-
-    /// Ends the engine and aborts the requests that it accepted [PROTO-168].
-    fn end_engine(&mut self, reason: &StopReason) {
-        let mut inputs = std::mem::take(&mut self.inputs);
-        inputs.retain(|input| matches!(input, Input::Command(_)));
-        inputs.push(Input::Command(Command::Stop(reason.clone())));
-        let mut output = Output::default();
-        self.engine.step(self.shared.clock.now(), inputs, &mut output);
-        let applies = output.effects.into_iter().filter_map(|effect| match effect {
-            Effect::Apply(apply) => Some(apply),
-            _ => None,
-        });
-        // Whoever ends the replica makes these announcements.
-        self.shared.execution.submit(&self.shared, applies);
-        self.give_back(output.returned);
     }
 }

@@ -4,8 +4,6 @@ mod backup;
 mod timer;
 
 pub use crate::node::files::receive_state;
-pub(crate) use crate::node::files::{
-    FileSettings, Files, Saved, Schedule, reserve_for, send_state, write_identity,
-};
+pub(crate) use crate::node::files::{FileSettings, Files, reserve_for, write_identity};
 pub use backup::{BackupError, restore_directory, write_backup, write_state_backup};
 pub(crate) use timer::SystemTimer;

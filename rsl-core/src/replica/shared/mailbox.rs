@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 
 use super::health::PeerHealth;
 use super::reading::LoopReading;
-use super::result::{Cookie, Refused};
-use crate::engine::{Absence, AppendSeq, Input, Notice, Origin, Probe, SaveRequest, Status, StopReason};
+use crate::engine::{Absence, Event, Origin, Probe, Status, StopReason};
 use crate::format::Identity;
+use crate::node::{Cookie, Refused, Written};
 use crate::runtime::ThreadGroup;
 use crate::storage::LogWriteError;
 use crate::types::{Decree, MemberId, MemberSet, Node};
@@ -23,8 +23,8 @@ use crate::wire::Message;
 /// A message to the loop.
 #[derive(Debug)]
 pub(crate) enum LoopMessage {
-    /// An input for the engine.
-    Input(Input),
+    /// An event for the engine.
+    Engine(Event),
     /// A request for the engine's state.
     Status(Sender<Status>),
     /// A request for the health of the peers [API-28].
@@ -55,8 +55,6 @@ pub(crate) enum LoopMessage {
     },
     /// A request for the learn ports from which a state can be copied, that of the primary last.
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
-    /// A notice for the engine.
-    Notice(Notice<'static>),
     /// Proposed members with their answers, and the channel for those that would not take part.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
     /// Copy a checkpoint for the application [XFER-26].
@@ -74,16 +72,6 @@ pub(crate) enum LoopMessage {
     Stop(StopReason),
     /// End the replica for a caller that waits, and makes the last callbacks itself.
     Unload(Sender<Ending>),
-}
-
-/// Batches that have become durable.
-#[derive(Debug, Default)]
-pub(crate) struct Written {
-    pub(crate) through: Option<AppendSeq>,
-    /// The time from the first append to the end of the sync.
-    pub(crate) took: Duration,
-    /// The first member set, and whether it was written.
-    pub(crate) members: Option<(SaveRequest, bool)>,
 }
 
 /// Starts the thread of a copy.
@@ -154,23 +142,23 @@ impl Mailbox {
         self.notes.lock().closed
     }
 
-    pub(crate) fn input(&self, input: Input) {
-        self.post(LoopMessage::Input(input));
+    pub(crate) fn event(&self, event: Event) {
+        self.post(LoopMessage::Engine(event));
     }
 
     /// Reports the progress of execution. A report replaces an earlier one that the loop has not read yet. The loop
     /// reads it in its next turn, and is woken only if the report is `urgent`.
     pub(crate) fn executed(&self, decree: Decree, save_state: bool, urgent: bool) {
-        let report = Input::Executed { decree, save_state };
+        let report = Event::Executed { decree, save_state };
         let mut notes = self.notes.lock();
         if notes.closed {
             return;
         }
         match notes.list.last_mut() {
-            Some(LoopMessage::Input(last @ Input::Executed { save_state: false, .. })) if !save_state => {
+            Some(LoopMessage::Engine(last @ Event::Executed { save_state: false, .. })) if !save_state => {
                 *last = report
             }
-            _ => notes.list.push(LoopMessage::Input(report)),
+            _ => notes.list.push(LoopMessage::Engine(report)),
         }
         drop(notes);
         if urgent {
@@ -201,7 +189,7 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     /// Progress reports are merged, but a decree that asks for a checkpoint is reported separately (see
-    /// `Input::Executed`). One wake-up serves many messages [HARD-358].
+    /// `Event::Executed`). One wake-up serves many messages [HARD-358].
     #[test]
     fn progress_is_coalesced_and_wake_ups_are_shared() {
         let wakes = Arc::new(AtomicU32::new(0));
@@ -217,7 +205,7 @@ mod tests {
             .take()
             .into_iter()
             .map(|note| match note {
-                LoopMessage::Input(Input::Executed { decree, save_state }) => (decree.0, save_state),
+                LoopMessage::Engine(Event::Executed { decree, save_state }) => (decree.0, save_state),
                 other => panic!("unexpected {other:?}"),
             })
             .collect();

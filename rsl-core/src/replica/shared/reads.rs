@@ -10,10 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::callbacks::CallbackLock;
-use super::progress::Progress;
-use super::result::{Cookie, Refused};
 use crate::engine::ReadToken;
+use crate::node::{CallbackLock, Cookie, Progress, Refused};
 use crate::settings::{ByteSize, Config};
 use crate::threads::{Next, Signal};
 use crate::types::Decree;
@@ -122,8 +120,6 @@ pub(crate) struct FastReads {
     /// The smallest decree that a read waits for; `u64::MAX` means none. The execution thread checks it without
     /// taking the lock.
     smallest: AtomicU64,
-    /// The last decree that was executed as a whole.
-    finished: AtomicU64,
     threshold: u64,
     /// The limit of `Queue::bytes`. An empty queue takes any read up to `max_len`.
     queue_limit: u64,
@@ -137,7 +133,6 @@ impl FastReads {
             queue: Mutex::default(),
             changed: Signal::default(),
             smallest: AtomicU64::new(u64::MAX),
-            finished: AtomicU64::new(0),
             threshold: config.fast_read_threshold().into(),
             queue_limit: queue_limit.as_bytes(),
             // A read is never sent, so legacy takes one above the message limit.
@@ -286,17 +281,11 @@ impl FastReads {
     }
 
     fn is_reached(&self, read: &Read) -> bool {
-        let reached = if read.whole { self.finished() } else { self.progress.executed() };
-        reached >= read.at && !self.progress.lacks_state()
-    }
-
-    pub(crate) fn finished(&self) -> Decree {
-        Decree(self.finished.load(Ordering::SeqCst))
+        self.progress.is_readable(read.at, read.whole)
     }
 
     /// Reports that `decree` was executed. Wakes the reader threads if a read waits for it [PROTO-181].
     pub(crate) fn executed(&self, decree: Decree) {
-        self.finished.store(decree.0, Ordering::SeqCst);
         if self.smallest.load(Ordering::SeqCst) <= decree.0 {
             self.wake();
         }
@@ -381,7 +370,7 @@ impl FastReads {
                     queue.ready.push_back(read);
                 }
             }
-            let finished = self.finished();
+            let finished = self.progress.finished();
             while queue.consistent.first_key_value().is_some_and(|((at, _), _)| *at <= finished) {
                 if let Some(first) = queue.consistent.pop_first() {
                     let read = queue.stop_waiting(first);
@@ -426,7 +415,8 @@ impl FastReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::apply::answer_read;
+    use crate::engine::Role;
+    use crate::replica::api::answer_read;
     use crate::replica::testing::{Event, Recorder, wait_for};
 
     const NO_WAIT: Duration = Duration::ZERO;
@@ -487,6 +477,7 @@ mod tests {
         reads.found(reads.submit_consistent(consistent(100), NO_WAIT).unwrap(), Decree(12));
         reads.submit_consistent(consistent(100), NO_WAIT).unwrap();
         progress.set_executed(Decree(11));
+        progress.set_finished(Decree(11));
         reads.executed(Decree(11));
         take(6);
         assert_eq!(reads.queue.lock().deadline(), None);
@@ -524,10 +515,10 @@ mod tests {
         reads.executed(Decree(12));
         wait_for(&recorder, |events| events.len() == 3);
         assert_eq!(submit(&reads, 60, 4, LONG), Ok(()));
-        progress.set_leading(true);
+        progress.set_role(Role::Primary);
         progress.set_saving(true);
         reads.wake();
-        progress.set_leading(false);
+        progress.set_role(Role::Secondary);
         reads.wake();
         wait_for(&recorder, |events| events.len() == 4);
         progress.set_saving(false);

@@ -2,28 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::admission::Admission;
-use super::callbacks::CallbackLock;
 use super::execution_queue::ExecutionQueue;
 use super::mailbox::{Ending, LoopMessage, Mailbox};
-use super::progress::Progress;
 use super::reads::FastReads;
-use super::result::Refused;
 use super::stats::Counters;
-use super::stored::Stored;
 use crate::engine::{Status, StopReason};
-use crate::net::learn::LearnTimeouts;
+use crate::net::learn::{LearnCanceller, LearnTimeouts};
 use crate::net::tls::Tls;
+use crate::node::{Admission, CallbackLock, NodeState, Refused, Stopwatch};
 use crate::runtime::Runtime;
 use crate::settings::{Config, Setup};
-use crate::types::{Configuration, Decree, Instant, MemberId, Node, SetId};
+use crate::types::{Instant, MemberId, Node};
 
 /// The replica's monotonic clock.
 #[derive(Clone, Copy, Debug)]
@@ -47,10 +43,18 @@ impl Clock {
     }
 }
 
+impl Stopwatch for Clock {
+    fn now(&self) -> Instant {
+        Clock::now(self)
+    }
+}
+
 /// The state of a replica that any thread may read. It contains neither the state machine nor a thread, so that a
 /// state machine can own its [`Replica`](crate::replica::Replica).
 #[derive(Debug)]
 pub(crate) struct Shared {
+    /// What the node shares. Its fields are reached through `Deref`.
+    pub(crate) state: Arc<NodeState>,
     pub(crate) node: Node,
     pub(crate) config: Config,
     pub(crate) runtime: Runtime,
@@ -60,28 +64,18 @@ pub(crate) struct Shared {
     pub(crate) span: tracing::Span,
     /// The peers as they were resolved last.
     pub(crate) resolved: Mutex<BTreeMap<MemberId, Node>>,
-    pub(crate) progress: Arc<Progress>,
-    pub(crate) admission: Admission,
     pub(crate) execution: ExecutionQueue,
     pub(crate) reads: FastReads,
     pub(crate) mailbox: Mailbox,
-    pub(crate) callbacks: CallbackLock,
     pub(crate) counters: Counters,
-    pub(crate) stored: Stored,
-    /// Why the application cannot continue.
-    failure: OnceLock<String>,
+    /// Ends the copy of the state from another member.
+    pub(crate) state_copy: LearnCanceller,
     /// For tests: the addresses of the members that this one does not hear.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<std::net::Ipv4Addr>>>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
-    /// Whether the application allows checkpoints. It counts at once, also for a save that the engine has ordered [API-99].
-    pub(crate) allows_saving: AtomicBool,
     /// Whether the application is being told that it is primary.
     pub(crate) is_promoting: AtomicBool,
-    /// The configuration in the executed state [API-93].
-    pub(crate) configuration: Mutex<Configuration>,
-    /// The identity of the set, after the members have agreed on it.
-    pub(crate) set_identity: Mutex<Option<SetId>>,
     /// The node named in the newest accepted ballot [PROTO-126].
     pub(crate) current_primary: Mutex<Option<Node>>,
     /// Whether this run follows an earlier one with the same handle.
@@ -132,15 +126,33 @@ pub(crate) enum Life {
     },
 }
 
+impl std::ops::Deref for Shared {
+    type Target = NodeState;
+
+    fn deref(&self) -> &NodeState {
+        &self.state
+    }
+}
+
 impl Shared {
     pub(crate) fn new(setup: &Setup) -> Shared {
-        let config: &Config = &setup.config;
-        let progress = Arc::new(Progress::default());
+        Shared::with_lock(setup, CallbackLock::default())
+    }
+
+    /// The state for the run after this one [PROTO-169].
+    pub(crate) fn next_run(&self, setup: &Setup) -> Shared {
+        Shared { is_reload: true, ..Shared::with_lock(setup, self.callbacks.for_next_run()) }
+    }
+
+    fn with_lock(setup: &Setup, callbacks: CallbackLock) -> Shared {
+        let (config, clock) = (&setup.config, Clock::start());
+        let admission = Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()).timed_by(clock);
+        let state = Arc::new(NodeState::new(admission, config.execution_queue_limit().as_bytes(), callbacks));
         Shared {
             node: setup.node.clone(),
             config: config.clone(),
             runtime: setup.runtime.clone(),
-            clock: Clock::start(),
+            clock,
             tls: setup.tls.clone(),
             span: tracing::error_span!(
                 target: "rsl_core::replica_span",
@@ -150,21 +162,15 @@ impl Shared {
                 address = %SocketAddrV4::new(setup.node.ip, setup.node.rsl_port)
             ),
             resolved: Mutex::default(),
-            admission: Admission::new(config.queue_limit.as_bytes(), config.max_vote_len()),
-            execution: ExecutionQueue::new(config.execution_queue_limit().as_bytes()),
-            reads: FastReads::new(config, config.queue_limit, Arc::clone(&progress)),
-            progress,
+            execution: ExecutionQueue::new(&state),
+            reads: FastReads::new(config, config.queue_limit, Arc::clone(&state.progress)),
+            state,
+            state_copy: LearnCanceller::default(),
             mailbox: Mailbox::default(),
-            callbacks: CallbackLock::default(),
             counters: Counters::default(),
-            stored: Stored::default(),
-            failure: OnceLock::new(),
             cut_off: setup.cut_off.clone(),
             vote_payload: AtomicU64::new(0),
-            allows_saving: AtomicBool::new(true),
             is_promoting: AtomicBool::new(false),
-            configuration: Mutex::new(Configuration::empty(0)),
-            set_identity: Mutex::new(None),
             current_primary: Mutex::new(None),
             is_reload: false,
             unload_wanted: AtomicBool::new(false),
@@ -304,23 +310,10 @@ impl Shared {
 
     /// Ends the replica, because the application cannot continue.
     pub(crate) fn fail(&self, why: String) {
-        if self.failure.set(why.clone()).is_ok() {
-            tracing::error!(alert = true, why, "the application cannot continue: the replica stops");
-            self.stop(StopReason::ApplicationFailed(why));
-        }
-    }
-
-    pub(crate) fn failure(&self) -> Option<&str> {
-        self.failure.get().map(String::as_str)
+        self.note_failure(why).into_iter().for_each(|reason| self.stop(reason));
     }
 
     pub(crate) fn hears(&self, from: SocketAddrV4) -> bool {
         self.cut_off.as_ref().is_none_or(|cut_off| !cut_off.read().contains(from.ip()))
-    }
-
-    /// Ends the replica, because a chosen vote cannot be read from the log [HARD-376].
-    pub(crate) fn log_unreadable(&self, decree: Decree, why: &str) {
-        tracing::error!(decree = decree.0, why, "a chosen vote cannot be read from the log");
-        self.stop(StopReason::LogFailed(format!("the vote of decree {decree} cannot be read: {why}")));
     }
 }

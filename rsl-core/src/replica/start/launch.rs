@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::errors::StartError;
-use super::target::Target;
 use super::threads::{Home, spawn};
-use crate::engine::{Command, Consensus, Engine, Input, Options, StopReason};
+use crate::engine::{Command, Consensus, Engine, Event, Parameters, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
 use crate::node::start::{Start, Started};
-use crate::replica::api::{Replica, StateMachine};
+use crate::node::{NodeSettings, ReplicaNode, Restoring};
+use crate::replica::api::{MachineHost, Replica, StateMachine};
 use crate::replica::apply::Reload;
 use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
-use crate::replica::driver::{IdentityState, Parts};
+use crate::replica::driver::Parts;
 use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
@@ -96,16 +96,14 @@ impl Reload for Launcher {
     }
 
     fn run(&self, last: &Shared, reason: &StopReason) {
-        let mut next = Shared::new(&self.setup);
-        next.is_reload = true;
-        next.callbacks = last.callbacks.for_next_run();
+        let mut next = last.next_run(&self.setup);
         let payload = last.vote_payload.load(Ordering::Relaxed);
         next.vote_payload.store(payload, Ordering::Relaxed);
         if *reason == StopReason::Relinquished {
             next.no_candidate_until = Some(next.clock.now() + self.setup.config.election_delay());
         }
         let next = Arc::new(next);
-        next.mailbox.input(Input::Command(Command::SetVotePayload(payload)));
+        next.mailbox.event(Event::Command(Command::SetVotePayload(payload)));
         tracing::info!(?reason, "the replica restarts in place");
         self.replica.continue_as(Arc::clone(&next));
         if let Err(error) = (self.launch)(self, &next) {
@@ -125,10 +123,8 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     let Launcher { setup, machine, .. } = launcher;
     let config = &setup.config;
     let _span = shared.span.enter();
-    let Started { files, log, journal, identity, recovered, votes, progress, saving_refused, .. } =
-        restore_state(launcher, shared, C::HAS_IDENTITY)?;
-    let identity = identity.map(IdentityState::new);
-    let device: Box<dyn Device> = match journal {
+    let mut started = restore_state(launcher, shared, C::HAS_IDENTITY)?;
+    let device: Box<dyn Device> = match started.journal.take() {
         Some((journal, key)) => Box::new(JournalDevice { journal, key }),
         None => Box::new(FileDevice),
     };
@@ -150,35 +146,37 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     let mut net = listen(setup, loop_place)?;
     // The log may contain a vote above the message limit. Promises with this vote and its new proposal must still be
     // delivered [DEC-19].
-    net.raise_limit(recovered.accepted.encoded().len() as u64 + 1024);
+    net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
-    let servers = Servers::start(setup, &launcher.replica, machine, &files, learn_place)
+    let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place)
         .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
 
-    let mut options = Options::default();
-    (options.votes, options.progress) = (votes, progress);
-    (options.majority_timeout, options.steps_down_in_place) =
-        (config.majority_timeout, config.step_down_in_place);
+    let (settings, now, mut actions) = (node_settings(setup, shared), shared.clock.now(), Vec::new());
+    let node =
+        ReplicaNode::new(C::open, settings, &shared.state, &mut started, &mut random, now, &mut actions);
+    let parts = Parts { node, actions, net, configuration: started.recovered.voting_configuration };
+    spawn(launcher, shared, parts, Log::new(started.log, device, &started.files, shared), servers, home)
+}
+
+fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
+    let config = &setup.config;
+    let mut engine = Parameters::from(config.settings(&setup.node, setup.version));
+    engine.majority_timeout = config.majority_timeout;
+    engine.steps_down_in_place = config.step_down_in_place;
     // Retention keeps as many files on the disk anyway.
-    options.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
-    options.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
-    (options.fast_failover, options.read_lease) = (config.fast_failover, config.read_lease);
-    options.saves_in_turn = config.save_in_turn;
-    (options.stores_state, options.lacks_state) = (shared.stored.is_on(), shared.progress.lacks_state());
-    let configuration = recovered.voting_configuration.clone();
-    let engine = C::start(
-        config.settings(&setup.node, setup.version),
-        recovered,
-        options,
-        random(),
-        shared.clock.now(),
-    );
-    // If the application declined to save during the replay, saving stays off until the application allows it again
-    // [XFER-46].
-    let inputs =
-        saving_refused.then_some(Input::Command(Command::AllowSaveState(false))).into_iter().collect();
-    let parts = Parts { engine, net, identity, configuration, inputs };
-    spawn(launcher, shared, parts, Log::new(log, device, &files, shared), servers, home)
+    engine.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
+    engine.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
+    engine.fast_failover = config.fast_failover;
+    engine.read_lease = config.read_lease;
+    engine.saves_in_turn = config.save_in_turn;
+    NodeSettings {
+        engine,
+        pipelining: config.pipelining,
+        found_with_pipelining: config.found_with_pipelining,
+        accept_all_messages: config.accept_all_messages,
+        scrub_interval: config.repair_damage.then_some(config.scrub_interval),
+        no_candidate_until: shared.no_candidate_until,
+    }
 }
 
 fn retention(setup: &Setup) -> Retention {
@@ -227,18 +225,10 @@ fn restore_state(
         None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
     };
     let path = start.data_directory()?;
-    let mut target = Target { resumes: true, ..Target::new(shared, &**machine, &path) };
-    let started = start.run(open_journal, &mut target, &mut random)?;
-    if let Some(resume) = started.resume {
-        shared.progress.set_lacks_state(resume.lacks_state());
-    }
-    let recovered = &started.recovered;
-    shared.progress.set_executed(recovered.executed);
-    shared.reads.executed(recovered.executed);
-    shared.progress.set_passed(recovered.executed);
-    shared.progress.set_version(setup.version);
-    *shared.configuration.lock() = recovered.state_configuration.clone();
-    shared.counters.start(shared.clock.now(), recovered.executed);
+    let host = MachineHost::new(shared, &**machine, &path);
+    let started = start.run(open_journal, &mut Restoring::for_start(host.executor(), &path), &mut random)?;
+    shared.restored(&started, setup.version);
+    shared.counters.start(shared.clock.now(), started.recovered.executed);
     Ok(started)
 }
 

@@ -3,7 +3,6 @@
 mod errors;
 mod launch;
 mod offline_replay;
-mod target;
 mod threads;
 
 pub use errors::{OtherMember, ReplayError, StartError};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::errors::ReplayError;
-use super::target::Target;
 use crate::engine::StopReason;
-use crate::replica::api::{Replica, StateMachine};
+use crate::node::Restoring;
+use crate::replica::api::{MachineHost, Replica, StateMachine};
 use crate::replica::shared::Shared;
 use crate::settings::{Config, Setup};
 use crate::storage::{Disk, OsDisk, Replayed, offline_replay, save_offline_replay};
@@ -60,7 +60,8 @@ impl Replica {
         let (replica, replayed) = run(&disk, directory, max, machine)?;
         if let Some(replayed) = replayed {
             let shared = replica.shared();
-            let mut target = Target::new(&shared, &**machine, into);
+            let host = MachineHost::new(&shared, &**machine, into);
+            let mut target = Restoring::for_replay(host.executor(), into);
             save_offline_replay(&disk, into, &replayed, named, &mut target)?;
         }
         Ok(replica)
@@ -92,7 +93,8 @@ fn run(
         return Ok((replica, None));
     }
     machine.attach(&replica);
-    let mut target = Target::new(&shared, &**machine, directory);
+    let host = MachineHost::new(&shared, &**machine, directory);
+    let mut target = Restoring::for_replay(host.executor(), directory);
     let replayed = offline_replay(disk, directory, max, &mut target);
     if let Some(why) = shared.failure() {
         return Err(ReplayError::Application(why.to_owned()));

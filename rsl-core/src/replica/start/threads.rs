@@ -7,9 +7,10 @@ use super::errors::StartError;
 use super::launch::Launcher;
 use crate::engine::{Consensus, StopReason};
 use crate::limits;
+use crate::node::ExecutionOrder;
 use crate::replica::Refused;
-use crate::replica::api::LookUps;
-use crate::replica::apply::{CallbackTasks, CallbackThread, Executor, ThreadGroups, answer_read};
+use crate::replica::api::{LookUps, answer_read};
+use crate::replica::apply::{CallbackTasks, CallbackThread, ExecutionThread, ThreadGroups};
 use crate::replica::catch_up::{Copier, Servers, Transfers};
 use crate::replica::commit::Log;
 use crate::replica::driver::{Driver, LoopThreads, Parts};
@@ -109,14 +110,14 @@ pub(crate) fn spawn<C: Consensus + 'static>(
             groups: groups.clone(),
             copier,
             reload: Box::new(launcher.clone()),
-            announcing: 0,
+            notifying: 0,
         });
         let waits = callbacks.spawner.is_some();
         let body = move || CallbackThread::run_in(&mut thread, waits);
         let task = callbacks.start(&groups.callbacks, "rsl callbacks", Priority::Highest, body)?;
         attach(&shared.execution.due, task.clone());
         attach(&signal, task);
-        let mut executor = Executor::new(Arc::clone(shared), Arc::clone(machine), files);
+        let mut executor = ExecutionThread::new(Arc::clone(shared), Arc::clone(machine), files);
         let polling = setup.config.polling.clone().filter(|_| !is_hosted);
         shared.execution.changed.set_polling(polling.is_some());
         let execute = move || {
@@ -147,7 +148,7 @@ pub(crate) fn spawn<C: Consensus + 'static>(
         // The threads that were already started end, so that the caller can try again [HARD-542].
         shared.mailbox.close();
         threads.give_up();
-        shared.execution.stop();
+        shared.execution.change(ExecutionOrder::stop);
         shared.reads.close();
         groups.resolving.stop();
         for group in [groups.resolver, groups.callbacks, groups.execution, groups.readers, groups.native] {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -13,13 +13,14 @@ use parking_lot::Mutex;
 
 use super::super::testing::{Event, Recorder, wait_for};
 use crate::engine::{
-    AbortReason, Apply, ChangeToken, Input, RequestToken, SaveOutcome, SaveRequest, StopReason,
+    AbortReason, Apply, ChangeToken, Event as Input, RequestToken, SaveOutcome, SaveRequest, StopReason,
 };
-use crate::replica::apply::{
-    CallbackTask, CallbackThread, ExecutionDisk, Executor, Reload, ThreadGroups, announce,
-};
+use crate::node::files::Saved;
+use crate::node::{ExecutionDisk, ExecutionOrder};
+use crate::replica::api::MachineHost;
+use crate::replica::apply::{CallbackTask, CallbackThread, ExecutionThread, Reload, ThreadGroups};
 use crate::replica::catch_up::Copier;
-use crate::replica::files::{FileSettings, Files, Saved};
+use crate::replica::files::{FileSettings, Files};
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::replica::{Cookie, Grouping, Refused, StateMachine};
 use crate::runtime::{NativeThreads, Priority};
@@ -82,7 +83,7 @@ struct FakeDisk {
 
 impl ExecutionDisk for FakeDisk {
     fn save(
-        &mut self,
+        &self,
         _request: &SaveRequest,
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
@@ -98,15 +99,11 @@ impl ExecutionDisk for FakeDisk {
         Saved::Done { size }
     }
 
-    fn read_votes(&mut self, first: Decree, last: Decree, _bytes: u64) -> io::Result<Vec<Vote>> {
+    fn read_votes(&self, first: Decree, last: Decree, _bytes: u64) -> io::Result<Vec<Vote>> {
         self.reads.lock().push((first.0, last.0));
         let wanted = |vote: &&Vote| vote.decree() >= first && vote.decree() <= last;
         // Returns portions of two votes.
         Ok(self.log.iter().filter(wanted).take(2).cloned().collect())
-    }
-
-    fn checkpoint_path(&self, decree: Decree) -> PathBuf {
-        format!("{decree}.codex").into()
     }
 }
 
@@ -172,23 +169,33 @@ impl Fixture {
         let (machine, (sender, numbers)) = (Arc::<Recorder>::default(), mpsc::channel());
         let (for_shared, for_machine) = (Arc::clone(&shared), Arc::clone(&machine));
         let announcer = std::thread::spawn(move || {
-            let tell =
-                |due| announce(&for_shared, &*for_machine, |at| FakeDisk::default().checkpoint_path(at), due);
-            numbers.iter().for_each(|last| assert!(for_shared.execution.announce(last, tell)));
+            let host = MachineHost::new(&for_shared, &*for_machine, Path::new(""));
+            let tell = |due| host.executor().deliver(due);
+            numbers.iter().for_each(|last| assert!(for_shared.execution.deliver(last, tell)));
         });
         let disk = FakeDisk { log, ..FakeDisk::default() };
         Fixture { shared, machine, disk, thread: None, announcer: (sender, announcer) }
     }
 
+    fn executor(&self) -> ExecutionThread {
+        let mut thread =
+            ExecutionThread::new(Arc::clone(&self.shared), Arc::clone(&self.machine) as _, empty_files());
+        thread.disk = Arc::new(self.disk.clone());
+        thread
+    }
+
+    fn queue(&self, work: impl IntoIterator<Item = Apply>) -> Option<u64> {
+        self.shared.execution.change(|order, state| order.submit(state, self.shared.clock.now(), work))
+    }
+
     fn start(mut self) -> Fixture {
-        let machine: Arc<dyn StateMachine> = Arc::clone(&self.machine) as _;
-        let mut executor = Executor::new(Arc::clone(&self.shared), machine, self.disk.clone());
+        let mut executor = self.executor();
         self.thread = Some(std::thread::spawn(move || assert!(executor.run())));
         self
     }
 
     fn submit(&self, work: impl IntoIterator<Item = Apply>) {
-        if let Some(last) = self.shared.execution.submit(&self.shared, work) {
+        if let Some(last) = self.queue(work) {
             self.announcer.0.send(last).unwrap();
         }
     }
@@ -198,7 +205,7 @@ impl Fixture {
         let (sender, announcer) = self.announcer;
         drop(sender);
         announcer.join().unwrap();
-        self.shared.execution.stop();
+        self.shared.execution.change(ExecutionOrder::stop);
         self.thread.take().unwrap().join().unwrap();
         self.machine.events()
     }
@@ -206,7 +213,7 @@ impl Fixture {
     /// Waits until the queue is empty while the replica runs, then ends the replica.
     fn finish_running(self) -> Vec<Event> {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while self.shared.execution.queued() > 0 {
+        while self.shared.order.lock().waiting() > 0 {
             assert!(Instant::now() < deadline, "the queue does not drain");
             std::thread::yield_now();
         }
@@ -216,7 +223,7 @@ impl Fixture {
     /// The inputs that were posted for the engine.
     fn inputs(&self) -> Vec<Input> {
         let input = |note| match note {
-            LoopMessage::Input(input) => Some(input),
+            LoopMessage::Engine(input) => Some(input),
             _ => None,
         };
         self.shared.mailbox.take().into_iter().filter_map(input).collect()
@@ -319,7 +326,7 @@ fn a_promotion_goes_before_waiting_decrees() {
     let fixture = fixture.start();
     wait_for(&fixture.machine, |events| events.len() == 1);
     std::thread::sleep(Duration::from_millis(50));
-    assert_eq!(fixture.shared.execution.queued(), 2, "no decree starts");
+    assert_eq!(fixture.shared.order.lock().waiting(), 2, "no decree starts");
     fixture.submit([Apply::Status { is_primary: true }, Apply::PrimaryRecovered]);
     wait_for(&fixture.machine, |events| events.last() == Some(&Event::Recovered));
     // The demotion overtakes this promotion.
@@ -390,7 +397,7 @@ fn nothing_waits_for_an_engine_that_is_gone() {
     let fixture = Fixture::new(vec![]).start();
     fixture.submit([execute(vote(1, &[b"save"]), &[]), execute(vote(2, &[b"b"]), &[]), abort(7)]);
     while !fixture.inputs().iter().any(|i| matches!(i, Input::Executed { save_state: true, .. })) {}
-    fixture.shared.execution.engine_gone();
+    fixture.shared.execution.change(ExecutionOrder::engine_gone);
     wait_for(&fixture.machine, |events| events.last() == Some(&Event::Aborted(NOT_PRIMARY, 7)));
     assert!(fixture.finish().contains(&executed(2, b"b", 0)));
 }
@@ -493,19 +500,18 @@ fn the_end_has_an_order() {
     let big = vec![b'x'; 1_100_000];
     let fixture = Fixture::new(vec![]);
     let machine = Arc::clone(&fixture.machine);
-    let submit = |work: Vec<Apply>| fixture.shared.execution.submit(&fixture.shared, work);
+    let submit = |work: Vec<Apply>| fixture.queue(work);
     let promotion = submit(vec![Apply::Status { is_primary: true }]).unwrap();
     fixture.shared.admission.submit(Bytes::from_static(b"late"), Cookie(30), Grouping::Batched).unwrap();
     fixture.shared.reads.submit(Decree(0), Bytes::from_static(b"r"), Cookie(40), Duration::ZERO).unwrap();
     submit(vec![execute(vote(1, &[&big]), &[]), abort(10)]);
     let groups = ThreadGroups::default();
     let (sender, receiver) = mpsc::channel();
-    sender.send(CallbackTask::Announce(promotion)).unwrap();
+    sender.send(CallbackTask::Notify(promotion)).unwrap();
     sender
         .send(CallbackTask::Finish { reason: StopReason::Relinquished, last: None, unloader: None })
         .unwrap();
-    let mut executor =
-        Executor::new(Arc::clone(&fixture.shared), Arc::clone(&machine) as _, fixture.disk.clone());
+    let mut executor = fixture.executor();
     groups
         .execution
         .spawn(
@@ -535,7 +541,7 @@ fn the_end_has_an_order() {
         groups,
         copier,
         reload: Box::new(Never),
-        announcing: 0,
+        notifying: 0,
     };
     assert!(CallbackThread::run_in(&mut Some(thread), true));
     let events = machine.events();

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::net::learn::LearnCanceller;
 use crate::storage::{Resume, StoredPosition};
 use crate::types::Decree;
 
+/// How far a state on disk has come, as the replica knows it.
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
+pub struct Stored {
     is_on: AtomicBool,
     /// The application is not given the decrees up to this one.
     skips_through: AtomicU64,
@@ -18,8 +18,6 @@ pub(crate) struct Stored {
     given: AtomicU64,
     /// It executes that decree, or has panicked in it.
     is_midway: AtomicBool,
-    /// Ends the copy of the state from another member.
-    pub(crate) canceller: LearnCanceller,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
 }
@@ -30,7 +28,8 @@ impl Stored {
         self.skip_through(resume.skips_through());
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    /// Whether the application keeps its state on disk.
+    pub fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
     }
 
@@ -38,7 +37,8 @@ impl Stored {
         self.skips_through.store(decree.0, Ordering::SeqCst);
     }
 
-    pub(crate) fn skips_through(&self) -> Decree {
+    /// The application is not given the decrees up to this one, because its state has them or is missing.
+    pub fn skips_through(&self) -> Decree {
         Decree(self.skips_through.load(Ordering::SeqCst))
     }
 

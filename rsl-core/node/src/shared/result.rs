@@ -64,7 +64,8 @@ impl Cookie {
     /// No cookie. This is NULL in legacy.
     pub const NONE: Cookie = Cookie(0);
     /// That of an operator's change of the members, which the application has not asked for. No pointer has this value.
-    pub(crate) const OPERATOR: Cookie = Cookie(u64::from_le_bytes(*b"RSLADMIN"));
+    #[doc(hidden)]
+    pub const OPERATOR: Cookie = Cookie(u64::from_le_bytes(*b"RSLADMIN"));
 
     /// Whether there is no cookie.
     #[must_use]

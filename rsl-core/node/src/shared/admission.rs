@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 #[cfg(not(all(test, rsl_loom)))]
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 #[cfg(all(test, rsl_loom))]
@@ -17,7 +16,7 @@ use self::explored::Mutex;
 
 use super::result::{Cookie, Refused};
 use crate::engine::{ChangeToken, Command, Request, RequestToken, Write};
-use crate::types::{MemberSet, ProtocolVersion};
+use crate::types::{Instant, MemberSet, ProtocolVersion};
 use crate::wire::member_set_size;
 
 /// The assumed overhead of a queued request. It makes the limit also hold for very many tiny requests.
@@ -43,7 +42,7 @@ pub enum Grouping {
 /// Invariant: `waiting` contains only accepted requests, and whoever removes one passes it to the engine or to the
 /// execution thread. Therefore each accepted request ends in one execution or one abort [PROTO-100].
 #[derive(Debug)]
-pub(crate) struct Admission {
+pub struct Admission {
     state: Mutex<State>,
     /// A copy of `State::open` for getters without the lock.
     is_open: AtomicBool,
@@ -53,6 +52,13 @@ pub(crate) struct Admission {
     queued: AtomicU64,
     queue_limit: u64,
     max_vote_len: u64,
+    stopwatch: Option<Box<dyn Stopwatch>>,
+}
+
+/// Measures for the statistics how long requests wait. No decision depends on it.
+pub trait Stopwatch: std::fmt::Debug + Send + Sync {
+    /// The time of the replica's clock.
+    fn now(&self) -> Instant;
 }
 
 #[derive(Debug, Default)]
@@ -102,7 +108,9 @@ impl State {
 }
 
 impl Admission {
-    pub(crate) fn new(queue_limit: u64, max_vote_len: u64) -> Admission {
+    /// A closed admission that queues up to `queue_limit` bytes.
+    #[must_use]
+    pub fn new(queue_limit: u64, max_vote_len: u64) -> Admission {
         Admission {
             state: Mutex::default(),
             is_open: AtomicBool::new(false),
@@ -110,11 +118,18 @@ impl Admission {
             queued: AtomicU64::new(0),
             queue_limit,
             max_vote_len,
+            stopwatch: None,
         }
     }
 
+    /// Notes when requests arrive.
+    #[must_use]
+    pub fn timed_by(self, stopwatch: impl Stopwatch + 'static) -> Admission {
+        Admission { stopwatch: Some(Box::new(stopwatch)), ..self }
+    }
+
     /// Whether a request of `len` bytes would be accepted now.
-    pub(crate) fn admits(&self, len: u64) -> Result<(), Refused> {
+    pub fn admits(&self, len: u64) -> Result<(), Refused> {
         self.check(&self.state.lock(), len)
     }
 
@@ -140,7 +155,7 @@ impl Admission {
     }
 
     /// Accepts a request, or returns the reason for refusing it [API-108].
-    pub(crate) fn submit(&self, payload: Bytes, cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
+    pub fn submit(&self, payload: Bytes, cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
         let len = payload.len() as u64;
         let mut state = self.state.lock();
         self.check(&state, len)?;
@@ -151,7 +166,7 @@ impl Admission {
     }
 
     /// Accepts all of these requests, or none. Against the limit they count like one.
-    pub(crate) fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
+    pub fn submit_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let lens = || requests.iter().map(|(payload, _)| payload.len() as u64);
         let (size, mut state) = (lens().map(|len| len + OVERHEAD).sum::<u64>(), self.state.lock());
         if lens().any(|len| len == 0 || !self.fits(&state, len)) {
@@ -170,7 +185,7 @@ impl Admission {
     fn push(&self, state: &mut State, payload: Bytes, cookie: Cookie, grouping: Grouping) {
         state.draining = grouping == Grouping::LastDecree;
         if state.requests.is_empty() {
-            state.since = Some(Instant::now());
+            state.since = self.stopwatch.as_ref().map(|stopwatch| stopwatch.now());
         }
         state.requests.push(Request {
             payload,
@@ -219,7 +234,7 @@ impl Admission {
 
     /// Accepts a request to relinquish leadership. It keeps its place after earlier requests. Returns false if the
     /// replica is not primary.
-    pub(crate) fn relinquish(&self) -> bool {
+    pub fn relinquish(&self) -> bool {
         let mut state = self.state.lock();
         if state.open {
             state.add(Command::RelinquishPrimary);
@@ -227,11 +242,11 @@ impl Admission {
         state.open
     }
 
-    /// Returns everything accepted since the last call, in order, and the waiting time of the first request.
-    pub(crate) fn take(&self) -> (Vec<Command>, Option<Duration>) {
+    /// Returns everything accepted since the last call, in order, and when the first request arrived.
+    pub(crate) fn take(&self) -> (Vec<Command>, Option<Instant>) {
         let mut state = self.state.lock();
-        let waited = state.since.map(|since| since.elapsed());
-        (state.take(), waited)
+        let since = state.since;
+        (state.take(), since)
     }
 
     /// Sets the number of waiting requests at which submitters wake the loop. Returns how many requests wait; if
@@ -245,7 +260,7 @@ impl Admission {
     }
 
     /// Whether a submitter must wake the loop.
-    pub(crate) fn is_due(&self) -> bool {
+    pub fn is_due(&self) -> bool {
         self.is_due.load(Ordering::Acquire)
     }
 
@@ -277,39 +292,39 @@ impl Admission {
     }
 
     /// Marks the replica as ended: it never becomes primary again.
-    pub(crate) fn ended(&self) {
+    pub fn ended(&self) {
         self.state.lock().open = false;
         self.is_open.store(false, Ordering::Release);
     }
 
     /// Whether the application has been notified that it is primary (NotifyStatus).
-    pub(crate) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
     /// Whether a last decree was accepted or the replica is shutting down.
-    pub(crate) fn is_draining(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         let state = self.state.lock();
         state.draining || state.stopped
     }
 
     /// Sets the length of the primary cookie in all further votes. It reduces the space for requests.
-    pub(crate) fn set_cookie_len(&self, len: u64) {
+    pub fn set_cookie_len(&self, len: u64) {
         self.state.lock().cookie_len = len;
     }
 
     /// The longest primary cookie that leaves space for a request in a vote [HARD-522].
-    pub(crate) const fn max_cookie_len(&self) -> u64 {
+    pub const fn max_cookie_len(&self) -> u64 {
         self.max_vote_len - ENVELOPE - 1
     }
 
     /// The number of requests that the loop has not taken yet.
-    pub(crate) fn waiting(&self) -> u64 {
+    pub fn waiting(&self) -> u64 {
         self.state.lock().requests.len() as u64
     }
 
     /// The bytes of requests that are accepted, but neither executed nor aborted.
-    pub(crate) fn queued(&self) -> u64 {
+    pub fn queued(&self) -> u64 {
         self.queued.load(Ordering::Relaxed)
     }
 

@@ -9,9 +9,11 @@ use crate::types::{Decree, Instant, ProtocolVersion};
 /// The progress of a replica. The loop writes the chosen decree and the role; the execution thread writes the
 /// executed decree and the saving flag.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Never decreases while a replica runs [API-103].
     executed: AtomicU64,
+    /// The last decree that was executed as a whole.
+    finished: AtomicU64,
     passed: AtomicU64,
     /// The decree of the newest vote. Kept only while `lacks_state` is set.
     accepted: AtomicU64,
@@ -20,7 +22,6 @@ pub(crate) struct Progress {
     /// The end of the primary's lease in microseconds of the replica's clock, or 0.
     lease: AtomicU64,
     saving: AtomicBool,
-    leading: AtomicBool,
     pipelining: AtomicBool,
     /// Since when the loop has not answered a probe, in microseconds of the replica's clock; 0 means that it has.
     probed: AtomicU64,
@@ -42,16 +43,41 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn executed(&self) -> Decree {
+    /// The last decree whose execution has begun.
+    pub fn executed(&self) -> Decree {
         Decree(self.executed.load(Ordering::SeqCst))
     }
 
-    pub(crate) fn set_executed(&self, decree: Decree) {
+    /// Called before the first request of a decree.
+    pub fn set_executed(&self, decree: Decree) {
         self.executed.store(decree.0, Ordering::SeqCst);
     }
 
+    /// The last decree that was executed as a whole.
+    pub fn finished(&self) -> Decree {
+        Decree(self.finished.load(Ordering::SeqCst))
+    }
+
+    /// Called after the last request of a decree.
+    pub fn set_finished(&self, decree: Decree) {
+        self.finished.store(decree.0, Ordering::SeqCst);
+    }
+
+    /// Whether a read may see the state that needs decree `at`. A consistent read needs the `whole` decree, and a fast read only
+    /// that its execution has begun.
+    pub fn is_readable(&self, at: Decree, whole: bool) -> bool {
+        let reached = if whole { self.finished() } else { self.executed() };
+        reached >= at && !self.lacks_state()
+    }
+
+    /// Whether a lease shows that the state contains everything that was answered before this call.
+    pub fn is_current(&self, now: impl FnOnce() -> Instant) -> bool {
+        // The lease comes first, because what was chosen before it began says nothing.
+        self.lease().is_some_and(|until| now() < until) && self.finished() >= self.passed()
+    }
+
     /// The last decree known to be chosen. It is never below the executed one [API-103].
-    pub(crate) fn passed(&self) -> Decree {
+    pub fn passed(&self) -> Decree {
         Decree(self.passed.load(Ordering::Acquire)).max(self.executed())
     }
 
@@ -70,7 +96,8 @@ impl Progress {
             && self.is_logged(decree)
     }
 
-    pub(crate) fn lacks_state(&self) -> bool {
+    /// Whether a state on disk has to be copied from another member.
+    pub fn lacks_state(&self) -> bool {
         self.lacks_state.load(Ordering::SeqCst)
     }
 
@@ -78,7 +105,8 @@ impl Progress {
         self.lacks_state.store(yes, Ordering::SeqCst);
     }
 
-    pub(crate) fn lease(&self) -> Option<Instant> {
+    /// When the lease of this primary ends.
+    pub fn lease(&self) -> Option<Instant> {
         Some(Instant(self.lease.load(Ordering::SeqCst))).filter(|until| until.0 > 0)
     }
 
@@ -87,33 +115,28 @@ impl Progress {
     }
 
     /// Whether a checkpoint is being saved.
-    pub(crate) fn is_saving(&self) -> bool {
+    pub fn is_saving(&self) -> bool {
         self.saving.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_saving(&self, saving: bool) {
+    /// Notes that a save begins or ends during which nothing is executed.
+    pub fn set_saving(&self, saving: bool) {
         self.saving.store(saving, Ordering::SeqCst);
     }
 
     /// Whether the engine's role is Primary. The application may not have been notified yet.
-    pub(crate) fn is_leading(&self) -> bool {
-        self.leading.load(Ordering::SeqCst)
-    }
-
-    #[cfg(test)]
-    pub(crate) fn set_leading(&self, leading: bool) {
-        self.leading.store(leading, Ordering::SeqCst);
+    pub fn is_leading(&self) -> bool {
+        self.role() == Role::Primary
     }
 
     /// Sets the role and returns whether it has changed.
-    pub(crate) fn set_role(&self, role: Role) -> bool {
-        self.leading.store(role == Role::Primary, Ordering::SeqCst);
-        self.role.swap(role as u8, Ordering::Release) != role as u8
+    pub fn set_role(&self, role: Role) -> bool {
+        self.role.swap(role as u8, Ordering::SeqCst) != role as u8
     }
 
     /// The engine's role after its last turn.
-    pub(crate) fn role(&self) -> Role {
-        let role = self.role.load(Ordering::Acquire);
+    pub fn role(&self) -> Role {
+        let role = self.role.load(Ordering::SeqCst);
         [Role::Primary, Role::Secondary, Role::Preparing, Role::Initializing]
             .into_iter()
             .find(|known| *known as u8 == role)
@@ -121,16 +144,17 @@ impl Progress {
     }
 
     /// The current protocol version.
-    pub(crate) fn version(&self) -> ProtocolVersion {
+    pub fn version(&self) -> ProtocolVersion {
         ProtocolVersion::from_number(self.version.load(Ordering::Acquire)).unwrap_or(ProtocolVersion::V1)
     }
 
-    pub(crate) fn set_version(&self, version: ProtocolVersion) {
+    /// Sets the current protocol version.
+    pub fn set_version(&self, version: ProtocolVersion) {
         self.version.store(version.number(), Ordering::Release);
     }
 
     /// Whether the set has several votes in flight.
-    pub(crate) fn is_pipelining(&self) -> bool {
+    pub fn is_pipelining(&self) -> bool {
         self.pipelining.load(Ordering::Relaxed)
     }
 
@@ -139,40 +163,43 @@ impl Progress {
     }
 
     /// Notes a question to the loop. Returns how long the oldest one has waited.
-    pub(crate) fn probe(&self, now: Instant) -> Duration {
+    pub fn probe(&self, now: Instant) -> Duration {
         let earlier = self.probed.compare_exchange(0, now.0, Ordering::SeqCst, Ordering::SeqCst).err();
         earlier.map_or(Duration::ZERO, |since| now.since(Instant(since)))
     }
 
-    pub(crate) fn answer_probe(&self) {
+    /// The loop has answered.
+    pub fn answer_probe(&self) {
         self.probed.store(0, Ordering::SeqCst);
     }
 
     /// Whether the role is stable primary or stable secondary [API-88].
-    pub(crate) fn is_stable(&self) -> bool {
+    pub fn is_stable(&self) -> bool {
         matches!(self.role(), Role::Primary | Role::Secondary)
     }
 
     /// The size of the records that are not written yet.
-    pub(crate) fn unwritten(&self) -> u64 {
+    pub fn unwritten(&self) -> u64 {
         self.unwritten.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn add_unwritten(&self, bytes: u64) {
+    /// Counts records that wait for the disk.
+    pub fn add_unwritten(&self, bytes: u64) {
         self.unwritten.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn remove_unwritten(&self, bytes: u64) {
+    /// Counts records that have reached the disk.
+    pub fn remove_unwritten(&self, bytes: u64) {
         self.unwritten.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     /// Sets the start of the current write to the log. `None` means that it has ended.
-    pub(crate) fn set_writing(&self, since: Option<Instant>) {
+    pub fn set_writing(&self, since: Option<Instant>) {
         self.writing.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }
 
     /// For how long the current write to the log has been under way.
-    pub(crate) fn writing_for(&self, now: Instant) -> Duration {
+    pub fn writing_for(&self, now: Instant) -> Duration {
         match self.writing.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
             since => now.since(Instant(since)),
@@ -190,12 +217,12 @@ impl Progress {
     }
 
     /// Whether a chosen decree waits for execution or is being executed [PROTO-138].
-    pub(crate) fn is_pending(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.pending() > 0
     }
 
     /// The number of chosen decrees that are not executed yet.
-    pub(crate) fn pending(&self) -> u64 {
+    pub fn pending(&self) -> u64 {
         self.pending.load(Ordering::Acquire)
     }
 
@@ -207,8 +234,8 @@ impl Progress {
         self.untold_demotions.fetch_sub(1, Ordering::SeqCst);
     }
 
-    #[cfg(feature = "replicated")]
-    pub(crate) fn has_untold_demotion(&self) -> bool {
+    /// Whether the replica has lost leadership, and the application has not been notified yet.
+    pub fn has_untold_demotion(&self) -> bool {
         self.untold_demotions.load(Ordering::SeqCst) > 0
     }
 

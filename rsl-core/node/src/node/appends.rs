@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::engine::{AppendSeq, Destination, Outbox};
-use crate::replica::shared::Progress;
+use crate::shared::Progress;
 use crate::types::Decree;
 use crate::wire::Message;
 

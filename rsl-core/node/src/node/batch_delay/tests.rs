@@ -1,7 +1,7 @@
 //! When requests leave for the engine.
 
 use super::*;
-use crate::replica::shared::{Cookie, Grouping};
+use crate::shared::{Cookie, Grouping};
 
 /// A loop whose votes take a millisecond, and its clients.
 struct Fixture {

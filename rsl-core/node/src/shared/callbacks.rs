@@ -18,7 +18,7 @@ thread_local! {
 /// callback that takes the lock, and shared ones overlap each other [PROTO-172]. The API methods of the replica never
 /// take this lock [PROTO-174].
 #[derive(Debug, Default)]
-pub(crate) struct CallbackLock {
+pub struct CallbackLock {
     lock: RwLock<()>,
     /// Its address tells the replica from the others of the process.
     replica: Arc<u8>,
@@ -26,7 +26,7 @@ pub(crate) struct CallbackLock {
 
 /// Marks the thread as inside a callback until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Inside(());
+pub struct Inside(());
 
 impl Drop for Inside {
     fn drop(&mut self) {
@@ -36,20 +36,22 @@ impl Drop for Inside {
 
 impl CallbackLock {
     /// The lock for the next run of the same replica.
-    pub(crate) fn for_next_run(&self) -> CallbackLock {
+    pub fn for_next_run(&self) -> CallbackLock {
         CallbackLock { lock: RwLock::default(), replica: Arc::clone(&self.replica) }
     }
 
-    pub(crate) fn exclusive(&self) -> (RwLockWriteGuard<'_, ()>, Inside) {
+    /// For a callback that changes the state.
+    pub fn exclusive(&self) -> (RwLockWriteGuard<'_, ()>, Inside) {
         (self.lock.write(), self.unlocked())
     }
 
-    pub(crate) fn shared(&self) -> (RwLockReadGuard<'_, ()>, Inside) {
+    /// For a callback that reads the state.
+    pub fn shared(&self) -> (RwLockReadGuard<'_, ()>, Inside) {
         (self.lock.read(), self.unlocked())
     }
 
     /// For a callback that may overlap all others.
-    pub(crate) fn unlocked(&self) -> Inside {
+    pub fn unlocked(&self) -> Inside {
         let depth = DEPTH.replace(DEPTH.get() + 1);
         REPLICAS
             .with(|replicas| replicas.get(depth).map(|place| place.set(Arc::as_ptr(&self.replica).addr())));
@@ -57,7 +59,7 @@ impl CallbackLock {
     }
 
     /// Whether the calling thread is inside a callback of this replica, and so cannot wait for its end [API-107].
-    pub(crate) fn is_inside(&self) -> bool {
+    pub fn is_inside(&self) -> bool {
         let is_own = |replica: &Cell<usize>| replica.get() == Arc::as_ptr(&self.replica).addr();
         REPLICAS.with(|replicas| replicas.get(..DEPTH.get()).is_none_or(|entered| entered.iter().any(is_own)))
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use self::pace::Pace;
 use crate::engine::Command;
-use crate::replica::shared::Admission;
+use crate::shared::Admission;
 use crate::types::Instant;
 
 /// If the engine reports no result of a vote for four times the duration of the last one, within these limits, the
@@ -84,13 +84,13 @@ impl Default for BatchDelay {
 }
 
 impl BatchDelay {
-    /// Returns the commands for the engine, and the waiting time of the first request.
+    /// Returns the commands for the engine, and when the first request arrived.
     pub(super) fn take(
         &mut self,
         now: Instant,
         is_leading: bool,
         admission: &Admission,
-    ) -> (Vec<Command>, Option<Duration>) {
+    ) -> (Vec<Command>, Option<Instant>) {
         match self.phase {
             Phase::Voting { until } if is_leading && now < until => {
                 if !self.begins_early(now, admission) {

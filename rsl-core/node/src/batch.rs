@@ -1,0 +1,110 @@
+//! What a turn leaves for the log, and the order in which it reaches the disk.
+
+use std::time::Duration;
+
+use crate::engine::{AppendSeq, Event, SaveRequest};
+use crate::files::Files;
+use crate::format::{Progress, Record};
+use crate::storage::{LogWriteError, LogWriter};
+use crate::types::{Decree, Instant};
+
+/// The records of a turn that must become durable. They are written in order and synced once.
+#[derive(Debug, Default)]
+pub struct Batch {
+    /// The records, each with the name of the log file that it begins, if it does [STOR-23].
+    pub records: Vec<(Record, Option<Decree>)>,
+    /// The number of the last of them.
+    pub through: Option<AppendSeq>,
+    /// How far the log reaches with these records, written after them.
+    pub progress: Option<Progress>,
+    /// The highest defunct configuration number, written after the records.
+    pub(crate) defunct: Option<u32>,
+    /// The first member set of a bootstrap.
+    pub(crate) members: Option<Box<SaveRequest>>,
+}
+
+impl Batch {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.records.is_empty() && self.defunct.is_none() && self.members.is_none()
+    }
+
+    /// The size of the records in the log.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.records.iter().map(|(record, _)| record.padded_len()).sum()
+    }
+}
+
+/// Batches whose records are appended, but not durable yet.
+#[derive(Debug, Default)]
+pub struct Appended {
+    written: Written,
+    defunct: Option<u32>,
+    progress: Option<Progress>,
+}
+
+/// Batches that have become durable.
+#[derive(Debug, Default)]
+pub struct Written {
+    pub(crate) through: Option<AppendSeq>,
+    /// The time from the first append to the end of the sync.
+    pub(crate) took: Duration,
+    /// The first member set, and whether it was written.
+    pub(crate) members: Option<(Box<SaveRequest>, bool)>,
+}
+
+impl Appended {
+    /// Appends the records of the batches, and writes a member set.
+    ///
+    /// # Errors
+    /// When the log has failed.
+    pub fn new(files: &Files, log: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
+        let mut all = Appended::default();
+        for batch in batches {
+            batch.records.iter().try_for_each(|(record, new_log)| log.append(record, *new_log))?;
+            all.written.through = batch.through.or(all.written.through);
+            all.defunct = batch.defunct.or(all.defunct);
+            all.progress = batch.progress.or(all.progress);
+            if let Some(request) = batch.members {
+                let persisted = files.persist_members(&request);
+                all.written.members = Some((request, persisted));
+            }
+        }
+        Ok(all)
+    }
+
+    /// The last record that the driver has to make durable, if there is any.
+    #[must_use]
+    pub const fn through(&self) -> Option<AppendSeq> {
+        self.written.through
+    }
+
+    /// Writes what may follow only when the records are durable, which `took` this time.
+    pub fn finish(self, files: &Files, took: Duration) -> Written {
+        self.defunct.into_iter().for_each(|number| files.write_defunct(number));
+        if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
+            // An older file is still true, and a disk that fails shows in the log writes.
+            tracing::debug!(%error, "cannot write the progress file");
+        }
+        Written { took, ..self.written }
+    }
+}
+
+/// Frees space for the log. It looks once a second, and before a quarter of the reserve is used up.
+#[derive(Debug, Default)]
+pub struct SpaceCheck {
+    looked_at: Instant,
+    appended: u64,
+}
+
+impl SpaceCheck {
+    /// Called before `bytes` more are appended. Returns an event for the engine if space stays short.
+    pub fn before_append(&mut self, files: &Files, now: Instant, bytes: u64) -> Option<Event> {
+        self.appended += bytes;
+        if now.since(self.looked_at) < Duration::from_secs(1) && self.appended < files.settings.reserve / 4 {
+            return None;
+        }
+        *self = SpaceCheck { looked_at: now, appended: 0 };
+        (!files.make_room(bytes)).then_some(Event::DiskFull)
+    }
+}

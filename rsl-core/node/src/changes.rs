@@ -1,0 +1,267 @@
+//! Checked changes of the members. The primary first asks the proposed members for their status: to tell the added ones that it knew
+//! their directories, and to refuse a change that would stop the set [HARD-395].
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::engine::{Absence, Probe, Status};
+use crate::shared::{Cookie, NodeState, Refused};
+use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
+use crate::wire::Announcement;
+use crate::wire::admin::Edit;
+
+/// The number of a configuration, and the ballot of a primary in it.
+type Term = (u32, Ballot);
+
+/// When the last change from or to a set with non-voting members was submitted.
+#[derive(Debug, Default)]
+pub struct LastChange(Mutex<Option<Term>>);
+
+/// What has to hold for a change of the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Check {
+    /// Nothing: the change is forced.
+    Nothing,
+    /// A majority of the new voting members takes part at present.
+    Majority,
+    /// So does each member that is added or gets its vote.
+    Newcomers,
+}
+
+/// Why a change of the members was not proposed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeRefused {
+    /// The replica takes no change.
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    /// The set cannot be used.
+    #[error(transparent)]
+    Members(#[from] MemberSetError),
+    /// The member to add is one already, or the one to change is none.
+    #[error("{0}")]
+    Edit(String),
+    /// These members would not take part, and the others are no majority.
+    #[error("the new set would have no majority: {}", absences(.0))]
+    NoMajority(Vec<(MemberId, Absence)>),
+    /// These new members would not take part.
+    #[error("{}", absences(.0))]
+    Newcomers(Vec<(MemberId, Absence)>),
+    /// A member lacks a feature that the set uses.
+    #[error("member {0} runs the legacy library or an earlier release, which does not know {1}")]
+    EarlierRelease(MemberId, &'static str),
+    /// A member does not answer, and would count a non-voting member if it were a legacy replica or an earlier release.
+    #[error(
+        "member {0} does not answer: start or remove it first, because it may not know non-voting members"
+    )]
+    UnknownRelease(MemberId),
+    /// A new member has this address, and the primary uses only the other of IPv4 and IPv6.
+    #[error(
+        "member {0} is at {1}, but the primary listens in the other address family; for IPv4 and IPv6, set listen to ::"
+    )]
+    OtherFamily(MemberId, IpAddr),
+}
+
+fn absences(absent: &[(MemberId, Absence)]) -> String {
+    absent.iter().map(|(member, why)| format!("member {member} {why}")).collect::<Vec<_>>().join("; ")
+}
+
+/// A change on its way to the engine. The caller asks the members that [`to_ask`](Self::to_ask) names, has their answers
+/// [reviewed](Self::review), and [submits](Self::submit) it.
+#[derive(Clone, Debug)]
+pub struct Change {
+    /// The configuration that the caller has made its list from.
+    number: u32,
+    present: Arc<MemberSet>,
+    /// The proposed members.
+    pub members: MemberSet,
+    check: Check,
+}
+
+impl Change {
+    /// A change from the configuration with this number and these members.
+    ///
+    /// # Errors
+    /// When the set cannot be used, or the version is below 3 [HARD-568].
+    pub fn new(
+        state: &NodeState,
+        (number, present): (u32, Arc<MemberSet>),
+        members: MemberSet,
+        check: Check,
+    ) -> Result<Change, ChangeRefused> {
+        let version = state.progress.version();
+        members.verify(version)?;
+        if !version.has_configuration() {
+            return Err(Refused::InvalidParameter.into());
+        }
+        Ok(Change { number, present, members, check })
+    }
+
+    /// The members that the change adds.
+    pub fn added(&self) -> impl Iterator<Item = &Node> {
+        self.members.nodes.iter().filter(|node| !self.present.contains(node.id))
+    }
+
+    /// Whether this member stays at its address.
+    #[must_use]
+    pub fn keeps(&self, node: &Node) -> bool {
+        self.present.get(node.id).is_some_and(|known| known.voting(true) == node.voting(true))
+    }
+
+    /// The members that the primary `own` has to ask for their status.
+    pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
+        let asks_all = self.check > Check::Nothing || has_non_voting(&self.members);
+        if !asks_all && self.added().next().is_none() {
+            return Vec::new();
+        }
+        // A member that stays may not have its right to vote yet, and the added ones cannot tell it what they never knew.
+        let connected = connected();
+        let is_asked = |node: &&Node| match self.present.get(node.id) {
+            Some(known) if node.id == own => asks_all && known != *node,
+            Some(_) => asks_all || connected.contains(&node.id),
+            None => true,
+        };
+        self.members.nodes.iter().filter(is_asked).collect()
+    }
+
+    /// Judges the answers. `introduce` takes them to [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
+    ///
+    /// # Errors
+    /// When the change must not be proposed.
+    pub fn review(
+        &self,
+        state: &NodeState,
+        probes: Vec<Probe>,
+        introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
+    ) -> Result<(), ChangeRefused> {
+        let Change { number, present, members, check } = self;
+        self.check_releases(state, &probes)?;
+        let unknown = of_unknown_release(present, members, &probes).filter(|_| *check > Check::Nothing);
+        let absent = introduce(Arc::new(members.clone()), probes);
+        if state.configuration.lock().number != *number {
+            // The caller has made its list from members that another change has replaced meanwhile.
+            return Err(Refused::NotPrimary.into());
+        }
+        let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
+        let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
+        judge(present, members, absent, *check)?;
+        if state.stored.is_on() && !is_kept {
+            // Members that leave serve no copy, and a checkpoint has none of the state.
+            let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
+            return Err(ChangeRefused::Edit(why.to_owned()));
+        }
+        unknown.map_or(Ok(()), |member| Err(ChangeRefused::UnknownRelease(member)))
+    }
+
+    /// Refuses a member that could not read the logs of the set, or would count the wrong members.
+    fn check_releases(&self, state: &NodeState, probes: &[Probe]) -> Result<(), ChangeRefused> {
+        let needed = [
+            (state.progress.is_pipelining(), Announcement::LINKS, "several votes in flight"),
+            (has_non_voting(&self.members), Announcement::OPERATIONS, "non-voting members"),
+        ];
+        for (member, probe) in probes {
+            let Some((_, announcement)) = probe else { continue };
+            let features = announcement.map_or(0, |announcement| announcement.features);
+            if let Some((.., what)) =
+                needed.iter().find(|(is_used, feature, _)| *is_used && features & feature == 0)
+            {
+                return Err(ChangeRefused::EarlierRelease(*member, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits the change, unless an earlier one with non-voting members may still be executed. A sole voter stays primary across a
+    /// change and keeps its queue, so the later change would undo the earlier one. Sets without non-voting members queue their
+    /// changes as legacy does. `status` asks the engine.
+    ///
+    /// # Errors
+    /// When the replica takes no change at present.
+    pub fn submit(
+        self,
+        state: &NodeState,
+        LastChange(last): &LastChange,
+        cookie: Cookie,
+        status: impl FnOnce() -> Option<Status>,
+    ) -> Result<(), Refused> {
+        let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
+        let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
+        let is_watched = is_guarded || follows_one(*last.lock());
+        // The loop is asked without the lock, because the handler of one of its log lines may come here too.
+        let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
+        let mut last = last.lock();
+        // A change that was not chosen has ended with its term.
+        let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
+        if (is_guarded || follows_one(*last)) && !is_next {
+            return Err(Refused::NotPrimary);
+        }
+        state.admission.change(Arc::new(self.members), state.progress.version(), cookie)?;
+        if is_guarded {
+            *last = term;
+        }
+        Ok(())
+    }
+}
+
+fn has_non_voting(members: &MemberSet) -> bool {
+    members.nodes.iter().any(|node| !node.is_voting())
+}
+
+/// A silent member that may not know the non-voting members of the new set. Those of a set that has one have been asked before.
+fn of_unknown_release(present: &MemberSet, members: &MemberSet, probes: &[Probe]) -> Option<MemberId> {
+    let is_known = |member: MemberId| has_non_voting(present) && present.contains(member);
+    let silent = probes.iter().find(|(member, answer)| answer.is_none() && !is_known(*member));
+    silent.filter(|_| has_non_voting(members)).map(|(member, _)| *member)
+}
+
+/// Applies the check to the members that would not take part.
+fn judge(
+    present: &MemberSet,
+    members: &MemberSet,
+    mut absent: Vec<(MemberId, Absence)>,
+    check: Check,
+) -> Result<(), ChangeRefused> {
+    if !members.has_majority(|id| absent.iter().all(|(member, _)| *member != id)) {
+        if check > Check::Nothing {
+            return Err(ChangeRefused::NoMajority(absent));
+        }
+        tracing::warn!(
+            absent = absences(&absent),
+            "the set stops after this change until a majority of the new members runs; the setting check_changes refuses such changes"
+        );
+    }
+    let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
+    absent.retain(|(member, _)| votes(members, *member) > votes(present, *member));
+    if check == Check::Newcomers && !absent.is_empty() {
+        Err(ChangeRefused::Newcomers(absent))
+    } else {
+        Ok(())
+    }
+}
+
+/// The members after one change. The cookie is the application's, and stays.
+///
+/// # Errors
+/// When the member to add is one already, or the one to change is none.
+pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
+    let mut members = present.clone();
+    let place = |id: MemberId| {
+        present.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
+            let ids: Vec<String> = present.nodes.iter().map(|node| node.id.to_string()).collect();
+            format!("there is no member {id}: the members are {}", ids.join(", "))
+        })
+    };
+    match edit {
+        Edit::Add(node) if present.contains(node.id) => {
+            return Err(format!("there is a member {} already", node.id));
+        }
+        Edit::Add(node) => members.nodes.push(node.clone()),
+        Edit::Promote(id) => members.nodes[place(*id)?] = present.nodes[place(*id)?].voting(true),
+        Edit::Remove(id) => drop(members.nodes.remove(place(*id)?)),
+        _ => return Err("this release does not know that change".to_owned()),
+    }
+    Ok(members)
+}

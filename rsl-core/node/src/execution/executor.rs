@@ -1,0 +1,175 @@
+//! Gives the application its decrees and notifications.
+
+use std::sync::Arc;
+
+use super::{ExecutionDisk, Host, Notification, SnapshotSave, Step};
+use crate::engine::{ChangeToken, Event, RequestToken, StopReason};
+use crate::shared::{Cookie, NodeState, Refused};
+use crate::types::{Configuration, Decree, Instant};
+use crate::wire::Vote;
+
+/// Chosen votes that were left on disk are read in portions of this size [PROTO-135].
+const READ_BACK: u64 = 1 << 20;
+
+/// Calls the application of a node.
+#[derive(Clone, Copy)]
+pub struct Executor<'a> {
+    /// The node.
+    pub state: &'a NodeState,
+    /// Its application.
+    pub host: &'a dyn Host,
+}
+
+/// What a step leaves for the driver.
+pub enum Performed {
+    /// Nothing.
+    Done,
+    /// For the statistics: a decree with so many requests was executed, which had waited since this time.
+    Executed(u32, Instant),
+    /// For the statistics: so many bytes were read from the log.
+    ReadBack(u64),
+    /// Another thread has to pass this to [`Executor::save_snapshot`].
+    Snapshot(Box<SnapshotSave>),
+}
+
+impl Executor<'_> {
+    /// Performs the step that the order has named.
+    pub fn perform(&self, step: Step, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
+        match step {
+            Step::Execute { vote, tokens, change, since } => {
+                self.execute(&vote, tokens, change);
+                return Performed::Executed(vote.request_count(), since);
+            }
+            Step::ReadBack(first, last) => return self.read_back(first, last, disk, now),
+            Step::Save(request, next) => return self.save(request, next, disk),
+            Step::Abandon(tokens, change) => {
+                let own = tokens.into_iter().filter(|token| *token != RequestToken::OTHER);
+                let aborts = own.map(|token| Notification::Abort(Cookie(token.0), Refused::ShuttingDown));
+                let change =
+                    change.map(|token| Notification::AbortChange(Cookie(token.0), Refused::ShuttingDown));
+                self.deliver(aborts.chain(change));
+            }
+            Step::PrimaryRecovered => {
+                let _lock = self.state.callbacks.exclusive();
+                // The notification is skipped if the replica has lost leadership meanwhile [API-79].
+                if self.state.admission.is_open() {
+                    self.host.notify(Notification::PrimaryRecovered);
+                    self.state.order.lock().recovered();
+                }
+            }
+            Step::StateCopied(decree) => self.deliver([Notification::StateCopied(decree)]),
+        }
+        Performed::Done
+    }
+
+    /// Notifies the application. No serialized fast read comes between the aborts and the change of role that causes them.
+    pub fn deliver(&self, notifications: impl IntoIterator<Item = Notification>) {
+        let _lock = self.state.callbacks.exclusive();
+        for notification in notifications {
+            if !matches!(notification, Notification::AbortChange(Cookie::OPERATOR, _)) {
+                self.host.notify(notification);
+            }
+            if notification == Notification::Status(false) {
+                self.state.progress.told_demotion();
+            }
+        }
+    }
+
+    /// Ends the replica, because the application cannot continue.
+    pub fn fail(&self, why: String) {
+        self.state.note_failure(why).into_iter().for_each(|reason| self.host.stop(reason));
+    }
+
+    fn execute(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
+        let (state, decree) = (self.state, vote.decree());
+        let save_state = self.execute_vote(vote, tokens, change);
+        state.progress.remove_pending(1);
+        if state.failure().is_some() {
+            return;
+        }
+        state.progress.set_finished(decree);
+        self.host.finished(vote);
+        if save_state {
+            state.order.lock().ask(decree);
+        }
+        // The engine waits for progress only if it needs a checkpoint or an election.
+        self.host.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());
+    }
+
+    /// Passes one decree to the application. Returns whether a request asked for a checkpoint [PROTO-136] [PROTO-137].
+    fn execute_vote(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) -> bool {
+        let decree = vote.decree();
+        if decree == self.state.progress.executed() {
+            assert!(tokens.is_empty() && change.is_none(), "requests are executed once");
+            return false;
+        }
+        let _lock = self.state.callbacks.exclusive();
+        let save_state = self.execute_requests(vote, tokens);
+        if let Some(members) = vote.reconfiguration() {
+            let number = self.state.configuration.lock().number.saturating_add(1);
+            let members = Arc::clone(members);
+            self.change_configuration(
+                Configuration { number, initial_decree: decree.next(), members },
+                change,
+            );
+        }
+        save_state
+    }
+
+    /// Executes the requests of the next decree. The sequence number advances before the first request.
+    pub(super) fn execute_requests(&self, vote: &Vote, tokens: Vec<RequestToken>) -> bool {
+        let state = self.state;
+        let (decree, executed) = (vote.decree(), state.progress.executed());
+        assert!(decree.follows(executed), "decree {decree} cannot be executed after {executed}");
+        assert!(tokens.is_empty() || tokens.len() == vote.request_count() as usize, "one token per request");
+        state.progress.set_executed(decree);
+        if vote.request_count() == 0 || decree <= state.stored.skips_through() {
+            assert!(
+                tokens.is_empty(),
+                "a request of this run is chosen after the state that the run began with"
+            );
+            return false;
+        }
+        let own =
+            tokens.iter().zip(vote.request_slices()).filter(|(token, _)| **token != RequestToken::OTHER);
+        let (count, len) =
+            own.fold((0, 0), |(count, sum), (_, request)| (count + 1, sum + request.len() as u64));
+        state.admission.release(count, len);
+        let mut tokens = tokens.into_iter();
+        let mut cookie = || {
+            let own = tokens.next().filter(|token| *token != RequestToken::OTHER);
+            own.map_or(Cookie::NONE, |token| Cookie(token.0))
+        };
+        state.stored.execute(decree, || self.host.execute(vote, &mut cookie))
+    }
+
+    /// Applies an executed reconfiguration. The application sees the new configuration inside the notification and
+    /// afterwards [API-93].
+    pub(super) fn change_configuration(&self, configuration: Configuration, change: Option<ChangeToken>) {
+        *self.state.configuration.lock() = configuration;
+        let cookie = change.map(|token| Cookie(token.0)).filter(|cookie| *cookie != Cookie::OPERATOR);
+        self.host.notify(Notification::ConfigurationChanged(cookie.unwrap_or(Cookie::NONE)));
+    }
+
+    /// Reads a portion of votes from the log. If a vote cannot be read, the replica ends: the log is damaged, so
+    /// its promises cannot be trusted [HARD-376].
+    fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
+        let votes = match disk.read_votes(first, last, READ_BACK) {
+            Ok(votes) if votes.first().is_some_and(|vote| vote.decree() == first) => votes,
+            other => {
+                let why = other
+                    .err()
+                    .map_or_else(|| "the vote is not in the log".to_owned(), |error| error.to_string());
+                self.state.order.lock().note_gap();
+                tracing::error!(decree = first.0, why, "a chosen vote cannot be read from the log");
+                self.host
+                    .stop(StopReason::LogFailed(format!("the vote of decree {first} cannot be read: {why}")));
+                return Performed::Done;
+            }
+        };
+        let bytes = votes.iter().map(|vote| vote.encoded().len() as u64).sum();
+        let reached = votes.last().map_or(first, Vote::decree);
+        self.state.order.lock().read_back(votes, (reached < last).then(|| (reached.next(), last)), now);
+        Performed::ReadBack(bytes)
+    }
+}

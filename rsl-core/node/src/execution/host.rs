@@ -1,0 +1,96 @@
+//! What execution needs from its driver: the callbacks of the application, a way to the loop, and the files.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::Notification;
+use crate::engine::{Event, SaveRequest, StopReason};
+use crate::files::{Files, Saved};
+use crate::shared::Cookie;
+use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
+use crate::types::Decree;
+use crate::wire::Vote;
+
+/// Writes a state while execution continues.
+pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
+
+/// The application, and the other threads of its replica. The callbacks are those of `StateMachine`.
+pub trait Host {
+    /// Loads the state from this file. Without one, a state in memory is empty, and one on disk continues as it is.
+    fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool;
+
+    /// Executes the requests of a decree, each with the next of the cookies. Returns whether one has asked for a checkpoint.
+    fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool;
+
+    /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
+    ///
+    /// # Errors
+    /// Then the replica ends.
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>>;
+
+    /// Writes the whole state.
+    fn save(&self, into: &mut dyn Write) -> SaveAnswer;
+
+    /// The whole state, if the application can write it beside the execution.
+    ///
+    /// # Errors
+    /// Then there is no checkpoint or copy.
+    fn snapshot(&self) -> io::Result<Option<Snapshot>>;
+
+    /// Makes a callback without a result.
+    fn notify(&self, notification: Notification);
+
+    /// Gives the loop an event. Unless it is urgent, it may wait for the next turn.
+    fn post(&self, event: Event, is_urgent: bool);
+
+    /// Whether the start is complete, and the replica has not ended.
+    fn is_running(&self) -> bool;
+
+    /// Ends the replica.
+    fn stop(&self, reason: StopReason);
+
+    /// A restart is about to execute this vote.
+    fn replaying(&self, _: &Vote) {}
+
+    /// A decree is executed as a whole, or skipped because a state on disk has it. Reads may wait for that.
+    fn finished(&self, vote: &Vote);
+
+    /// A save has begun or ended, or the state has arrived. Waiting reads have to be judged again.
+    fn wake_readers(&self) {}
+}
+
+/// The disk operations of execution.
+pub trait ExecutionDisk {
+    /// Saves a checkpoint with `next_vote` in its header. `write` makes the application write its state. When
+    /// this returns `Saved::Done`, the file is verified and durable under its final name.
+    fn save(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+    ) -> Saved;
+
+    /// Reads the votes of consecutive decrees from `first` to at most `last`. Returns at least one vote, and about
+    /// `bytes` bytes of votes if there are more. If the log contains several votes for a decree, the last one counts.
+    ///
+    /// # Errors
+    /// When the log is damaged.
+    fn read_votes(&self, first: Decree, last: Decree, bytes: u64) -> io::Result<Vec<Vote>>;
+}
+
+impl ExecutionDisk for Files {
+    fn save(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
+    ) -> Saved {
+        Files::save(self, request, next_vote, write)
+    }
+
+    fn read_votes(&self, first: Decree, last: Decree, bytes: u64) -> io::Result<Vec<Vote>> {
+        let mut votes = self.index().read_votes(first, bytes).map_err(io::Error::other)?;
+        votes.retain(|vote| vote.decree() <= last);
+        Ok(votes)
+    }
+}

@@ -1,0 +1,19 @@
+//! The half of a node that calls the application. It runs beside the loop, so that a slow callback delays no vote.
+//!
+//! [`ExecutionOrder`] says what comes next, and an [`Executor`] does it.
+
+mod executor;
+mod host;
+mod notification;
+mod order;
+mod restore;
+mod saving;
+mod state_transfer;
+
+pub use executor::{Executor, Performed};
+pub use host::{ExecutionDisk, Host, Snapshot};
+pub use notification::Notification;
+pub use order::{Due, ExecutionOrder, NextVote, Step};
+pub use restore::Restoring;
+pub use saving::SnapshotSave;
+pub use state_transfer::WholeState;

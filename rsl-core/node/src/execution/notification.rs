@@ -1,0 +1,56 @@
+//! What the application is told between two decrees.
+
+use crate::engine::{AbortReason, Command, Fate};
+use crate::shared::{Cookie, Refused};
+use crate::types::Decree;
+
+/// A callback without a result. Changes of the role, their aborts and a bootstrap have their place among the decrees, and run on the
+/// thread that asks the consensus questions. So they overlap neither [API-61].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notification {
+    /// A request will not be executed with its cookie.
+    Abort(Cookie, Refused),
+    /// Neither will a change of the members.
+    AbortChange(Cookie, Refused),
+    /// The replica has become primary, or has ceased to be.
+    Status(bool),
+    /// The primary has executed all that was chosen under earlier ones.
+    PrimaryRecovered,
+    /// A change of the members was executed.
+    ConfigurationChanged(Cookie),
+    /// The checkpoint of this decree was saved.
+    StateSaved(Decree),
+    /// The checkpoint of this decree was copied.
+    StateCopied(Decree),
+}
+
+impl From<AbortReason> for Refused {
+    fn from(reason: AbortReason) -> Refused {
+        match reason {
+            AbortReason::NotPrimary => Refused::NotPrimary,
+            AbortReason::ShuttingDown => Refused::ShuttingDown,
+        }
+    }
+}
+
+impl From<Fate> for Refused {
+    fn from(fate: Fate) -> Refused {
+        match fate {
+            Fate::NotTaken => Refused::NotForwarded,
+            Fate::Busy => Refused::QueueFull,
+            Fate::Unknown => Refused::NotPrimary,
+        }
+    }
+}
+
+/// The aborts for commands that did not reach the engine.
+pub(super) fn aborts(commands: Vec<Command>, why: Refused) -> impl Iterator<Item = Notification> {
+    commands.into_iter().flat_map(move |command| match command {
+        Command::Replicate(requests) => {
+            requests.into_iter().map(|request| Notification::Abort(Cookie(request.token.0), why)).collect()
+        }
+        Command::ChangeConfiguration { token, .. } => vec![Notification::AbortChange(Cookie(token.0), why)],
+        // No application call waits for the other commands.
+        _ => Vec::new(),
+    })
+}

@@ -1,0 +1,428 @@
+//! The order in which the application executes decrees, saves its state and is notified.
+
+use std::collections::VecDeque;
+
+use super::notification::{Notification, aborts};
+use crate::engine::{Apply, ChangeToken, Command, Fate, RequestToken, SaveRequest, Write};
+use crate::shared::{Cookie, NodeState, Refused};
+use crate::types::{Decree, Instant};
+use crate::wire::Vote;
+
+#[derive(Debug)]
+enum Job {
+    /// Execute the next decree. It has waited since `since`.
+    Execute {
+        vote: Vote,
+        tokens: Vec<RequestToken>,
+        change: Option<ChangeToken>,
+        since: Instant,
+    },
+    /// Execute these decrees. Their votes are in the log [PROTO-135].
+    ReadBack {
+        first: Decree,
+        last: Decree,
+    },
+    /// Wait until the callback thread has delivered this.
+    Notify(Notification),
+    PrimaryRecovered,
+    StateCopied(Decree),
+}
+
+impl Job {
+    const fn is_decree(&self) -> bool {
+        matches!(self, Job::Execute { .. } | Job::ReadBack { .. })
+    }
+}
+
+/// One piece of work for [`Executor::perform`](super::Executor::perform).
+#[derive(Debug)]
+pub enum Step {
+    /// Execute the next decree.
+    Execute {
+        /// The chosen vote.
+        vote: Vote,
+        /// One for each request, if any of them was submitted here.
+        tokens: Vec<RequestToken>,
+        /// That of a change of the members that was submitted here.
+        change: Option<ChangeToken>,
+        /// When it entered the queue.
+        since: Instant,
+    },
+    /// Abort what was submitted here of a decree that cannot be executed.
+    Abandon(Vec<RequestToken>, Option<ChangeToken>),
+    /// Read the votes from the first to the last of these decrees from the log.
+    ReadBack(Decree, Decree),
+    /// Save a checkpoint. The second value is the next vote, if the queue knows it.
+    Save(SaveRequest, Option<NextVote>),
+    /// Call NotifyPrimaryRecovered.
+    PrimaryRecovered,
+    /// Call StateCopied.
+    StateCopied(Decree),
+}
+
+/// The first vote in the queue.
+#[derive(Debug)]
+pub enum NextVote {
+    /// It is in memory.
+    Known(Vote),
+    /// It has to be read from the log.
+    OnDisk,
+}
+
+/// What the execution thread does next.
+#[derive(Debug)]
+pub enum Due {
+    /// Performs this step.
+    Step(Step),
+    /// Copies the state from another member, see [`Executor::state_request`](super::Executor::state_request).
+    CopyState,
+    /// Wakes the callback thread, because notifications are due, and asks again.
+    Notifications,
+    /// Waits for a change of the queue.
+    Nothing,
+    /// Ends.
+    End,
+}
+
+/// The queue between the loop and the application. Jobs run in order, with two exceptions: saves come first
+/// [XFER-33] [XFER-35], and a promotion is announced before further decrees [PROTO-129].
+#[derive(Debug, Default)]
+pub struct ExecutionOrder {
+    jobs: VecDeque<Job>,
+    /// The size of the votes in `jobs`. If it exceeds the limit, further votes stay on disk [PROTO-134].
+    bytes: u64,
+    limit: u64,
+    /// Checkpoints to save. Each is saved directly after its decree, before other jobs.
+    saves: Vec<SaveRequest>,
+    /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
+    is_saving_snapshot: bool,
+    /// The executed decree that asked for a checkpoint. The next one waits until `Save` or `Release` names it.
+    asked: Option<Decree>,
+    /// Whether the thread must start no further decree until the promotion is announced or cancelled [PROTO-129].
+    hold: bool,
+    /// Whether a decree was skipped or has failed. No later decree is executed then.
+    gap: bool,
+    /// Whether this replica is primary after all queued jobs.
+    primary: bool,
+    /// Whether the loop has ended. Nothing waits for the engine's word then.
+    is_engine_gone: bool,
+    /// Whether the thread ends after the queued jobs.
+    stopping: bool,
+    /// Whether it has ended. That is early after a panic.
+    has_ended: bool,
+    /// The commands that were accepted too late for the engine.
+    late: Vec<Command>,
+    /// The notifications whose turn it is. The callback thread takes them.
+    due: Vec<Notification>,
+    /// How many notifications were queued, have become due, and were delivered. Execution waits while one is due.
+    queued: u64,
+    reached: u64,
+    delivered: u64,
+    /// Whether the application has been told that this term's recovery is over.
+    is_recovered: bool,
+}
+
+impl ExecutionOrder {
+    pub(crate) fn new(limit: u64) -> ExecutionOrder {
+        ExecutionOrder { limit, ..ExecutionOrder::default() }
+    }
+
+    /// Adds the jobs of a turn. Also opens or closes the admission when the role changes. If there are notifications among
+    /// them, returns the number of the last one.
+    pub fn submit(
+        &mut self,
+        state: &NodeState,
+        now: Instant,
+        work: impl IntoIterator<Item = Apply>,
+    ) -> Option<u64> {
+        let before = self.queued;
+        for apply in work {
+            match apply {
+                Apply::Execute { vote, tokens, change } => {
+                    state.progress.add_pending(1);
+                    // A vote that is not in the log yet is in memory anyway.
+                    let limit = if state.progress.is_logged(vote.decree()) { self.limit } else { u64::MAX };
+                    self.push_vote(vote, tokens, change, now, limit);
+                }
+                Apply::Abort { token, reason } => {
+                    self.notify(Notification::Abort(Cookie(token.0), reason.into()))
+                }
+                Apply::AbortChange { token, reason } => {
+                    self.notify(Notification::AbortChange(Cookie(token.0), reason.into()));
+                }
+                Apply::Hold(hold) => self.hold = hold,
+                Apply::Status { is_primary: true } => {
+                    state.admission.open();
+                    self.promoted();
+                }
+                Apply::Status { is_primary: false } => self.demoted(state),
+                Apply::PrimaryRecovered => self.jobs.push_back(Job::PrimaryRecovered),
+                Apply::StateCopied { decree } => self.state_copied(decree),
+                Apply::MembersPersisted => {
+                    self.notify(Notification::StateSaved(Decree::ZERO));
+                    self.notify(Notification::ConfigurationChanged(Cookie::NONE));
+                }
+                Apply::Save(request) => {
+                    self.answered(request.at);
+                    self.saves.push(request);
+                }
+                Apply::Release { decree } => self.answered(decree),
+            }
+        }
+        (self.queued > before).then_some(self.queued)
+    }
+
+    /// Requests are refused from here on. Those that did not reach the engine are aborted like the others, before the
+    /// notification [API-80] [API-105].
+    fn demoted(&mut self, state: &NodeState) {
+        aborts(state.admission.close(), Refused::NotPrimary).for_each(|abort| self.notify(abort));
+        self.primary = false;
+        self.is_recovered = false;
+        state.progress.demoted();
+        self.notify(Notification::Status(false));
+    }
+
+    /// Aborts forwarded requests. Returns the number of the last notification, if there are any.
+    pub fn give_back(&mut self, writes: Vec<(Write, Fate)>) -> Option<u64> {
+        let before = self.queued;
+        for (write, fate) in writes {
+            self.notify(Notification::Abort(Cookie(write.token.0), fate.into()));
+        }
+        (self.queued > before).then_some(self.queued)
+    }
+
+    /// Decides what the execution thread does next.
+    pub fn next(&mut self, state: &NodeState) -> Due {
+        let has_loop = self.has_loop();
+        if !has_loop {
+            self.hold = false;
+            self.asked = None;
+            self.saves.clear();
+        }
+        self.gap |= state.failure().is_some();
+        if state.progress.lacks_state() && !self.gap {
+            if has_loop {
+                return Due::CopyState;
+            }
+            self.gap = true;
+        }
+        let is_notifying = self.delivered < self.reached && !self.stopping;
+        let executed = state.progress.executed();
+        if !is_notifying && let Some(due) = self.saves.iter().position(|save| save.at <= executed) {
+            if self.is_saving_snapshot {
+                return Due::Nothing;
+            }
+            let next = self.jobs.iter().find(|job| job.is_decree()).map(|job| match job {
+                Job::Execute { vote, .. } => NextVote::Known(vote.clone()),
+                _ => NextVote::OnDisk,
+            });
+            return Due::Step(Step::Save(self.saves.remove(due), next));
+        }
+        if self.reach() {
+            return Due::Notifications;
+        }
+        // Only decrees wait for the engine. Its word on a checkpoint may need a question that follows a notification.
+        let waits = self.hold || self.asked.is_some();
+        // A restart refuses a state on disk that is ahead of the log.
+        let is_early = state.stored.is_on()
+            && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
+        let is_held = (waits && self.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
+        match self.jobs.pop_front_if(|_| !is_held && !is_notifying) {
+            Some(job) => {
+                self.gap |= is_early;
+                Due::Step(self.step_for(job))
+            }
+            None if self.stopping => Due::End,
+            None => Due::Nothing,
+        }
+    }
+
+    fn step_for(&mut self, job: Job) -> Step {
+        match job {
+            Job::Execute { vote, tokens, change, since } => {
+                self.bytes -= vote.encoded().len() as u64;
+                if self.gap {
+                    Step::Abandon(tokens, change)
+                } else {
+                    Step::Execute { vote, tokens, change, since }
+                }
+            }
+            Job::ReadBack { first, last } => {
+                // Votes that are only on disk are not executed during the end, nor are the decrees after them [HARD-349].
+                self.gap |= self.stopping;
+                if self.gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
+            }
+            Job::PrimaryRecovered => Step::PrimaryRecovered,
+            Job::StateCopied(decree) => Step::StateCopied(decree),
+            Job::Notify(_) => unreachable!("notifications at the front have become due"),
+        }
+    }
+
+    /// For the callback thread: the notifications that are due, and the number of the last one for
+    /// [`delivered`](Self::delivered).
+    pub fn take_due(&mut self) -> Option<(Vec<Notification>, u64)> {
+        if self.has_ended {
+            self.reach_all();
+        }
+        (!self.due.is_empty()).then(|| (std::mem::take(&mut self.due), self.reached))
+    }
+
+    /// The application has got the notifications up to this number.
+    pub const fn delivered(&mut self, last: u64) {
+        self.delivered = last;
+    }
+
+    /// Whether the application has got the notification with this number.
+    #[must_use]
+    pub const fn is_delivered(&self, number: u64) -> bool {
+        self.delivered >= number
+    }
+
+    /// Whether the application has been told all about its role, which is that of a primary or not.
+    #[must_use]
+    pub const fn is_told(&self, is_primary: bool) -> bool {
+        self.delivered == self.queued && (self.is_recovered || !is_primary)
+    }
+
+    /// The number of waiting jobs.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.jobs.len()
+    }
+
+    /// The loop has ended. Execution continues to the notifications that come before the end of the replica.
+    pub fn engine_gone(&mut self, state: &NodeState) {
+        state.progress.set_lease(None);
+        self.is_engine_gone = true;
+    }
+
+    /// Refuses further requests, and ends the execution thread after the queued jobs.
+    pub fn stop(&mut self, state: &NodeState) {
+        self.late.extend(state.admission.shut_down());
+        self.stopping = true;
+    }
+
+    /// The execution thread has ended. Notifications do not wait for it any more.
+    pub const fn ended(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// The notifications that are left when the execution thread has ended, and the aborts of all that has not reached the
+    /// engine [PROTO-168].
+    pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
+        self.reach_all();
+        let mut left = std::mem::take(&mut self.due);
+        left.extend(aborts(std::mem::take(&mut self.late), Refused::ShuttingDown));
+        let unsent = state.admission.take_forwards().into_iter();
+        left.extend(unsent.map(|write| Notification::Abort(Cookie(write.token.0), Refused::NotForwarded)));
+        left
+    }
+
+    /// The application has been told that the recovery of the primary is over.
+    pub(super) const fn recovered(&mut self) {
+        self.is_recovered = self.primary;
+    }
+
+    /// Puts votes from the log in front of all other jobs. `rest`: the decrees after them that are still only there.
+    pub(super) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
+        if let Some((first, last)) = rest {
+            self.jobs.push_front(Job::ReadBack { first, last });
+        }
+        for vote in votes.into_iter().rev() {
+            self.bytes += vote.encoded().len() as u64;
+            self.jobs.push_front(Job::Execute { vote, tokens: Vec::new(), change: None, since });
+        }
+    }
+
+    /// A decree cannot be executed.
+    pub(super) const fn note_gap(&mut self) {
+        self.gap = true;
+    }
+
+    pub(super) const fn has_gap(&self) -> bool {
+        self.gap
+    }
+
+    pub(super) const fn has_loop(&self) -> bool {
+        !self.stopping && !self.is_engine_gone
+    }
+
+    pub(super) const fn set_saving_snapshot(&mut self, yes: bool) {
+        self.is_saving_snapshot = yes;
+    }
+
+    /// Records that `decree` asked for a checkpoint. The thread then waits until `Save` or `Release` names it.
+    pub(super) const fn ask(&mut self, decree: Decree) {
+        self.asked = Some(decree);
+    }
+
+    fn notify(&mut self, notification: Notification) {
+        self.queued += 1;
+        self.jobs.push_back(Job::Notify(notification));
+    }
+
+    /// Makes the notifications at the front due. Returns whether there were any.
+    fn reach(&mut self) -> bool {
+        let before = self.reached;
+        while let Some(Job::Notify(next)) = self.jobs.pop_front_if(|job| matches!(job, Job::Notify(_))) {
+            self.due.push(next);
+            self.reached += 1;
+        }
+        self.reached > before
+    }
+
+    /// Makes all notifications due, and drops the jobs that nobody will do.
+    fn reach_all(&mut self) {
+        self.jobs.retain(|job| matches!(job, Job::Notify(_)));
+        self.reach();
+    }
+
+    /// Keeps the vote in memory, or records that it must be read from the log. The log is used if the memory limit is
+    /// reached or the previous vote is not in memory either. Votes with tokens and votes of a primary always stay in
+    /// memory [PROTO-134] [HARD-335].
+    fn push_vote(
+        &mut self,
+        vote: Vote,
+        tokens: Vec<RequestToken>,
+        change: Option<ChangeToken>,
+        since: Instant,
+        limit: u64,
+    ) {
+        let decree = vote.decree();
+        if tokens.is_empty() && change.is_none() && !self.primary {
+            match self.jobs.back_mut() {
+                Some(Job::ReadBack { last, .. }) if decree.follows(*last) && limit < u64::MAX => {
+                    *last = decree;
+                    return;
+                }
+                _ if self.bytes >= limit => {
+                    self.jobs.push_back(Job::ReadBack { first: decree, last: decree });
+                    return;
+                }
+                _ => {}
+            }
+        }
+        self.bytes += vote.encoded().len() as u64;
+        self.jobs.push_back(Job::Execute { vote, tokens, change, since });
+    }
+
+    /// Announces the promotion before the waiting decrees, but after the jobs that end an earlier term.
+    fn promoted(&mut self) {
+        self.hold = false;
+        self.primary = true;
+        let at = self.jobs.iter().rposition(|job| !job.is_decree()).map_or(0, |last| last + 1);
+        self.queued += 1;
+        self.jobs.insert(at, Job::Notify(Notification::Status(true)));
+    }
+
+    /// Handles the engine's decision about a decree that asked for a checkpoint.
+    fn answered(&mut self, decree: Decree) {
+        self.asked.take_if(|asked| *asked == decree);
+    }
+
+    /// Adds a StateCopied notification. If two are pending, only the newer one is delivered [XFER-25].
+    fn state_copied(&mut self, decree: Decree) {
+        self.jobs.retain(|job| !matches!(job, Job::StateCopied(_)));
+        self.jobs.push_back(Job::StateCopied(decree));
+    }
+}

@@ -1,0 +1,124 @@
+//! The application, as a restart or a replay calls it.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::{Executor, Notification};
+use crate::engine::CheckpointInfo;
+use crate::format::FileName;
+use crate::start::StartTarget;
+use crate::storage::{CheckpointReader, RestoreTarget, Resume, SaveAnswer, StoredPosition};
+use crate::types::{Configuration, Decree, SetId};
+use crate::wire::Vote;
+
+/// Loads a checkpoint into the application, and executes the log after it.
+pub struct Restoring<'a> {
+    executor: Executor<'a>,
+    /// The directory with the checkpoints.
+    directory: &'a Path,
+    /// Whether the application is asked for a state on disk, and what has followed from its answer.
+    resumes: bool,
+    resume: Option<Resume>,
+}
+
+impl<'a> Restoring<'a> {
+    /// For the start of a replica.
+    #[must_use]
+    pub const fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
+        Restoring { executor, directory, resumes: true, resume: None }
+    }
+
+    /// For a replay, which never continues from a state on disk.
+    #[must_use]
+    pub const fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
+        Restoring { executor, directory, resumes: false, resume: None }
+    }
+
+    /// Whether the application is given the checkpoint. One with a state on disk may not need it.
+    fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
+        let Executor { state, host } = self.executor;
+        let stored = if self.resumes { host.stored_position() } else { Ok(None) };
+        match stored
+            .inspect_err(|error| self.executor.fail(format!("its stored position cannot be read: {error}")))?
+        {
+            Some(stored) => {
+                let resume = self.resume.insert(Resume::new(stored, *state.set_identity.lock(), checkpoint)?);
+                state.stored.resume(resume);
+                Ok(resume.loads_checkpoint())
+            }
+            None if checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten().is_some() => {
+                Err(io::Error::other("it points to a state on disk, which this application does not keep"))
+            }
+            None => Ok(true),
+        }
+    }
+}
+
+impl RestoreTarget for Restoring<'_> {
+    fn load(&mut self, mut checkpoint: Option<&mut CheckpointReader>) -> bool {
+        let Executor { state, host } = self.executor;
+        let _inside = state.callbacks.unlocked();
+        let decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
+        // Inside the callback, the current sequence number is the checkpoint's decree.
+        state.progress.set_executed(decree);
+        let path = self.directory.join(FileName::Checkpoint(decree).to_string());
+        match self.needs(checkpoint.as_deref_mut()) {
+            Ok(needs) => host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path))),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "the checkpoint cannot be used");
+                false
+            }
+        }
+    }
+
+    fn configured(&mut self, configuration: &Configuration) {
+        *self.executor.state.configuration.lock() = configuration.clone();
+    }
+
+    fn execute(&mut self, vote: &Vote) -> bool {
+        let Executor { state, host } = self.executor;
+        host.replaying(vote);
+        if state.failure().is_some() {
+            return false;
+        }
+        let _lock = state.callbacks.exclusive();
+        let save_state = self.executor.execute_requests(vote, Vec::new());
+        if state.failure().is_none() {
+            host.finished(vote);
+        }
+        save_state
+    }
+
+    fn reconfigured(&mut self, configuration: &Configuration) {
+        let _lock = self.executor.state.callbacks.exclusive();
+        self.executor.change_configuration(configuration.clone(), None);
+    }
+
+    fn save(&mut self, into: &mut dyn Write) -> SaveAnswer {
+        let _lock = self.executor.state.callbacks.shared();
+        if self.executor.state.failure().is_some() {
+            SaveAnswer::Failed
+        } else {
+            self.executor.write_state(into)
+        }
+    }
+
+    fn saved(&mut self, checkpoint: &CheckpointInfo) {
+        let _lock = self.executor.state.callbacks.shared();
+        self.executor.host.notify(Notification::StateSaved(checkpoint.decree));
+    }
+}
+
+impl StartTarget for Restoring<'_> {
+    fn identified(&mut self, set: Option<SetId>) {
+        *self.executor.state.set_identity.lock() = set;
+    }
+
+    fn resume(&self) -> Option<Resume> {
+        self.resume
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.executor.state.failure().map(str::to_owned)
+    }
+}

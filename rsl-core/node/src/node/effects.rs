@@ -1,0 +1,151 @@
+//! Turns the effects of the engine into actions, in the order that the contract of [`Effect`] requires:
+//!
+//! 1. The messages that need no durability leave. So a vote travels before the local log write starts [DEC-11].
+//! 2. The application gets its decrees, and then the questions that must follow them.
+//! 3. All records of the turn are written and synced once.
+//!
+//! The other messages wait in the outbox until that write has ended.
+
+use std::mem;
+
+use super::{Action, Observation, ReplicaNode};
+use crate::batch::Batch;
+use crate::engine::{Answer, Apply, Consensus, Effect, Event, Question, Role, StopReason};
+use crate::format::Record;
+use crate::types::{Configuration, Decree, Instant, MemberId};
+
+/// The work of a turn that follows its messages.
+#[derive(Default)]
+struct Rest {
+    applies: Vec<Apply>,
+    /// The application is notified of a bootstrap or a demotion before it is asked for addresses, or whether it may become primary.
+    later: Vec<Action>,
+    batch: Batch,
+    /// The lowest decree of a vote in the batch.
+    first_vote: Option<Decree>,
+    clean_up: bool,
+    stop: Option<StopReason>,
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    pub(super) fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let (mut rest, mut effects) = (Rest::default(), mem::take(&mut self.output.effects));
+        effects.drain(..).for_each(|effect| self.order_effect(now, effect, &mut rest, actions));
+        self.output.effects = effects;
+        actions.push(Action::Flush);
+        rest.batch.progress = self.output.progress.take();
+        if let Some(through) = rest.batch.through {
+            self.appends.submitted(through, rest.first_vote, &self.state.progress);
+        }
+        if !rest.applies.is_empty() {
+            actions.push(Action::Apply(rest.applies));
+        }
+        self.give_back(actions);
+        actions.append(&mut rest.later);
+        if rest.clean_up {
+            actions.push(Action::CleanUp);
+        }
+        if !rest.batch.is_empty() {
+            actions.push(Action::Write { batch: rest.batch, is_urgent: self.batch_delay.overlaps() });
+        }
+        if let Some(reason) = rest.stop {
+            actions.push(Action::Stop(reason));
+        }
+    }
+
+    fn order_effect(&mut self, now: Instant, effect: Effect, rest: &mut Rest, actions: &mut Vec<Action>) {
+        match effect {
+            Effect::Send { to, message, after } => {
+                if let Some((to, message)) = self.appends.outbox.submit(to, message, after) {
+                    actions.push(Action::Send(to, message));
+                }
+            }
+            Effect::Append { seq, record, new_log } => {
+                match &record {
+                    Record::Vote(vote) => {
+                        // A linked vote may replace earlier ones.
+                        let (decree, owner) = (vote.decree(), vote.ballot().member);
+                        rest.first_vote = Some(rest.first_vote.map_or(decree, |first| first.min(decree)));
+                        // Its own vote of the turn in which it stepped down does not make it the primary again.
+                        let leads = owner != self.settings.engine.member || self.core.role() == Role::Primary;
+                        self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
+                    }
+                    // The next configuration starts without a primary [PROTO-126].
+                    Record::Decision(_) => self.hint_primary(MemberId::EMPTY, actions),
+                    Record::Prepare(_) => {}
+                }
+                rest.batch.through = Some(seq);
+                rest.batch.records.push((record, new_log));
+            }
+            Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
+            Effect::Peers(configuration) => {
+                self.enter(configuration, actions);
+                rest.later.push(Action::Resolve);
+            }
+            Effect::PersistMembers(request) => {
+                self.is_persisting = true;
+                rest.batch.members = Some(Box::new(request));
+            }
+            Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
+            Effect::Ask { question, ask: Question::CanBecomePrimary } => {
+                if self.settings.no_candidate_until.is_some_and(|until| now < until) {
+                    self.events.push(Event::Answered { question, answer: Answer::MayLead(None) });
+                } else {
+                    rest.later.push(Action::Ask(question, Question::CanBecomePrimary));
+                }
+            }
+            Effect::Ask { question, ask } => actions.push(Action::Ask(question, ask)),
+            Effect::Apply(apply) => {
+                if let Apply::Execute { vote, .. } = &apply {
+                    self.state.progress.set_passed(vote.decree());
+                }
+                rest.applies.push(apply);
+            }
+            Effect::Fetch { fetch, from, request, kind } => {
+                actions.push(Action::Fetch(fetch, from, Box::new(request), kind))
+            }
+            Effect::CancelFetch(fetch) => actions.push(Action::CancelFetch(fetch)),
+            Effect::CleanUp { serve_from } => {
+                self.files.index().trim(serve_from);
+                rest.clean_up = true;
+            }
+            // Batches are written in order, and this number is written after the records of its batch. Therefore
+            // `after` needs no check.
+            Effect::PersistDefunct { through, after: _ } => rest.batch.defunct = Some(through),
+            Effect::Voted { decree: _, took } => {
+                self.batch_delay.voted(now, took, &self.state.admission);
+                actions.push(Action::Observe(Observation::Voted(took)));
+            }
+            Effect::Report(report) => {
+                self.reports.tell(now, &report);
+                actions.push(Action::Observe(Observation::Report(report)));
+            }
+            Effect::Stop(reason) => rest.stop = Some(reason),
+        }
+    }
+
+    /// Ends the forwarded requests that have no answer.
+    pub(super) fn give_back(&mut self, actions: &mut Vec<Action>) {
+        if !self.output.returned.is_empty() {
+            let writes = mem::take(&mut self.output.returned);
+            let bytes = writes.iter().map(|(write, _)| write.payload.len() as u64).sum();
+            self.state.admission.release(writes.len() as u64, bytes);
+            actions.push(Action::GiveBack(writes));
+        }
+    }
+
+    pub(super) fn hint_primary(&mut self, primary: MemberId, actions: &mut Vec<Action>) {
+        if self.primary.replace(primary) != Some(primary) {
+            actions.push(Action::Observe(Observation::Primary(primary)));
+        }
+    }
+
+    fn enter(&mut self, configuration: Configuration, actions: &mut Vec<Action>) {
+        self.identity.iter_mut().for_each(|identity| identity.machine.enter(&configuration));
+        actions.push(Action::Peers(configuration));
+        // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
+        self.primary = None;
+        self.hint_primary(self.core.status().current_primary.unwrap_or(MemberId::EMPTY), actions);
+        self.wants_links = true;
+    }
+}

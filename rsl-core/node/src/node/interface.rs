@@ -1,0 +1,117 @@
+//! What enters a node, and what leaves it.
+
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use super::Mark;
+use crate::batch::{Batch, Written};
+use crate::engine::{
+    Apply, BootstrapResult, BootstrapToken, ConnectionId, Destination, Event, Fate, FetchId, FetchKind,
+    Origin, PeerLink, Question, QuestionId, ReadToken, Report, Role, StopReason, Write,
+};
+use crate::format::Identity;
+use crate::storage::LogWriteError;
+use crate::types::{Configuration, Decree, Instant, MemberId};
+use crate::wire::{Announcement, Message};
+
+/// Something that has happened outside the node.
+#[derive(Debug)]
+pub enum NodeEvent {
+    /// A message has arrived at the packet port, with the announcement after it. The engine gets it unless it comes from another set.
+    Packet(Origin, Message, Option<Box<Announcement>>),
+    /// An event that only the engine acts on.
+    Engine(Event),
+    /// The result of one or more [`Action::Write`].
+    Written(Result<Written, LogWriteError>),
+    /// The result of [`Action::StoreIdentity`]: the file, if it is durable.
+    IdentityStored(Option<Box<Identity>>),
+    /// The address of this member was resolved, with this packet port.
+    Resolved(MemberId, u16),
+}
+
+/// What a node reads during a turn: the sockets, and the clocks.
+pub trait Environment {
+    /// Adds what has arrived from the other members.
+    fn receive(&mut self, events: &mut Vec<NodeEvent>);
+
+    /// The monotonic clock.
+    fn now(&self) -> Instant;
+
+    /// The time since 1970. It only dates the identity file.
+    fn date(&self) -> Duration;
+
+    /// The connections to the peers of the last [`Action::Peers`].
+    fn links(&self) -> Vec<PeerLink>;
+
+    /// Whether a peer is connected whose answers have carried no announcement.
+    fn has_legacy_peers(&self) -> bool;
+}
+
+/// One thing that the driver has to do. It performs the actions in order, before it calls the node again. The process may die
+/// between any two.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each message")]
+pub enum Action {
+    /// Call [`Mark::write`] before the next action. If that fails, drop the later actions and end the node.
+    Mark(Mark),
+    /// Write the identity file beside the loop, and answer with [`NodeEvent::IdentityStored`].
+    StoreIdentity(Box<Identity>),
+    /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
+    Announce(Box<(Announcement, Message)>),
+    /// The members of this configuration, except this replica, are the peers from here on.
+    Peers(Configuration),
+    /// Queue a message. All records that it depends on are durable.
+    Send(Destination, Message),
+    /// Close an inbound connection [WIRE-102].
+    Disconnect(ConnectionId),
+    /// Let the queued messages leave. So a vote travels while it is logged here [DEC-11].
+    Flush,
+    /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution.
+    Apply(Vec<Apply>),
+    /// Forwarded requests end without an execution here, see [`ExecutionOrder::give_back`](crate::ExecutionOrder::give_back).
+    GiveBack(Vec<(Write, Fate)>),
+    /// Ask the application after the notifications so far, and answer with [`Event::Answered`].
+    Ask(QuestionId, Question),
+    /// The application may be asked for the addresses of the new peers, after the notifications so far.
+    Resolve,
+    /// The consistent reads up to this one need the state after this decree.
+    ReadIndex(ReadToken, Decree),
+    /// A call of Bootstrap has ended.
+    BootstrapEnded(BootstrapToken, BootstrapResult),
+    /// Start a transfer: send the message to this learn port.
+    Fetch(FetchId, SocketAddrV4, Box<Message>, FetchKind),
+    /// Stop a transfer.
+    CancelFetch(FetchId),
+    /// Call [`Files::clean_up`](crate::files::Files::clean_up) beside the loop.
+    CleanUp,
+    /// Call [`Files::scrub`](crate::files::Files::scrub) beside the loop.
+    Scrub,
+    /// Make the batch durable after all earlier ones, through [`Appended`](crate::Appended), and answer with [`NodeEvent::Written`].
+    Write {
+        /// The records of the turn.
+        batch: Batch,
+        /// The next vote will not wait for this one, so the loop should not wait for the disk.
+        is_urgent: bool,
+    },
+    /// Something that readers, statistics and checks may want to know.
+    Observe(Observation),
+    /// Call [`ReplicaNode::end`](super::ReplicaNode::end). No action follows.
+    Stop(StopReason),
+}
+
+/// A fact on which nothing in the protocol depends.
+#[derive(Debug)]
+pub enum Observation {
+    /// The replica has another role.
+    Role(Role),
+    /// The member that is probably primary, or the empty id [PROTO-126].
+    Primary(MemberId),
+    /// The first request of a vote has waited for this long.
+    Queued(Duration),
+    /// A vote of this replica was chosen after this time.
+    Voted(Duration),
+    /// The engine has reported this. It is logged already.
+    Report(Report),
+    /// A message of this member was refused, because it belongs to another set.
+    Stranger(MemberId),
+}

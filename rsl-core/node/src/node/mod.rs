@@ -1,0 +1,362 @@
+//! The half of a node that the loop runs: the engine, and all that decides around it.
+
+mod appends;
+mod batch_delay;
+mod effects;
+mod identity;
+mod interface;
+mod lag;
+mod marks;
+mod pipelining;
+mod queries;
+mod reports;
+mod sources;
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::appends::Appends;
+use self::batch_delay::BatchDelay;
+use self::identity::IdentityState;
+pub use self::interface::{Action, Environment, NodeEvent, Observation};
+use self::lag::Lag;
+pub use self::marks::Mark;
+use self::marks::Marks;
+use self::pipelining::PipeliningSwitch;
+use self::reports::Reports;
+pub use self::sources::{Offer, Sources};
+use crate::batch::Written;
+use crate::engine::{
+    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Output, Parameters,
+    Question, Restart, Role, SaveOutcome, StopReason,
+};
+use crate::files::{Files, Schedule};
+use crate::shared::NodeState;
+use crate::start::Started;
+use crate::types::{Instant, MemberId};
+
+/// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
+const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The settings of a node. The fields have the names of the service's settings.
+#[derive(Clone, Debug)]
+pub struct NodeSettings {
+    /// Those of the engine.
+    pub engine: Parameters,
+    /// The set switches to version 7 when all members know it.
+    pub pipelining: bool,
+    /// A new set begins in version 7.
+    pub found_with_pipelining: bool,
+    /// The application is not asked whether it accepts a message.
+    pub accept_all_messages: bool,
+    /// How often the files are checked for damage, if they are.
+    pub scrub_interval: Option<Duration>,
+    /// Until this time the replica leaves elections to the other members [HARD-321].
+    pub no_candidate_until: Option<Instant>,
+}
+
+impl From<Parameters> for NodeSettings {
+    fn from(engine: Parameters) -> NodeSettings {
+        NodeSettings {
+            engine,
+            pipelining: false,
+            found_with_pipelining: false,
+            accept_all_messages: false,
+            scrub_interval: None,
+            no_candidate_until: None,
+        }
+    }
+}
+
+/// One run of a replica around a consensus core `C`. Services always use the engine as the core.
+///
+/// A driver passes events to [`handle`](Self::handle), runs a [`turn`](Self::turn) when something has arrived or the
+/// [`deadline`](Self::deadline) is reached, and performs the [actions](Action) of both.
+#[derive(Debug)]
+pub struct ReplicaNode<C> {
+    core: C,
+    settings: NodeSettings,
+    state: Arc<NodeState>,
+    files: Arc<Files>,
+    /// `None` if the core models a library without identities.
+    identity: Option<IdentityState>,
+    pipelining: PipeliningSwitch,
+    marks: Marks,
+    appends: Appends,
+    batch_delay: BatchDelay,
+    lag: Lag,
+    reports: Reports,
+    scrub: Option<Schedule>,
+    /// The events for the engine's next turn.
+    events: Vec<Event>,
+    /// Empty between turns. They keep their memory.
+    arrived: Vec<NodeEvent>,
+    output: Output,
+    /// The engine's next turn may send to peers or has other ones, so it needs the state of the connections.
+    wants_links: bool,
+    /// What the engine was told last.
+    has_legacy_peers: bool,
+    /// What the driver was told last. `None` before the first time.
+    primary: Option<MemberId>,
+    /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
+    /// checkpoint. So messages wait in their sockets.
+    is_persisting: bool,
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// Makes the node from what a start has found, after [`NodeState::restored`]. `open` is [`Consensus::open`].
+    pub fn new<J>(
+        open: impl FnOnce(Parameters, Restart, u64, Instant) -> C,
+        mut settings: NodeSettings,
+        state: &Arc<NodeState>,
+        started: &mut Started<J>,
+        random: &mut dyn FnMut() -> u64,
+        now: Instant,
+        actions: &mut Vec<Action>,
+    ) -> ReplicaNode<C> {
+        let mut restart = Restart::from(started.recovered.clone());
+        (restart.votes, restart.progress) = (mem::take(&mut started.votes), started.progress);
+        restart.lacks_state = state.progress.lacks_state();
+        settings.engine.stores_state = state.stored.is_on();
+        let core = open(settings.engine.clone(), restart, random(), now);
+        let identity = started.identity.map(|file| IdentityState::new(file, random));
+        actions.extend(identity.as_ref().map(|identity| identity.announce(&core)));
+        // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
+        let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
+        ReplicaNode {
+            state: Arc::clone(state),
+            files: Arc::clone(&started.files),
+            identity,
+            pipelining: PipeliningSwitch::new(&settings),
+            marks: Marks::new(core.return_mark()),
+            appends: Appends::default(),
+            batch_delay: BatchDelay::default(),
+            lag: Lag::default(),
+            reports: Reports::default(),
+            scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
+            events: refusal.into_iter().collect(),
+            arrived: Vec::new(),
+            output: Output::default(),
+            wants_links: false,
+            has_legacy_peers: false,
+            primary: None,
+            is_persisting: false,
+            core,
+            settings,
+        }
+    }
+
+    /// Takes an event. The engine sees it in the next turn.
+    pub fn handle(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
+        match event {
+            NodeEvent::Packet(from, message, announcement) => {
+                let admits = |identity: &mut IdentityState| {
+                    identity.admits(now, &self.core, &from, &message, announcement.as_deref())
+                };
+                if self.identity.as_mut().is_none_or(admits) {
+                    self.events.push(Event::Message { from, message });
+                } else {
+                    actions.push(Action::Observe(Observation::Stranger(message.header().member)));
+                }
+            }
+            NodeEvent::Engine(event) => self.queue(event),
+            NodeEvent::Written(Ok(written)) => self.written(written, actions),
+            NodeEvent::Written(Err(error)) => {
+                tracing::error!(%error, "the log cannot be written: the replica stops");
+                actions.push(Action::Stop(StopReason::LogFailed(error.to_string())));
+            }
+            NodeEvent::IdentityStored(file) => {
+                let Some(identity) = &mut self.identity else { return };
+                identity.stored(now, file.map(|file| *file));
+                *self.state.set_identity.lock() = identity.machine.settled();
+                actions.push(identity.announce(&self.core));
+            }
+            NodeEvent::Resolved(member, port) => {
+                self.identity.iter_mut().for_each(|identity| identity.machine.moved(member, port));
+                self.wants_links = true;
+            }
+        }
+    }
+
+    fn queue(&mut self, event: Event) {
+        match &event {
+            // Other replicas may copy the new checkpoint from here on [XFER-27].
+            Event::Saved(SaveOutcome::Done { decree, .. })
+            | Event::Command(Command::InstallCheckpoint(CheckpointInfo { decree, .. }))
+            | Event::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => {
+                self.files.set_checkpoint(*decree);
+            }
+            Event::Read(_) | Event::Closed(_) | Event::HandOver(_) | Event::Traffic(_) => {
+                self.wants_links = true
+            }
+            _ => {}
+        }
+        self.events.push(event);
+    }
+
+    /// Releases the messages that have waited for these batches.
+    fn written(&mut self, written: Written, actions: &mut Vec<Action>) {
+        if let Some((request, written)) = written.members {
+            self.is_persisting = false;
+            if written {
+                self.files.set_checkpoint(request.at);
+                *self.state.configuration.lock() = request.configuration.clone();
+            }
+            self.events.push(Event::MembersPersisted { members: request.configuration.members, written });
+        }
+        let Some(through) = written.through else { return };
+        let Some(released) = self.appends.written(through, &self.state.progress) else { return };
+        self.batch_delay.written(written.took);
+        if self.state.stored.is_on() {
+            // The next decree may have waited for its vote to be durable.
+            actions.push(Action::Apply(Vec::new()));
+        }
+        actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
+        actions.push(Action::Flush);
+        self.events.push(Event::Appended { through });
+    }
+
+    /// The latest time for the next turn. `None` if only an event requires one.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        if self.is_persisting {
+            return None;
+        } else if !self.events.is_empty() || self.wants_links {
+            return Some(Instant(0));
+        }
+        let identity = self.identity.as_ref().and_then(|identity| identity.deadline(&self.core));
+        [self.core.deadline(), self.batch_delay.deadline(), identity].into_iter().flatten().min()
+    }
+
+    /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
+    /// of the turn [PROTO-53].
+    pub fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
+        if self.is_persisting {
+            return environment.now();
+        }
+        let mut arrived = mem::take(&mut self.arrived);
+        environment.receive(&mut arrived);
+        // The process may freeze at any moment, and a lease must not count from before its heartbeat has arrived.
+        let now = environment.now();
+        arrived.drain(..).for_each(|event| self.handle(now, event, actions));
+        self.arrived = arrived;
+        self.add_conditions(now, environment);
+        self.add_requests(now, actions);
+        if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
+            self.events.push(Event::Links(environment.links()));
+        }
+
+        let was_primary = self.core.role() == Role::Primary;
+        self.core.handle(now, mem::take(&mut self.events), &mut self.output);
+        if self.settings.accept_all_messages {
+            self.accept_messages(now);
+        }
+        self.publish(now, was_primary, actions);
+        self.marks.update(&self.core, self.files.directory(), actions);
+        actions
+            .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
+        if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
+            actions.push(Action::Scrub);
+        }
+        self.order_effects(now, actions);
+        if self.state.progress.lacks_state() {
+            self.state.progress.set_accepted(self.core.accepted());
+        }
+        now
+    }
+
+    /// Tells the engine what holds for the whole turn, before its other events.
+    fn add_conditions(&mut self, now: Instant, environment: &impl Environment) {
+        if let Some(vouched) = self.marks.look_for_vouch(now, &self.core, self.files.directory()) {
+            self.events.insert(0, vouched);
+        }
+        let Some(identity) = &self.identity else { return };
+        if let Some(yes) = self.pipelining.may_begin(now, &self.core, &identity.machine, environment) {
+            self.events.insert(0, Event::MayPipeline(yes));
+        }
+        let has_legacy_peers = environment.has_legacy_peers();
+        self.reports.check_legacy_members(now, has_legacy_peers && self.core.is_pipelining());
+        if mem::replace(&mut self.has_legacy_peers, has_legacy_peers) != has_legacy_peers {
+            let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
+            self.events.insert(0, Event::ReadInterval(interval));
+        }
+    }
+
+    fn add_requests(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let admission = &self.state.admission;
+        self.batch_delay.set_pipelining(self.core.is_pipelining());
+        let (commands, since) = self.batch_delay.take(now, self.core.role() == Role::Primary, admission);
+        self.events.extend(commands.into_iter().map(Event::Command));
+        actions.extend(since.map(|since| Action::Observe(Observation::Queued(now.since(since)))));
+        let forwards = admission.take_forwards();
+        if !forwards.is_empty() {
+            self.events.push(Event::Forward(forwards));
+        }
+    }
+
+    /// Answers for an application that accepts all messages. The acknowledgement is then ready when its record is durable.
+    fn accept_messages(&mut self, now: Instant) {
+        loop {
+            let mut answers = Vec::new();
+            self.output.effects.retain(|effect| {
+                let Effect::Ask { question, ask: Question::AcceptMessage { .. } } = effect else {
+                    return true;
+                };
+                answers.push(Event::Answered { question: *question, answer: Answer::Accept(true) });
+                false
+            });
+            if answers.is_empty() {
+                return;
+            }
+            self.core.handle(now, answers, &mut self.output);
+        }
+    }
+
+    /// Lets other threads see the result of a turn. The end of a lease counts before any message of the turn leaves.
+    fn publish(&mut self, now: Instant, was_primary: bool, actions: &mut Vec<Action>) {
+        let (progress, role) = (&self.state.progress, self.core.role());
+        let lease = self.output.lease.take();
+        if lease.is_some() {
+            // A reader that sees the lease has to see all that was chosen before it.
+            progress.set_passed(self.core.passed());
+        }
+        progress.set_lease(lease);
+        actions.extend(self.output.reads.take().map(|(last, decree)| Action::ReadIndex(last, decree)));
+        self.lag.note(now, progress.is_stable(), self.core.passed(), progress.executed());
+        progress.set_version(self.core.version());
+        progress.set_pipelining(self.core.is_pipelining());
+        if progress.set_role(role) {
+            tracing::info!(?role, "role");
+            let own = self.settings.engine.member;
+            if was_primary && self.core.promised().member == own && self.primary == Some(own) {
+                // It has stepped down by itself, so no successor's vote will correct the hint [PROTO-126].
+                self.hint_primary(MemberId::EMPTY, actions);
+            }
+            actions.push(Action::Observe(Observation::Role(role)));
+        }
+    }
+
+    /// In place of a turn while the loop is paused: a legacy core still answers the status queries of the learn port [PROTO-171].
+    pub fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let is_query = |event: &mut Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
+        if self.identity.is_none() && self.events.iter_mut().any(is_query) {
+            self.core.handle(now, self.events.extract_if(.., is_query).collect(), &mut self.output);
+            self.order_effects(now, actions);
+        }
+    }
+
+    /// Ends the engine. The actions only abort the requests that it has accepted [PROTO-168].
+    pub fn end(&mut self, now: Instant, reason: &StopReason, actions: &mut Vec<Action>) {
+        let mut events = mem::take(&mut self.events);
+        events.retain(|event| matches!(event, Event::Command(_)));
+        events.push(Event::Command(Command::Stop(reason.clone())));
+        self.core.handle(now, events, &mut self.output);
+        let applies = self.output.effects.drain(..).filter_map(|effect| match effect {
+            Effect::Apply(apply) => Some(apply),
+            _ => None,
+        });
+        actions.push(Action::Apply(applies.collect()));
+        self.give_back(actions);
+    }
+}

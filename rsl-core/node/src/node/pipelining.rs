@@ -1,0 +1,57 @@
+//! When a set begins to have several votes in flight, which is protocol version 7. A legacy member cannot participate afterwards.
+
+use std::time::Duration;
+
+use super::{Environment, NodeSettings};
+use crate::engine::{Consensus, Role, SetIdentity};
+use crate::types::{Decree, Instant};
+
+/// How long the first primary of a set waits to learn that a connected founder is not a legacy one.
+const FOUNDING: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct PipeliningSwitch {
+    /// The setting says so, or the set was founded so.
+    is_wanted: bool,
+    is_wanted_by_founders: bool,
+    /// Until then, pipelining belongs to the founding of the set.
+    founds_until: Instant,
+}
+
+impl PipeliningSwitch {
+    pub(super) fn new(settings: &NodeSettings) -> PipeliningSwitch {
+        PipeliningSwitch {
+            is_wanted: settings.pipelining,
+            is_wanted_by_founders: settings.found_with_pipelining,
+            founds_until: Instant::default(),
+        }
+    }
+
+    /// Whether a primary may begin in this turn: the operator wants that, and all other members are connected and know version 7.
+    /// A new set does not wait for its last founder. `None` if there is nothing to decide.
+    ///
+    /// It is decided in every role, because a replica proposes its first vote in the turn in which it becomes primary.
+    pub(super) fn may_begin(
+        &mut self,
+        now: Instant,
+        core: &impl Consensus,
+        identity: &SetIdentity,
+        environment: &impl Environment,
+    ) -> Option<bool> {
+        // Each configuration begins anew.
+        self.is_wanted |= self.is_wanted_by_founders && core.is_pipelining();
+        if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
+            return None;
+        }
+        let is_new = self.is_wanted_by_founders && core.passed() == Decree::ZERO;
+        if is_new && core.role() == Role::Primary {
+            self.founds_until = now + FOUNDING;
+        }
+        // Later a legacy founder has been replaced, and its operator may want to go back.
+        let is_wanted = self.is_wanted || now < self.founds_until;
+        Some(
+            (is_new && !environment.has_legacy_peers())
+                || (is_wanted && identity.may_pipeline(&environment.links())),
+        )
+    }
+}

@@ -1,0 +1,78 @@
+//! What other threads ask the loop of a node.
+
+use std::net::SocketAddrV4;
+
+use super::{ReplicaNode, Sources};
+use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
+use crate::types::{Instant, MemberId, MemberSet};
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// The engine, for its status.
+    pub const fn core(&self) -> &C {
+        &self.core
+    }
+
+    /// Whether records are on their way to the disk.
+    pub fn is_writing(&self) -> bool {
+        self.appends.are_pending()
+    }
+
+    /// Whether a turn would read the sockets.
+    pub const fn takes_messages(&self) -> bool {
+        !self.is_persisting
+    }
+
+    /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
+    pub fn unready(&self, now: Instant) -> Option<String> {
+        let (settings, progress) = (&self.settings.engine, &self.state.progress);
+        let lately = settings.election_delay.max(2 * settings.heartbeat_interval);
+        self.core.unready(now).map(|why| why.to_string()).or_else(|| {
+            let lags = self.lag.exceeds(lately, now, progress.executed());
+            lags.then(|| {
+                format!("its execution lags: {} chosen decrees wait for the application", progress.pending())
+            })
+        })
+    }
+
+    /// The learn ports from which a state can be copied: those of the peers of this set with a known address. The primary comes last,
+    /// because it has the most to do.
+    pub fn state_sources(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        let is_known =
+            |member| self.identity.as_ref().is_none_or(|identity| identity.machine.is_known(member));
+        links.retain(|link| !link.ip.is_unspecified() && is_known(link.member));
+        let primary = self.core.promised().member;
+        links.sort_by_key(|link| link.member == primary);
+        links.iter().map(|link| SocketAddrV4::new(link.ip, link.learn_port)).collect()
+    }
+
+    /// The peers from which the application can have a checkpoint copied.
+    pub fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
+        let status = self.core.status();
+        Sources {
+            // The checkpoint of another member's state on disk points to that member's disk.
+            peers: if self.state.stored.is_on() { Vec::new() } else { self.state_sources(links) },
+            own: self.settings.engine.member,
+            version: status.version,
+            promised: status.promised,
+            at_least: status.log_range.checkpointed_decree,
+        }
+    }
+
+    /// Takes the answers of the members of the next change. Returns those that would not participate.
+    pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        for (member, probe) in probes {
+            match probe {
+                Some((answer, _)) if answer.header.member == *member => {
+                    self.events.push(Event::Newcomer(Box::new(*answer)))
+                }
+                _ => {
+                    tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only after all other members have answered it")
+                }
+            }
+        }
+        let mut absent = self.core.absent_from(members, probes);
+        // The application is notified of a checkpoint before the engine is, and may add a member at once.
+        absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.files.checkpoints().saved == 0);
+        absent
+    }
+}

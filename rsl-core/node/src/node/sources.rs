@@ -1,0 +1,63 @@
+//! The members from which a checkpoint or a state may be copied, and which checkpoint is worth it [XFER-26].
+
+use std::net::SocketAddrV4;
+
+use crate::engine::CheckpointInfo;
+use crate::files::Files;
+use crate::storage::OpenMode;
+use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
+use crate::wire::{Header, LogRange, Message};
+
+/// The possible sources of a checkpoint that the application has asked for, and what it must satisfy.
+#[derive(Debug)]
+pub struct Sources {
+    /// The learn ports of the peers.
+    pub peers: Vec<SocketAddrV4>,
+    pub(super) own: MemberId,
+    pub(super) version: ProtocolVersion,
+    /// The highest ballot of the copy is raised to this value.
+    pub promised: Ballot,
+    /// Older checkpoints are rejected.
+    pub(super) at_least: Decree,
+}
+
+/// What to do about the checkpoint of a peer.
+#[derive(Debug)]
+pub enum Offer {
+    /// Send this request, and copy the answer.
+    Copy(Box<Message>, CheckpointInfo),
+    /// Both have only the checkpoint of their bootstrap. Legacy keeps the file that exists, and reports success.
+    Same(CheckpointInfo),
+    /// Ask another peer.
+    TooOld,
+}
+
+impl Sources {
+    /// The question for the status of a peer.
+    #[must_use]
+    pub fn query(&self) -> Message {
+        Message::StatusQuery(self.header(Decree::ZERO))
+    }
+
+    /// Judges the answer.
+    #[must_use]
+    pub fn judge(&self, offered: &LogRange, files: &Files) -> Offer {
+        let (decree, size) = (offered.checkpointed_decree, offered.checkpoint_size);
+        let has_own =
+            || files.directory().disk().open(&files.checkpoint_path(decree), OpenMode::Read).is_ok();
+        if decree < self.at_least {
+            Offer::TooOld
+        } else if decree > Decree::ZERO || size > 0 {
+            let request = Message::FetchCheckpoint(self.header(decree));
+            Offer::Copy(Box::new(request), CheckpointInfo { decree, size })
+        } else if has_own() {
+            Offer::Same(CheckpointInfo { decree, size })
+        } else {
+            Offer::TooOld
+        }
+    }
+
+    fn header(&self, decree: Decree) -> Header {
+        Header::new(self.version, self.own, decree, 1, Ballot::EMPTY)
+    }
+}

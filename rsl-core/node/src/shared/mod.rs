@@ -1,0 +1,109 @@
+//! What the loop of a node shares with the threads of the application.
+
+mod admission;
+mod callbacks;
+mod progress;
+mod result;
+mod stored;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+pub use self::admission::{Admission, Grouping, Stopwatch};
+pub use self::callbacks::{CallbackLock, Inside};
+pub use self::progress::Progress;
+pub use self::result::{Cookie, Refused};
+pub use self::stored::Stored;
+use crate::engine::{Command, StopReason, Write};
+use crate::execution::ExecutionOrder;
+use crate::start::Started;
+use crate::types::{Configuration, ProtocolVersion, SetId};
+
+/// The part of a node that any thread may use. Nothing in it waits for an event: the driver wakes whoever has work.
+#[derive(Debug)]
+pub struct NodeState {
+    /// How far the replica is.
+    pub progress: Arc<Progress>,
+    /// The requests on their way to the loop.
+    pub admission: Admission,
+    /// The work on its way to the application.
+    pub order: Mutex<ExecutionOrder>,
+    /// Keeps callbacks apart.
+    pub callbacks: CallbackLock,
+    /// The position of a state on disk.
+    pub stored: Stored,
+    /// The configuration in the executed state [API-93].
+    pub configuration: Mutex<Configuration>,
+    /// The identity of the set, after the members have agreed on it.
+    pub set_identity: Mutex<Option<SetId>>,
+    allows_saving: AtomicBool,
+    /// Why the application cannot continue.
+    failure: OnceLock<String>,
+}
+
+impl NodeState {
+    /// The state before a restore. Chosen votes beyond `execution_limit` bytes wait on disk.
+    #[must_use]
+    pub fn new(admission: Admission, execution_limit: u64, callbacks: CallbackLock) -> NodeState {
+        NodeState {
+            progress: Arc::default(),
+            admission,
+            order: Mutex::new(ExecutionOrder::new(execution_limit)),
+            callbacks,
+            stored: Stored::default(),
+            configuration: Mutex::new(Configuration::empty(0)),
+            set_identity: Mutex::new(None),
+            allows_saving: AtomicBool::new(true),
+            failure: OnceLock::new(),
+        }
+    }
+
+    /// Publishes what a start in this version has restored.
+    pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
+        let (progress, recovered) = (&self.progress, &started.recovered);
+        progress.set_lacks_state(started.resume.is_some_and(|resume| resume.lacks_state()));
+        progress.set_executed(recovered.executed);
+        progress.set_finished(recovered.executed);
+        progress.set_passed(recovered.executed);
+        progress.set_version(version);
+        *self.configuration.lock() = recovered.state_configuration.clone();
+    }
+
+    /// Accepts a request for whichever member is primary.
+    ///
+    /// # Errors
+    /// Like [`Admission::submit`], and while the state is missing: its copy might contain the request, which would have no answer.
+    pub fn forward(&self, write: Write) -> Result<(), Refused> {
+        if self.progress.lacks_state() { Err(Refused::NotForwarded) } else { self.admission.forward(write) }
+    }
+
+    /// Whether the replica is primary, and the application has been notified of the end of every earlier term.
+    pub fn is_primary_as_told(&self) -> bool {
+        self.admission.is_open() && !self.progress.has_untold_demotion()
+    }
+
+    /// Allows or forbids checkpoints. That counts at once, also for a save that the engine has ordered. Returns the command for the
+    /// engine [API-99].
+    pub fn allow_saving(&self, allow: bool) -> Command {
+        self.allows_saving.store(allow, Ordering::SeqCst);
+        Command::AllowSaveState(allow)
+    }
+
+    pub(crate) fn allows_saving(&self) -> bool {
+        self.allows_saving.load(Ordering::SeqCst)
+    }
+
+    /// Notes that the application cannot continue. The first call returns the reason with which the caller stops the replica.
+    pub fn note_failure(&self, why: String) -> Option<StopReason> {
+        self.failure.set(why.clone()).ok()?;
+        tracing::error!(alert = true, why, "the application cannot continue: the replica stops");
+        Some(StopReason::ApplicationFailed(why))
+    }
+
+    /// Why the application cannot continue.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+}

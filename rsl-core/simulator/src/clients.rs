@@ -1,0 +1,256 @@
+//! The clients: their requests, their reads, and the alarms of a service.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::checker::Violation;
+use super::network::End;
+use super::service::{Submission, with_payload};
+use super::world::{Check, Event, Phase, World};
+use rsl_core_node::replicated::Failure;
+use rsl_core_node::{Cookie, Grouping, Refused};
+use rsl_core_protocol::engine::{Command, Event as EngineEvent, ReadToken, Request, RequestToken, Write};
+use rsl_core_protocol::types::Decree;
+
+/// A client that is told to try again does so after this time.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// The call with which a service on the core of `Replicated` is given a payload.
+#[derive(Clone, Copy)]
+pub(super) enum Way {
+    Plain,
+    MaybeOnce,
+    Anywhere(Duration),
+}
+
+impl World<'_> {
+    /// The replicas that take requests.
+    pub(super) fn open(&self) -> Vec<End> {
+        let nodes = self.nodes.iter().enumerate();
+        nodes
+            .filter(|(_, node)| {
+                node.process.as_ref().is_some_and(|process| process.state.admission.is_open())
+            })
+            .map(|(index, node)| End { node: index, incarnation: node.incarnation })
+            .collect()
+    }
+
+    pub(super) fn client(&mut self) -> Check {
+        if matches!(self.phase, Phase::Convergence { .. } | Phase::Done) {
+            return Ok(());
+        }
+        self.read()?;
+        let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
+        let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
+        self.after(pause, Event::Client);
+        if !self.is_healed() && !self.rng.chance(self.plan.writes) {
+            return Ok(());
+        }
+        let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
+        let node = self.rng.index(self.nodes.len());
+        let forwards =
+            self.rng.chance(self.plan.service.forwards) && self.nodes[node].version.has_primary_cookie();
+        if let Some(end) = self.end(node).filter(|_| forwards) {
+            let delay = self.plan.settings.election_delay;
+            let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
+            for _ in 0..count {
+                let request = self.request(end, Way::Anywhere(timeout))?;
+                self.forward(end, request, timeout);
+            }
+            return Ok(());
+        }
+        let open = self.open();
+        let stray = !self.is_healed() && self.rng.chance(20);
+        let target = if stray { self.end(node) } else { (!open.is_empty()).then(|| self.rng.pick(&open)) };
+        let Some(end) = target else { return Ok(()) };
+        for _ in 0..count {
+            let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
+            let request = self.request(end, Way::MaybeOnce)?;
+            self.submit(end, request, grouping);
+        }
+        Ok(())
+    }
+
+    /// The bytes of the next request. `self.requests` is its token.
+    pub(super) fn request(&mut self, end: End, way: Way) -> Result<Bytes, Violation> {
+        let payload = self.payload();
+        self.envelope(end, payload, way)
+    }
+
+    fn payload(&mut self) -> Vec<u8> {
+        self.requests += 1;
+        let longest = if self.plan.long_requests && self.rng.chance(30) { 20_000 } else { 200 };
+        let mut payload = format!("request {} ", self.requests).into_bytes();
+        payload.resize(payload.len() + self.rng.index(longest), b'x');
+        payload
+    }
+
+    fn envelope(&mut self, end: End, payload: Vec<u8>, way: Way) -> Result<Bytes, Violation> {
+        let process = self.nodes[end.node].process.as_ref();
+        let Some((service, state)) =
+            process.and_then(|process| Some((process.machine.service()?, &process.state)))
+        else {
+            return Ok(payload.into());
+        };
+        let (at, population) = (
+            Submission { service, node: end.node, now: self.now, payload: &payload },
+            &mut self.checker.population,
+        );
+        match way {
+            Way::Plain => Ok(population.plain(at)),
+            Way::MaybeOnce => population.write(at, state.is_primary_as_told()),
+            Way::Anywhere(timeout) => population.forward(at, self.requests, timeout),
+        }
+    }
+
+    /// Gives a replica the newest request. Returns whether it is accepted.
+    pub(super) fn submit(&mut self, end: End, payload: Bytes, grouping: Grouping) -> bool {
+        let (token, skips_batching) = (self.requests, self.plan.node.skips_batching);
+        let Some(process) = self.process(end) else { return false };
+        if skips_batching {
+            let (exclusive, last_decree) = (grouping != Grouping::Batched, grouping == Grouping::LastDecree);
+            self.command(
+                end,
+                Command::Replicate(vec![Request {
+                    payload,
+                    token: RequestToken(token),
+                    exclusive,
+                    last_decree,
+                }]),
+            );
+        } else if process.state.admission.submit(payload, Cookie(token), grouping).is_err() {
+            return false;
+        } else if process.state.admission.is_due() {
+            self.wake_soon(end);
+        }
+        self.checker.issued(end.node, token);
+        true
+    }
+
+    /// Gives any member the newest request.
+    fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
+        let (token, until) = (self.requests, self.now + timeout);
+        let Some(process) = self.process(end) else { return };
+        let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
+        if process.state.forward(write).is_ok() {
+            process.forwarded.insert(token);
+            self.checker.issued(end.node, token);
+            self.wake_soon(end);
+        }
+    }
+
+    pub(super) fn submit_special(&mut self, start: &[u8], argument: &[u8]) {
+        let open = self.open();
+        if open.is_empty() {
+            return;
+        }
+        let end = self.rng.pick(&open);
+        self.requests += 1;
+        let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
+        let request = self.envelope(end, payload, Way::Plain).expect("a plain request is not checked");
+        self.submit(end, request, Grouping::Batched);
+    }
+
+    /// A request ends without its answer. The core of `Replicated` decides whether it is sent again.
+    pub(super) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
+        if let Some(left) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
+            self.after(RETRY, Event::Retry(end, token, left));
+        }
+        self.checker.aborted(end.node, token)
+    }
+
+    pub(super) fn retry(&mut self, end: End, failed: u64, timeout: Duration) {
+        let payload = self.payload();
+        let request = self.checker.population.retry(failed, self.requests, &payload);
+        self.forward(end, request, timeout);
+    }
+
+    /// Wakes the thread of the alarm if its time has changed.
+    pub(super) fn watch_alarm(&mut self, end: End) {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return };
+        if process.machine.service().is_some_and(|service| service.alarm_has_changed()) {
+            process.alarm_at = now;
+            self.at(now, Event::Alarm(end, now));
+        }
+    }
+
+    /// The thread of the alarm wakes. A later change of its time has replaced every earlier plan.
+    pub(super) fn ring_alarm(&mut self, end: End, planned: rsl_core_protocol::types::Instant) {
+        let (now, wall) = (self.now, self.checker.population.wall_time(end.node, self.now));
+        let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
+        let Some(service) = process.machine.service() else { return };
+        let (request, pause) = service.poll_alarm(wall, process.state.admission.is_open());
+        process.alarm_at = now + pause;
+        self.after(pause, Event::Alarm(end, now + pause));
+        if let Some(request) = request {
+            let request = with_payload(&request, &self.payload());
+            self.submit(end, request, Grouping::Batched);
+        }
+    }
+
+    /// The client reads from any replica that is new enough for what it has seen: it sees what the history says, and
+    /// never goes back. It may also begin a read that must see everything that anybody has seen before [PROTO-180] [PROTO-183].
+    fn read(&mut self) -> Check {
+        let node = self.rng.index(self.nodes.len());
+        let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };
+        let (seen, local) = (self.checker.history.last_executed(), process.clock.shows(self.now));
+        if process.state.progress.is_readable(Decree::ZERO, false) && process.state.failure().is_none() {
+            let (decree, digest) = process.machine.view().ok_or_else(|| {
+                Violation::new("PROTO-183", format!("node {node} lets a reader see a state that it lacks"))
+            })?;
+            self.counts.reads += u64::from(self.checker.read(node, decree, digest)?);
+        }
+        if process.state.progress.is_current(|| local) {
+            self.check_read(node, seen)?;
+        }
+        if self.rng.chance(self.plan.reads) && !self.plan.models[node] {
+            self.consistent_reads += 1;
+            let read = ReadToken(self.consistent_reads);
+            if let Some(process) = self.process(end) {
+                process.reads.insert(read, seen);
+            }
+            self.give(end, EngineEvent::Read(read));
+        }
+        Ok(())
+    }
+
+    /// Checks the decree that a replica has found for its reads up to `last`.
+    pub(super) fn index_reads(&mut self, end: End, ReadToken(last): ReadToken, decree: Decree) -> Check {
+        let Some(process) = self.process(end) else { return Ok(()) };
+        let later = process.reads.split_off(&ReadToken(last + 1));
+        for seen in std::mem::replace(&mut process.reads, later).into_values() {
+            if decree < seen {
+                let text = format!("node {}: a read at {decree}, when {seen} was known", end.node);
+                return Err(Violation::new("consistent reads", text));
+            }
+            process.indexed_reads.push_back((decree, seen));
+        }
+        self.answer_reads(end)
+    }
+
+    /// Answers the consistent reads whose decree the node calls executed.
+    pub(super) fn answer_reads(&mut self, end: End) -> Check {
+        while let Some(process) = self.process(end)
+            && let Some((_, seen)) =
+                process.indexed_reads.pop_front_if(|(at, _)| process.state.progress.is_readable(*at, true))
+        {
+            self.counts.consistent += 1;
+            self.check_read(end.node, seen)?;
+        }
+        Ok(())
+    }
+
+    fn check_read(&self, node: usize, seen: Decree) -> Check {
+        let process = self.nodes[node].process.as_ref();
+        let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
+            return Ok(());
+        };
+        let checked = match process.machine.view() {
+            Some((decree, digest)) if decree >= seen => self.checker.history.is_state_after(decree, digest),
+            view => Err(format!("it sees {view:?}, when {seen} was known")),
+        };
+        checked.map_err(|text| Violation::new("consistent reads", format!("a read at node {node}: {text}")))
+    }
+}

@@ -1,0 +1,235 @@
+//! The state machine of a simulated process. It records what the node does with it, and the world checks that afterwards.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::app::App;
+use super::plan::Plan;
+use super::service::{Executed, Service, Store, digest_of_saved};
+use rsl_core_node::{
+    Admission, CallbackLock, Cookie, Executor, Host, NodeState, Notification, Refused, Snapshot,
+};
+use rsl_core_protocol::engine::{Event, StopReason};
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{CheckpointReader, SaveAnswer, StoredPosition};
+
+/// The decree that a state claims to follow, and its digest.
+pub(super) type StateAt = (Decree, [u64; 4]);
+
+/// A call of the node.
+pub(super) enum Call {
+    /// A saved state was loaded.
+    Loaded(StateAt),
+    /// The first requests of a vote were answered, with these cookies.
+    Answered(Vote, Vec<Cookie>, Option<Executed>),
+    /// The node is done with a vote, and this is the state.
+    Finished(Vote, Option<StateAt>),
+    Notified(Notification),
+    Posted(Event, bool),
+    Stop(StopReason),
+}
+
+enum Application {
+    /// A service with the callbacks of the legacy library.
+    Ported(RefCell<App>),
+    Replicated(Box<Service>),
+}
+
+pub(super) struct Machine {
+    pub(super) state: Arc<NodeState>,
+    application: Application,
+    has_snapshots: bool,
+    saves_like_ported: bool,
+    /// The clock of the process.
+    pub(super) now: Cell<Instant>,
+    pub(super) refuses_saves: Cell<bool>,
+    /// It fails to load the next checkpoint.
+    pub(super) fails_to_load: Cell<bool>,
+    /// The decree of the checkpoint that the restart has chosen, or 0.
+    pub(super) restored_from: Cell<Decree>,
+    calls: RefCell<Vec<Call>>,
+}
+
+impl Machine {
+    pub(super) fn new(plan: &Plan, store: &Store, now: Instant) -> Machine {
+        let service = plan.service;
+        let application = if service.stores_state {
+            Application::Replicated(Box::new(Service::on_disk(store)))
+        } else if service.is_replicated {
+            Application::Replicated(Box::new(Service::in_memory(service.saves_aside, service.is_timed)))
+        } else {
+            Application::Ported(RefCell::default())
+        };
+        let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
+        Machine {
+            state: Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default())),
+            application,
+            has_snapshots: service.saves_aside,
+            saves_like_ported: service.saves_like_ported,
+            now: Cell::new(now),
+            refuses_saves: Cell::default(),
+            fails_to_load: Cell::default(),
+            restored_from: Cell::default(),
+            calls: RefCell::default(),
+        }
+    }
+
+    pub(super) fn executor(&self) -> Executor<'_> {
+        Executor { state: &self.state, host: self }
+    }
+
+    pub(super) fn service(&self) -> Option<&Service> {
+        match &self.application {
+            Application::Ported(_) => None,
+            Application::Replicated(service) => Some(service),
+        }
+    }
+
+    pub(super) fn take_calls(&self) -> Vec<Call> {
+        self.calls.take()
+    }
+
+    fn note(&self, call: Call) {
+        self.calls.borrow_mut().push(call);
+    }
+
+    fn digest(&self) -> [u64; 4] {
+        match &self.application {
+            Application::Ported(app) => app.borrow().digest(),
+            Application::Replicated(service) => service.digest(),
+        }
+    }
+
+    /// What a reader would see. A state on disk may be ahead of the execution. `None` if the node knows that the state is unusable.
+    pub(super) fn view(&self) -> Option<StateAt> {
+        let is_usable =
+            self.state.stored.skips_through() < Decree(u64::MAX) && self.state.failure().is_none();
+        let stored = self.service().map_or(Decree::ZERO, Service::decree);
+        is_usable.then(|| (self.state.progress.executed().max(stored), self.digest()))
+    }
+
+    /// The digest of the state that a machine of this kind has saved.
+    pub(super) fn digest_of(&self, saved: &mut dyn Read) -> Option<[u64; 4]> {
+        match &self.application {
+            Application::Ported(_) => App::load(saved).map(|app| app.digest()),
+            Application::Replicated(_) => digest_of_saved(saved),
+        }
+    }
+
+    fn execute_replicated(&self, service: &Service, vote: &Vote, mut cookies: Vec<Cookie>) -> bool {
+        let executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
+        let unanswered = cookies.split_off(executed.outcomes.len());
+        if let Some(error) = &executed.error {
+            if unanswered.is_empty() {
+                // The decree is answered, and the sync after it has failed.
+                self.finished(vote);
+            }
+            self.executor().fail(error.to_string());
+        }
+        let wants_checkpoint = executed.wants_checkpoint;
+        self.note(Call::Answered(vote.clone(), cookies, Some(executed)));
+        for cookie in unanswered.into_iter().filter(|cookie| !cookie.is_none()) {
+            self.notify(Notification::Abort(cookie, Refused::ShuttingDown));
+        }
+        if wants_checkpoint && !self.saves_like_ported {
+            self.post(Event::CopyCheckpoint(vote.decree()), true);
+        }
+        wants_checkpoint && self.saves_like_ported
+    }
+}
+
+impl Host for Machine {
+    fn load(&self, checkpoint: Option<(&mut CheckpointReader, &Path)>) -> bool {
+        let saved = checkpoint.map(|(reader, _)| (reader.header().executed, reader));
+        let decree = saved.as_ref().map(|(decree, _)| *decree);
+        if saved.is_some() && self.fails_to_load.take() {
+            return false;
+        }
+        self.restored_from.set(self.state.progress.executed());
+        let is_loaded = match &self.application {
+            Application::Ported(app) => {
+                let loaded = saved.map_or(Some(App::default()), |(_, reader)| App::load(reader));
+                loaded.map(|loaded| app.replace(loaded)).is_some()
+            }
+            Application::Replicated(service) => {
+                let saved = saved.map(|(decree, reader)| (reader as &mut dyn Read, decree));
+                let loaded = service.load(saved, *self.state.set_identity.lock(), self.now.get());
+                if let Some(error) =
+                    loaded.as_ref().err().filter(|_| service.failed_load_is_fatal(decree.is_some()))
+                {
+                    self.executor().fail(error.to_string());
+                }
+                loaded.is_ok()
+            }
+        };
+        if let Some(decree) = decree.filter(|_| is_loaded) {
+            self.note(Call::Loaded((decree, self.digest())));
+        }
+        is_loaded
+    }
+
+    fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
+        let cookies = (0..vote.request_count()).map(|_| cookies()).collect();
+        match &self.application {
+            Application::Ported(app) => {
+                self.note(Call::Answered(vote.clone(), cookies, None));
+                vote.request_slices()
+                    .fold(false, |save, request| app.borrow_mut().execute(vote.decree(), request) | save)
+            }
+            Application::Replicated(service) => self.execute_replicated(service, vote, cookies),
+        }
+    }
+
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
+        self.service().map_or(Ok(None), |service| service.stored_position(self.now.get()))
+    }
+
+    fn save(&self, into: &mut dyn Write) -> SaveAnswer {
+        let saved = match &self.application {
+            _ if self.refuses_saves.get() => return SaveAnswer::Refused,
+            Application::Ported(app) => app.borrow().save(into),
+            Application::Replicated(service) => service.save(into),
+        };
+        if saved.is_ok() { SaveAnswer::Saved } else { SaveAnswer::Failed }
+    }
+
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        match &self.application {
+            _ if self.refuses_saves.get() => Ok(None),
+            Application::Ported(app) => Ok(self.has_snapshots.then(|| {
+                let app = app.borrow().clone();
+                Box::new(move |into: &mut dyn Write| app.save(into)) as Snapshot
+            })),
+            Application::Replicated(service) => service.snapshot(),
+        }
+    }
+
+    fn notify(&self, notification: Notification) {
+        match (self.service(), notification) {
+            (Some(service), Notification::Status(is_primary)) => service.notify_status(is_primary),
+            (Some(service), Notification::PrimaryRecovered) => service.notify_primary_recovered(),
+            _ => {}
+        }
+        self.note(Call::Notified(notification));
+    }
+
+    fn post(&self, event: Event, is_urgent: bool) {
+        self.note(Call::Posted(event, is_urgent));
+    }
+
+    fn is_running(&self) -> bool {
+        // A start and an end take no time here, so nobody can ask in between.
+        true
+    }
+
+    fn stop(&self, reason: StopReason) {
+        self.note(Call::Stop(reason));
+    }
+
+    fn finished(&self, vote: &Vote) {
+        self.note(Call::Finished(vote.clone(), self.view()));
+    }
+}

@@ -1,0 +1,188 @@
+//! The messages of a process on their way out and in.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::checker::Violation;
+use super::network::{Delivery, End, Network};
+use super::plan::{address, node_of};
+use super::world::{Check, Event, World};
+use rsl_core_node::{Environment, NodeEvent};
+use rsl_core_protocol::engine::{ConnectionId, Destination, Direction, Origin, PeerLink};
+use rsl_core_protocol::types::{Instant, MemberId};
+use rsl_core_protocol::wire::{Announcement, Message, encode_packet};
+
+/// What a node reads in one turn.
+pub(super) struct Sockets<'a> {
+    pub(super) network: &'a Network,
+    pub(super) end: End,
+    pub(super) arrived: &'a mut Vec<NodeEvent>,
+    pub(super) peers: &'a [MemberId],
+    pub(super) announced: &'a BTreeSet<usize>,
+    pub(super) last_send: &'a BTreeMap<MemberId, Instant>,
+    /// The clock of the process, and what it shows when the sockets are read.
+    pub(super) now: Instant,
+    pub(super) read_at: Instant,
+}
+
+impl Environment for Sockets<'_> {
+    fn receive(&mut self, events: &mut Vec<NodeEvent>) {
+        self.now = self.read_at;
+        events.append(self.arrived);
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn date(&self) -> Duration {
+        self.now.since(Instant(0))
+    }
+
+    fn links(&self) -> Vec<PeerLink> {
+        links(self.network, self.end, self.peers, self.last_send)
+    }
+
+    fn has_legacy_peers(&self) -> bool {
+        let mut peers = self.peers.iter().filter_map(|peer| node_of(*peer));
+        peers.any(|peer| !self.announced.contains(&peer) && self.network.is_connected(self.end, peer))
+    }
+}
+
+fn links(
+    network: &Network,
+    end: End,
+    peers: &[MemberId],
+    last_send: &BTreeMap<MemberId, Instant>,
+) -> Vec<PeerLink> {
+    let link = |&member: &MemberId| {
+        let node = node_of(member)?;
+        let (ip, learn_port) = (*address(node).ip(), address(node).port());
+        let (connected, last_send) = (network.is_connected(end, node), last_send.get(&member).copied());
+        Some(PeerLink { ip, learn_port, member, connected, unsent: 0, last_send })
+    };
+    peers.iter().filter_map(link).collect()
+}
+
+impl World<'_> {
+    pub(super) fn links(&self, end: End) -> Vec<PeerLink> {
+        let process = self.nodes[end.node].process.as_ref();
+        process
+            .map(|process| links(&self.network, end, &process.peers, &process.last_send))
+            .unwrap_or_default()
+    }
+
+    /// Something arrives at the sockets of a replica.
+    pub(super) fn arrive(&mut self, end: End, event: NodeEvent) {
+        if let Some(process) = self.process(end) {
+            process.sockets.push(event);
+            self.wake_soon(end);
+        }
+    }
+
+    /// A message leaves the replica.
+    pub(super) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
+        self.checker.sent(end.node, message)?;
+        let Some(message) = &self.misreported(end, message) else { return Ok(()) };
+        let announcement = self.process(end).and_then(|process| Some(process.identity.as_ref()?.0));
+        if let Destination::Connection(connection) = to
+            && self.takes_answer(end, connection, message, announcement)
+        {
+            return Ok(());
+        }
+        let Ok(bytes) = message.encode_announcing(announcement.as_ref()) else {
+            self.trace.note(self.now, &[5], || format!("node {} cannot say {message:?}", end.node));
+            return Ok(());
+        };
+        let packet = encode_packet(&bytes).map_err(|error| Violation::new("WIRE-45", error.to_string()))?;
+        let mut sum = [0; 8];
+        sum.copy_from_slice(&packet[12..20]);
+        self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(sum)], || {
+            let (id, header) = (message.kind(), message.header());
+            let position = header.position();
+            format!("node {} sends {id:?} {position} v{} to {to:?}", end.node, header.version)
+        });
+        match to {
+            Destination::Connection(ConnectionId(connection)) => {
+                let sent = self.network.reply(self.now, &mut self.rng, end, connection, packet);
+                self.carry(sent);
+            }
+            Destination::Peer(peer) => self.send_to(end, peer, packet),
+            Destination::AllPeers => {
+                let peers = self.process(end).map(|process| process.peers.clone()).unwrap_or_default();
+                for peer in peers {
+                    self.send_to(end, peer, packet.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What a member whose words are wrong says instead.
+    fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
+        let says = self.misreport.filter(|(node, _)| *node == end.node).map(|(_, says)| says);
+        let Some((says, process)) = says.zip(self.process(end)) else { return Some(message.clone()) };
+        says.apply(message, &process.core().status(), process.begins)
+    }
+
+    fn send_to(&mut self, end: End, peer: MemberId, packet: Bytes) {
+        let Some(to) = node_of(peer).filter(|to| *to < self.nodes.len()) else { return };
+        let now = self.now;
+        let acceptor = self.end(to);
+        let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
+        self.carry(sent);
+        if let Some(process) = self.process(end) {
+            let local = process.clock.shows(now);
+            process.last_send.insert(peer, local);
+        }
+    }
+
+    fn carry(&mut self, deliveries: Vec<(Instant, Delivery)>) {
+        for (at, delivery) in deliveries {
+            if let Some((from, to)) = self.network.ends_of_long(&delivery) {
+                let mut moves_at = at - self.plan.long_packet_takes;
+                while moves_at < at {
+                    self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));
+                    self.at(moves_at, Event::Traffic(to, from.node, delivery.clone()));
+                    moves_at = moves_at + Duration::from_millis(150);
+                }
+            }
+            self.at(at, Event::Deliver(delivery));
+        }
+    }
+
+    pub(super) fn deliver(&mut self, delivery: &Delivery) -> Check {
+        let nodes = &self.nodes;
+        let run_of = |node: usize| {
+            nodes[node].process.as_ref().map(|_| End { node, incarnation: nodes[node].incarnation })
+        };
+        let arrival = self.network.arrive(delivery, run_of);
+        let Some(arrival) = arrival else { return Ok(()) };
+        let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
+        let connection = ConnectionId(arrival.connection);
+        for bytes in arrival.messages {
+            let message = Message::decode_packet_payload(&bytes).map_err(|error| {
+                Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))
+            })?;
+            self.counts.messages += 1;
+            self.trace.note(self.now, &[7, arrival.to.node as u64, delivery.connection], || {
+                let (from, to) = (arrival.from.node, arrival.to.node);
+                format!("node {to} gets {:?} {} from {from}", message.kind(), message.header().position())
+            });
+            let from = Origin { connection, direction, address: address(arrival.from.node) };
+            if let Message::StatusResponse(_) = &message {
+                self.checker.heard(arrival.to.node, arrival.from.node);
+            }
+            let announcement = Announcement::find(&message, &bytes);
+            if let Some(process) =
+                self.process(arrival.to).filter(|_| announcement.is_some() && !delivery.forward)
+            {
+                process.announced.insert(arrival.from.node);
+            }
+            self.arrive(arrival.to, NodeEvent::Packet(from, message, announcement.map(Box::new)));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! The settings of the node around the engine.
+
+use std::time::Duration;
+
+use super::{Fault, Plan};
+use crate::rng::Rng;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct NodePlan {
+    pub(crate) pipelining: bool,
+    pub(crate) found_with_pipelining: bool,
+    pub(crate) accept_all_messages: bool,
+    pub(crate) scrub_interval: Option<Duration>,
+    pub(crate) queue_limit: u64,
+    pub(crate) execution_limit: u64,
+    /// Requests go to the engine at once, in any role. With the right timing the batching lets that happen too, but too seldom for
+    /// many votes in flight.
+    pub(crate) skips_batching: bool,
+}
+
+impl Plan {
+    pub(super) fn with_node(mut self) -> Plan {
+        let (rng, delay) = (&mut Rng::new(self.seed, 17), self.settings.election_delay);
+        let has_legacy = self.models.contains(&true);
+        let found_with_pipelining = self.window.is_some() && rng.chance(500);
+        // The setting must have no effect while a legacy replica is a member.
+        let keeps_legacy = has_legacy && self.faults.iter().all(|(_, fault)| *fault != Fault::Reconfigure);
+        self.node = NodePlan {
+            pipelining: match self.window {
+                Some(_) => !found_with_pipelining || rng.chance(500),
+                None => keeps_legacy && rng.chance(500),
+            },
+            found_with_pipelining,
+            accept_all_messages: rng.chance(300),
+            scrub_interval: (self.repairs && rng.chance(300)).then(|| rng.between(delay, delay * 6)),
+            queue_limit: rng.pick(&[16 << 10, 1 << 30, 1 << 30]),
+            execution_limit: rng.pick(&[1, 2048, 1 << 30, 1 << 30]),
+            skips_batching: rng.chance(500),
+        };
+        self
+    }
+}

@@ -1,0 +1,95 @@
+//! The execution thread: performs what the node's order of execution names.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use super::state_copy::copy_state;
+use crate::engine::StopReason;
+use crate::node::{Due, ExecutionDisk, Executor, Performed, SnapshotSave, Step};
+use crate::replica::api::{MachineHost, StateMachine};
+use crate::replica::files::Files;
+use crate::replica::shared::Shared;
+use crate::threads::catch_panic;
+
+pub(crate) struct ExecutionThread {
+    shared: Arc<Shared>,
+    machine: Arc<dyn StateMachine>,
+    files: Arc<Files>,
+    /// The files too, except in tests.
+    pub(crate) disk: Arc<dyn ExecutionDisk + Send + Sync>,
+    /// The thread that writes a snapshot.
+    saving: Option<JoinHandle<()>>,
+}
+
+impl Drop for ExecutionThread {
+    fn drop(&mut self) {
+        self.shared.execution.ended();
+        self.join_save();
+    }
+}
+
+impl ExecutionThread {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        machine: Arc<dyn StateMachine>,
+        files: Arc<Files>,
+    ) -> ExecutionThread {
+        ExecutionThread { shared, machine, disk: Arc::clone(&files) as _, files, saving: None }
+    }
+
+    /// Runs until the queue is stopped and empty. A task returns false when it has to wait.
+    pub(crate) fn run(&mut self) -> bool {
+        let (shared, machine, files) = self.parts();
+        let host = MachineHost::new(&shared, &*machine, files.directory().path());
+        loop {
+            match shared.execution.next() {
+                Due::Step(step) => self.perform(host.executor(), step),
+                Due::CopyState => copy_state(&shared, host.executor(), &files),
+                Due::Notifications => shared.execution.due.notify_one(),
+                Due::Nothing => return false,
+                Due::End => {
+                    self.join_save();
+                    return true;
+                }
+            }
+        }
+    }
+
+    fn parts(&self) -> (Arc<Shared>, Arc<dyn StateMachine>, Arc<Files>) {
+        (Arc::clone(&self.shared), Arc::clone(&self.machine), Arc::clone(&self.files))
+    }
+
+    fn perform(&mut self, executor: Executor<'_>, step: Step) {
+        let (clock, counters) = (self.shared.clock, &self.shared.counters);
+        let started = clock.now();
+        match executor.perform(step, &*self.disk, started) {
+            Performed::Done => {}
+            Performed::Executed(requests, since) => {
+                counters.executed(requests, started.since(since), clock.now().since(started))
+            }
+            Performed::ReadBack(bytes) => counters.log_read(bytes, clock.now().since(started)),
+            Performed::Snapshot(save) => {
+                self.save_aside(*save).unwrap_or_else(|error| executor.give_up_save(&error))
+            }
+        }
+    }
+
+    fn save_aside(&mut self, save: SnapshotSave) -> io::Result<()> {
+        self.join_save();
+        let (shared, machine, files) = self.parts();
+        self.saving = Some(std::thread::Builder::new().name("rsl save".to_owned()).spawn(move || {
+            let _span = shared.span.enter();
+            let host = MachineHost::new(&shared, &*machine, files.directory().path());
+            catch_panic("rsl save", || host.executor().save_snapshot(save, &*files))
+                .unwrap_or_else(|text| shared.stop(StopReason::Panicked(text)));
+            shared.execution.changed.notify_one();
+        })?);
+        Ok(())
+    }
+
+    fn join_save(&mut self) {
+        // It catches its panics.
+        drop(self.saving.take().map(JoinHandle::join));
+    }
+}

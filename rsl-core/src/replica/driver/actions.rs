@@ -1,0 +1,144 @@
+//! Performs the actions of the node.
+
+use std::sync::Arc;
+
+use super::{Driver, Turned};
+use crate::engine::{Consensus, Destination, Question, Role};
+use crate::format::Identity;
+use crate::node::{Action, Observation};
+use crate::replica::apply::CallbackTask;
+use crate::replica::files::write_identity;
+use crate::replica::shared::{Cookie, LoopMessage};
+use crate::types::Instant;
+use crate::wire::Message;
+
+impl<C: Consensus> Driver<C> {
+    /// Performs the waiting actions, except the write and the stop: they come last, and are left to the caller.
+    pub(super) fn perform(&mut self, now: Instant) -> Turned {
+        let (mut actions, mut turned) = (std::mem::take(&mut self.actions), Turned::default());
+        for action in actions.drain(..) {
+            self.perform_one(now, action, &mut turned);
+            if turned.stop.is_some() {
+                break;
+            }
+        }
+        self.actions = actions;
+        turned
+    }
+
+    fn perform_one(&mut self, now: Instant, action: Action, turned: &mut Turned) {
+        match action {
+            Action::Mark(mark) => turned.stop = mark.write(self.files.directory()).err(),
+            Action::StoreIdentity(file) => self.store_identity(file),
+            Action::Announce(both) => {
+                self.announcement = Some(both.0);
+                if let Err(error) = self.net.announce(both.0, &both.1) {
+                    tracing::error!(%error, "cannot encode the announcement of this replica: its peers do not learn its identity");
+                }
+            }
+            Action::Peers(configuration) => {
+                self.shared.resolved.lock().clear();
+                self.members.enter(configuration, &mut self.net, self.shared.config.legacy_main_thread);
+            }
+            Action::Send(to, message) => self.send(now, to, &message),
+            Action::Disconnect(connection) => self.net.disconnect(connection),
+            Action::Flush => self.net.flush(now, &mut self.events),
+            Action::Apply(work) => {
+                self.notify(self.shared.execution.change(|order, state| order.submit(state, now, work)))
+            }
+            Action::GiveBack(mut writes) => {
+                writes.retain(|(write, fate)| {
+                    !self.machine.abort_at_once((*fate).into(), Cookie(write.token.0))
+                });
+                self.notify(self.shared.execution.change(|order, _| order.give_back(writes)));
+            }
+            Action::Ask(question, ask) => {
+                let from = match &ask {
+                    Question::AcceptMessage { from, .. } => self.members.node(*from),
+                    Question::CanBecomePrimary => None,
+                };
+                self.callback_task(CallbackTask::Ask { question, ask, from });
+            }
+            Action::Resolve if self.shared.config.legacy_main_thread => {
+                self.callback_task(CallbackTask::Resolve)
+            }
+            // The resolver's own thread has begun with the new peers.
+            Action::Resolve => {}
+            Action::ReadIndex(last, decree) => self.shared.reads.found(last, decree),
+            Action::BootstrapEnded(token, result) => self.callers.end_bootstrap(&token, result),
+            Action::Fetch(fetch, from, request, kind) => {
+                let source = (from, self.net.member_at(from), self.net.lanes_to(from));
+                self.transfers.start(fetch, source, *request, kind);
+            }
+            Action::CancelFetch(fetch) => self.transfers.cancel(fetch),
+            Action::CleanUp => self.transfers.clean_up(),
+            Action::Scrub => self.transfers.scrub(),
+            Action::Write { batch, is_urgent } => {
+                assert!(turned.batch.is_none(), "a turn has one batch");
+                (turned.batch, turned.is_urgent) = (Some(batch), is_urgent);
+            }
+            Action::Observe(observation) => self.observe(&observation),
+            Action::Stop(reason) => turned.stop = Some(reason),
+        }
+    }
+
+    fn observe(&self, observation: &Observation) {
+        match *observation {
+            Observation::Role(role) => {
+                if role == Role::Preparing {
+                    self.shared.counters.election();
+                }
+                self.shared.reads.wake();
+            }
+            Observation::Primary(member) => *self.shared.current_primary.lock() = self.members.node(member),
+            Observation::Queued(waited) => self.shared.counters.queued(waited),
+            Observation::Voted(took) => self.shared.counters.voted(took),
+            Observation::Report(_) | Observation::Stranger(_) => {}
+        }
+    }
+
+    fn send(&mut self, now: Instant, to: Destination, message: &Message) {
+        if let Destination::Connection(connection) = to
+            && let Some(asker) = self.callers.learn_queries.remove(&connection)
+        {
+            match message.encode_announcing(self.announcement.as_ref()) {
+                // The caller may have given up.
+                Ok(bytes) => drop(asker.send(bytes)),
+                Err(error) => tracing::error!(%error, "a status cannot be encoded"),
+            }
+            return;
+        }
+        self.shared.counters.sent(match to {
+            Destination::AllPeers => self.members.others() as u64,
+            Destination::Peer(_) | Destination::Connection(_) => 1,
+        });
+        if let Err(error) = self.net.send(now, to, message) {
+            tracing::error!(?to, kind = %message.kind(), %error, "a message cannot be encoded");
+        }
+    }
+
+    /// Writes the identity file on a separate thread, because the loop never waits for the disk.
+    fn store_identity(&self, file: Box<Identity>) {
+        let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
+        let body = move || {
+            let written = write_identity(files.directory(), &file).then_some(file);
+            shared.mailbox.post(LoopMessage::Identity(written));
+        };
+        if let Err(error) = self.transfers.native("identity", body) {
+            tracing::warn!(%error, "cannot create a thread to write the identity file");
+            self.shared.mailbox.post(LoopMessage::Identity(None));
+        }
+    }
+
+    /// Has the callback thread deliver the notifications up to this one. Whoever ends the replica delivers those of its end.
+    fn notify(&self, last: Option<u64>) {
+        if let Some(last) = last.filter(|_| !self.has_ended) {
+            self.callback_task(CallbackTask::Notify(last));
+        }
+    }
+
+    pub(super) fn callback_task(&self, callback_task: CallbackTask) {
+        // Only a panic ends the callback thread before the loop, and a panic also ends the loop.
+        let _ = self.callback_tasks.send(callback_task);
+    }
+}

@@ -1,0 +1,63 @@
+//! The packet service and the clocks, as the node reads them.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::engine::{Event, PeerLink};
+use crate::net::{NetEvent, PacketService};
+use crate::node::{Environment, NodeEvent};
+use crate::replica::peers::Members;
+use crate::replica::shared::Shared;
+use crate::types::Instant;
+use crate::wire::Announcement;
+
+pub(super) struct Sockets<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) net: &'a mut PacketService,
+    pub(super) members: &'a mut Members,
+    /// What the packet service has reported since the last turn.
+    pub(super) events: &'a mut Vec<NetEvent>,
+}
+
+impl Environment for Sockets<'_> {
+    fn receive(&mut self, arrived: &mut Vec<NodeEvent>) {
+        let now = self.now();
+        self.net.turn(now, self.events);
+        let mut announcements = self.net.take_announcements().into_iter();
+        for event in self.events.drain(..) {
+            match event {
+                NetEvent::Message { from, message } => {
+                    self.shared.counters.received();
+                    let announcement =
+                        if Announcement::fits(&message) { announcements.next().flatten() } else { None };
+                    if self.shared.hears(from.address) {
+                        arrived.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
+                    }
+                }
+                NetEvent::Unreachable(member) => {
+                    self.members.unreachable(member, self.net);
+                    arrived.push(NodeEvent::Engine(Event::Closed(member)));
+                }
+            }
+        }
+        arrived.extend(
+            self.net.take_moving().into_iter().map(|member| NodeEvent::Engine(Event::Traffic(member))),
+        );
+        self.members.check_addresses(now, self.net);
+    }
+
+    fn now(&self) -> Instant {
+        self.shared.clock.now()
+    }
+
+    fn date(&self) -> Duration {
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    fn links(&self) -> Vec<PeerLink> {
+        self.net.links()
+    }
+
+    fn has_legacy_peers(&self) -> bool {
+        self.net.has_legacy_peers()
+    }
+}
