@@ -283,17 +283,12 @@ impl Engine {
             self.subscription.deadline(&self.cx, &self.forwarder),
             self.heartbeats.deadline(&self.cx, &self.proposer),
             self.forwarder.deadline(&self.cx, &self.proposer, &self.subscription),
-        ];
-        [
             by_role,
             self.membership.deadline(&self.cx),
             self.reads.deadline(&self.cx),
             self.admission.deadline(),
-        ]
-        .into_iter()
-        .chain(timers)
-        .flatten()
-        .min()
+        ];
+        timers.iter().filter_map(|at| *at).min()
     }
 
     /// This turn left work for another turn, which has to follow at once.
