@@ -72,6 +72,19 @@ fn errors_name_a_setting_as_the_caller_spelled_it() {
     assert_eq!(error("elektion\n", "1"), "there is no setting \"elektion\\n\"; `rsl settings` lists them");
 }
 
+#[test]
+fn values_just_above_64_bits_are_refused() {
+    for (name, value) in [
+        ("election_delay", "18446744073709551615s 1000ms"),
+        ("election_delay", "0.5s18446744073709551615.5s"),
+        ("queue_limit", "18446744073709551615.9"),
+        ("queue_limit", "0184_467_440_737_095_516_155"),
+    ] {
+        assert!(matches!(check(name, value), Err(ConfigError::NotAllowed { .. })), "{value}");
+    }
+    assert_eq!(check("queue_limit", "18446744073709551615"), Ok(()));
+}
+
 /// `set NAME=value ` in a Windows script keeps the space. Only a path may end with one.
 #[test]
 fn the_environment_sets_what_it_can() {

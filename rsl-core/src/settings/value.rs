@@ -112,9 +112,18 @@ impl Value for Duration {
     const FORM: &str = "a time, such as 3 s or 500 ms";
 
     fn parse(text: &str) -> Result<Option<Duration>, Bad> {
-        unsigned(&text.to_lowercase(), |text| match humantime::parse_duration(text) {
-            Err(humantime::DurationError::NumberOverflow) => Ok(None),
-            parsed => parsed.map(Some).map_err(|_| Bad::Form),
+        unsigned(&text.to_lowercase(), |text| {
+            // `humantime` panics if the parts add up to exactly 2^64 s, so their sum is checked first.
+            let parts = text.as_bytes().chunk_by(|a, b| !a.is_ascii_alphabetic() || b.is_ascii_alphabetic());
+            let mut times =
+                parts.filter_map(|part| humantime::parse_duration(str::from_utf8(part).ok()?).ok());
+            if times.try_fold(Duration::ZERO, Duration::checked_add).is_none() {
+                return Ok(None);
+            }
+            match humantime::parse_duration(text) {
+                Err(humantime::DurationError::NumberOverflow) => Ok(None),
+                parsed => parsed.map(Some).map_err(|_| Bad::Form),
+            }
         })
     }
 
@@ -128,6 +137,12 @@ impl Value for ByteSize {
 
     /// MB means MiB, as in the legacy names.
     fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
+        // `parse_size` overflows when it rounds a further digit into the largest number.
+        let digits: String = text.chars().filter(char::is_ascii_digit).collect();
+        if digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string()).is_some_and(|rest| rest >= "5")
+        {
+            return Ok(None);
+        }
         unsigned(text, |text| match parse_size::Config::new().with_binary().parse_size(text) {
             Err(parse_size::Error::PosOverflow) => Ok(None),
             parsed => parsed.map(|bytes| Some(ByteSize(bytes))).map_err(|_| Bad::Form),

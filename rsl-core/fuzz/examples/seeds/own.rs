@@ -145,6 +145,9 @@ fn replicated() -> Result<Seeds> {
 fn settings() -> Seeds {
     let mut seeds =
         ["1=127.0.0.1:7000", "a=[::1]:7000", "b=localhost:7000", "listen=[::1]:7000"].map(Vec::from).to_vec();
+    for (name, rest) in [("election_delay", "s 1000ms"), ("queue_limit", ".9"), ("max_logs", "")] {
+        seeds.push(format!("{name}={}{rest}", u64::MAX).into());
+    }
     for setting in rsl_core::settings::ALL {
         seeds.push(format!("{}={}", setting.name, setting.alone.unwrap_or(setting.default)).into());
         seeds.extend(setting.other_name.map(|name| format!("{name}=10").into()));
