@@ -91,7 +91,7 @@ impl World<'_> {
     }
 }
 
-fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
+pub(super) fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
     let rest = bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok()?);
     Some((Answer::decode(&bytes.into()).ok()?, rest))
 }

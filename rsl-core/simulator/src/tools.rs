@@ -9,8 +9,9 @@ use super::checker::Violation;
 use super::disk::{Crash, SimDisk};
 use super::process::DIRECTORY;
 use super::rng::Rng;
+use rsl_core_node::files::receive_state;
 use rsl_core_protocol::format::FileName;
-use rsl_core_protocol::types::{Decree, Node};
+use rsl_core_protocol::types::{Decree, MemberSet, Node};
 use rsl_core_storage::tools::{self, BackupFile, Exactly, NewSet};
 use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor};
 
@@ -58,21 +59,21 @@ fn directory_of(node: &Node) -> PathBuf {
 }
 
 /// The operator's machine.
-pub(super) struct Machine {
+pub(super) struct Workstation {
     files: SimDisk,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) rng: Rng,
 }
 
-impl Machine {
-    pub(super) fn new(seed: u64) -> Machine {
+impl Workstation {
+    pub(super) fn new(seed: u64) -> Workstation {
         let files = SimDisk::with_directory(Path::new(NEW));
-        Machine { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
+        Workstation { disk: Arc::new(files.clone()), files, rng: Rng::new(seed, 0) }
     }
 
     /// Runs a tool. If it succeeds, it may run again from the beginning with a power failure at any of its writes, and must then
     /// succeed when it is repeated. Its result must survive another power failure.
-    fn run<T>(&mut self, tool: impl Fn(&mut Machine) -> Result<T, NoSet>) -> Result<T, NoSet> {
+    fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
         let (before, changes) = (self.files.keep(), self.files.changes());
         let mut result = tool(self)?;
         if self.rng.chance(600) {
@@ -96,9 +97,14 @@ impl Machine {
         Ok(result)
     }
 
+    /// Where the copy of the disk of a node is.
+    pub(super) fn copy_of(node: usize) -> PathBuf {
+        PathBuf::from(format!("old-{node}"))
+    }
+
     /// Copies the disk of a node, and makes the copy independent of its journal. `None` if it has no history.
     pub(super) fn fetch(&mut self, node: usize, from: &SimDisk) -> Result<Option<Survivor>, NoSet> {
-        let place = PathBuf::from(format!("old-{node}"));
+        let place = Workstation::copy_of(node);
         self.files.copy_from(from, Path::new(""), &place);
         let path = place.join(DIRECTORY);
         self.run_conversion(&path, None)?;
@@ -112,8 +118,8 @@ impl Machine {
     }
 
     fn run_conversion(&mut self, path: &Path, members: Option<&[Node]>) -> Result<(), NoSet> {
-        self.run(|machine| {
-            let mut conversion = Conversion::new(&machine.disk, path);
+        self.run(|station| {
+            let mut conversion = Conversion::new(&station.disk, path);
             conversion.members = members.map(<[Node]>::to_vec);
             let problems = tools::convert(&conversion, false, &mut is_usable).map_err(refused)?.problems;
             if problems.is_empty() { Ok(()) } else { Err(refused(problems.join("; "))) }
@@ -127,7 +133,7 @@ impl Machine {
     }
 
     pub(super) fn recover(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
-        self.run(|Machine { disk, rng, .. }| {
+        self.run(|Workstation { disk, rng, .. }| {
             let made: Vec<_> =
                 nodes.iter().map(directory_of).filter(|path| disk.list(path).is_ok()).collect();
             if made.len() == nodes.len() {
@@ -152,6 +158,17 @@ impl Machine {
         })
     }
 
+    /// Replaces an earlier backup with a state on disk, as a member has sent it after this answer.
+    pub(super) fn back_up_state(
+        &mut self,
+        (decree, number, members): (Decree, u32, MemberSet),
+        sent: &[u8],
+    ) -> Result<Decree, NoSet> {
+        self.back_up(sent, |file, mut stream| {
+            file.write_state(decree, number, members.clone(), |into| receive_state(&mut stream, into))
+        })
+    }
+
     /// Replaces an earlier backup with what a member has sent. The connection breaks at the first attempt.
     fn back_up(
         &mut self,
@@ -159,9 +176,9 @@ impl Machine {
         write: impl Fn(BackupFile<'_>, &[u8]) -> std::io::Result<Decree>,
     ) -> Result<Decree, NoSet> {
         let path = Path::new(BACKUP);
-        let attempt = |machine: &mut Machine, stream: &[u8]| {
+        let attempt = |station: &mut Workstation, stream: &[u8]| {
             write(
-                BackupFile { disk: &machine.disk, path, random: machine.rng.bits(), protect: &|_, _| Ok(()) },
+                BackupFile { disk: &station.disk, path, random: station.rng.bits(), protect: &|_, _| Ok(()) },
                 stream,
             )
             .map_err(refused)
@@ -175,12 +192,12 @@ impl Machine {
         if attempt(self, broken).is_ok() {
             return Err(violated("a part of a state is taken for a backup"));
         }
-        let decree = self.run(|machine| {
-            let found = machine.files.get(path);
+        let decree = self.run(|station| {
+            let found = station.files.get(path);
             if found != whole && found.as_deref() != Some(EARLIER_BACKUP) {
                 return Err(violated("a failed backup has destroyed the earlier one"));
             }
-            attempt(machine, sent)
+            attempt(station, sent)
         })?;
         if self.files.get(path) == whole {
             Ok(decree)
@@ -194,12 +211,12 @@ impl Machine {
         let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
         let members = tools::restored_members(&header, nodes.to_vec());
         nodes.iter().map(directory_of).try_for_each(|own| {
-            self.run(|machine| {
+            self.run(|station| {
                 // A directory that has its checkpoint counts as complete. Its start will tell.
-                if machine.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
+                if station.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
                     return Ok(());
                 }
-                tools::restore_directory(&machine.disk, backup, &own, members.clone()).map_err(refused)
+                tools::restore_directory(&station.disk, backup, &own, members.clone()).map_err(refused)
             })
         })
     }

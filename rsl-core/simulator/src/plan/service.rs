@@ -29,21 +29,15 @@ pub(crate) struct Service {
 impl Plan {
     pub(super) fn with_service(mut self) -> Plan {
         let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
-        // The new set runs the ported application.
-        let moves_checkpoint = |fault: &Fault| matches!(fault, Fault::NewSet { .. });
-        let are_moved = self.faults.iter().any(|(_, fault)| match fault {
-            Fault::AtPrimary(aimed) => moves_checkpoint(aimed),
-            fault => moves_checkpoint(fault),
-        });
         if rng.chance(500) {
             self.service = Service {
                 fast_failover: rng.pick(&[0, 500, 1000, 1000]),
                 lease: rng.chance(400).then(|| rng.between(delay / 2, delay * 3)),
                 saves_in_turn: rng.chance(500),
                 saves_aside: rng.chance(300),
-                stores_state: rng.chance(400) && !are_moved,
+                stores_state: rng.chance(400),
                 forwards: rng.pick(&[0, 300, 1000]),
-                is_replicated: rng.chance(600) && !are_moved,
+                is_replicated: rng.chance(600),
                 is_timed: rng.chance(500),
                 saves_like_ported: rng.chance(300),
                 dies_in_load: rng.pick(&[0, 300, 700]),

@@ -1,0 +1,282 @@
+//! The members of a new set: nodes whose network, disks and applications neither fail nor take time.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{FIRST, fails};
+use crate::checker::Violation;
+use crate::history::History;
+use crate::log::SimJournal;
+use crate::machine::{Call, Machine};
+use crate::plan::{Plan, address, member, node_of};
+use crate::service::Store;
+use crate::start::file_settings;
+use crate::tools::{NEW, Workstation};
+use crate::world::Check;
+use rsl_core_node::files::{Files, StoppedTimer, write_identity};
+use rsl_core_node::start::{Start, StartError, Started};
+use rsl_core_node::{
+    Action, Appended, Due, Environment, NodeEvent, NodeSettings, Notification, Observation, Performed,
+    ReplicaNode, Restoring,
+};
+use rsl_core_protocol::engine::{
+    Answer, ConnectionId, Destination, Direction, Engine, Event, Origin, Parameters, PeerLink, Question,
+};
+use rsl_core_protocol::types::{Decree, Instant, MemberSet, ProtocolVersion, SetId};
+use rsl_core_protocol::wire::{Announcement, Message};
+use rsl_core_storage::LogWriter;
+
+/// The time between two turns of a member.
+const TICK: Duration = Duration::from_millis(50);
+
+pub(super) struct Member {
+    node: ReplicaNode<Engine>,
+    machine: Machine,
+    files: Arc<Files>,
+    log: LogWriter,
+    sockets: Sockets,
+    mailbox: Vec<NodeEvent>,
+    /// The actions that are still to be performed.
+    actions: Vec<Action>,
+    announcement: Option<Announcement>,
+    outgoing: Vec<(Destination, Bytes)>,
+}
+
+struct Sockets {
+    now: Instant,
+    arrived: Vec<NodeEvent>,
+    links: Vec<PeerLink>,
+}
+
+impl Environment for Sockets {
+    fn receive(&mut self, events: &mut Vec<NodeEvent>) {
+        events.append(&mut self.arrived);
+    }
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn date(&self) -> Duration {
+        self.now.since(Instant(0))
+    }
+
+    fn links(&self) -> Vec<PeerLink> {
+        self.links.clone()
+    }
+
+    fn has_legacy_peers(&self) -> bool {
+        false
+    }
+}
+
+impl Member {
+    pub(super) fn start(
+        plan: &Plan,
+        Workstation { disk, rng, .. }: &mut Workstation,
+        own: usize,
+        members: &MemberSet,
+        store: &Store,
+    ) -> Result<Member, StartError> {
+        let (now, version, random) = (Instant(0), ProtocolVersion::V6, &mut || rng.bits());
+        let start = Start {
+            disk,
+            working_dir: Path::new(NEW),
+            add_member_id: true,
+            journal: None,
+            node: &members.nodes[own - FIRST],
+            version,
+            members: Some(members),
+            repair_damage: false,
+            zeroes_ahead: 0,
+            has_identity: true,
+            restore: None,
+            files: file_settings(plan, own),
+            timer: Arc::new(StoppedTimer),
+        };
+        let (machine, path) = (Machine::new(plan, store, now), start.data_directory()?);
+        let mut target = Restoring::for_start(machine.executor(), &path);
+        let mut started =
+            start.run::<SimJournal>(|_| unreachable!("it has no journal"), &mut target, random)?;
+        if started.resume.is_some_and(|resume| resume.lacks_state()) {
+            // All members have the same store.
+            return Err(StartError::NoSource);
+        }
+        machine.state.restored(&started, version);
+        let mut engine = Parameters::from(plan.settings.clone());
+        (engine.member, engine.version) = (member(own), version);
+        let settings = NodeSettings {
+            engine,
+            pipelining: plan.node.pipelining,
+            found_with_pipelining: plan.node.found_with_pipelining,
+            accept_all_messages: true,
+            scrub_interval: None,
+            no_candidate_until: None,
+        };
+        let mut actions = Vec::new();
+        let node =
+            ReplicaNode::new(Engine::open, settings, &machine.state, &mut started, random, now, &mut actions);
+        let links = members.nodes.iter().filter(|peer| peer.id != member(own)).map(|peer| PeerLink {
+            ip: peer.ip,
+            learn_port: peer.effective_learn_port(),
+            member: peer.id,
+            connected: true,
+            unsent: 0,
+            last_send: None,
+        });
+        let sockets = Sockets { now, arrived: Vec::new(), links: links.collect() };
+        let Started { files, log, .. } = started;
+        Ok(Member {
+            node,
+            machine,
+            files,
+            log,
+            sockets,
+            mailbox: Vec::new(),
+            actions,
+            announcement: None,
+            outgoing: Vec::new(),
+        })
+    }
+
+    /// The identity of its set, if that is settled.
+    pub(super) fn set(&self) -> Option<SetId> {
+        *self.machine.state.set_identity.lock()
+    }
+
+    fn turn(&mut self, now: Instant) -> Check {
+        self.sockets.now = now;
+        self.machine.now.set(now);
+        self.perform()?;
+        for event in std::mem::take(&mut self.mailbox) {
+            self.node.handle(now, event, &mut self.actions);
+            self.perform()?;
+        }
+        self.node.turn(&mut self.sockets, &mut self.actions);
+        self.perform()?;
+        self.execute();
+        Ok(())
+    }
+
+    fn perform(&mut self) -> Check {
+        let files = &*self.files;
+        for action in std::mem::take(&mut self.actions) {
+            match action {
+                Action::Mark(mark) => {
+                    mark.write(files.directory()).map_err(|why| fails(format!("{why:?}")))?
+                }
+                Action::StoreIdentity(file) => self.mailbox.push(NodeEvent::IdentityStored(
+                    write_identity(files.directory(), &file).then_some(file),
+                )),
+                Action::Announce(identity) => self.announcement = Some(identity.0),
+                Action::Send(to, message) => self
+                    .outgoing
+                    .push((to, message.encode_announcing(self.announcement.as_ref()).map_err(fails)?)),
+                Action::Apply(work) => {
+                    self.machine.state.order.lock().submit(&self.machine.state, self.sockets.now, work);
+                }
+                Action::Ask(question, ask) => {
+                    let answer = match ask {
+                        Question::CanBecomePrimary => Answer::MayLead(Some(Bytes::new())),
+                        Question::AcceptMessage { .. } => Answer::Accept(true),
+                    };
+                    self.mailbox.push(NodeEvent::Engine(Event::Answered { question, answer }));
+                }
+                Action::Write { batch, .. } => {
+                    let appended = Appended::new(files, &mut self.log, vec![batch]).map_err(fails)?;
+                    self.mailbox.push(NodeEvent::Written(
+                        self.log.flush().map(|()| appended.finish(files, Duration::ZERO)),
+                    ));
+                }
+                Action::Stop(_) | Action::Observe(Observation::Stranger(_)) => {
+                    return Err(fails(format!("a new member comes to {action:?}")));
+                }
+                // The members have the same files and no clients, so nothing is learned, forwarded or read.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Does all that is due in the application.
+    fn execute(&self) {
+        let (state, executor) = (&self.machine.state, self.machine.executor());
+        loop {
+            let notifications = state.order.lock().take_due();
+            if let Some((due, reached)) = notifications {
+                executor.deliver(due);
+                state.order.lock().delivered(reached);
+            }
+            let Due::Step(step) = state.order.lock().next(state) else { return };
+            if let Performed::Snapshot(save) = executor.perform(step, &*self.files, self.sockets.now) {
+                executor.save_snapshot(*save, &*self.files);
+            }
+        }
+    }
+
+    /// Compares its states with those of the old set. True when it has recovered as primary.
+    fn check_calls(&mut self, history: &History, proved: Decree) -> Result<bool, Violation> {
+        let mut serves = false;
+        for call in self.machine.take_calls() {
+            match call {
+                Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest)))
+                    if decree <= proved =>
+                {
+                    history.is_state_after(decree, digest).map_err(fails)?
+                }
+                Call::Notified(Notification::PrimaryRecovered) => serves = true,
+                Call::Posted(event, _) => self.mailbox.push(NodeEvent::Engine(event)),
+                Call::Stop(reason) => return Err(fails(format!("a new member stops: {reason:?}"))),
+                _ => {}
+            }
+        }
+        Ok(serves)
+    }
+}
+
+/// Runs the set until it has a primary, which must have the history up to `proved`.
+pub(super) fn run(set: &mut [Member], history: &History, proved: Decree, patience: Duration) -> Check {
+    let mut now = Instant(0);
+    while now < Instant(0) + patience {
+        now = now + TICK;
+        for own in 0..set.len() {
+            set[own].turn(now)?;
+            deliver(set, own)?;
+            if set[own].check_calls(history, proved)? {
+                let executed = set[own].machine.state.progress.executed();
+                let text = || format!("it serves with {executed}, and its source had executed {proved}");
+                return if executed < proved { Err(fails(text())) } else { Ok(()) };
+            }
+        }
+    }
+    let reasons: Vec<_> = set.iter().map(|member| member.node.unready(now)).collect();
+    Err(fails(format!("it elects no primary: {reasons:?}")))
+}
+
+/// Carries the messages of one member to the others.
+fn deliver(set: &mut [Member], own: usize) -> Check {
+    for (to, bytes) in std::mem::take(&mut set[own].outgoing) {
+        // A connection has the number of the member at its other end.
+        let (only, direction) = match to {
+            Destination::AllPeers => (None, Direction::Inbound),
+            Destination::Peer(peer) => (node_of(peer), Direction::Inbound),
+            Destination::Connection(ConnectionId(id)) => (usize::try_from(id).ok(), Direction::Outbound),
+        };
+        let from = Origin {
+            connection: ConnectionId((FIRST + own) as u64),
+            direction,
+            address: address(FIRST + own),
+        };
+        let message = Message::decode_packet_payload(&bytes).map_err(fails)?;
+        for other in
+            (0..set.len()).filter(|other| *other != own && only.is_none_or(|only| only == FIRST + other))
+        {
+            let announcement = Announcement::find(&message, &bytes).map(Box::new);
+            set[other].sockets.arrived.push(NodeEvent::Packet(from, message.clone(), announcement));
+        }
+    }
+    Ok(())
+}
