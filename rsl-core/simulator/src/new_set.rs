@@ -131,7 +131,7 @@ impl World<'_> {
         station.restore(&members.nodes).map(|()| Some(Source { proved, node: None }))
     }
 
-    /// `None` if the state on disk of the old member is of no use to that member either.
+    /// `None` if the store of the old member is too old for its checkpoint, or is refused and an empty one does not do.
     fn start_new_member(
         &self,
         station: &mut Workstation,
@@ -140,17 +140,19 @@ impl World<'_> {
         source: Option<usize>,
     ) -> Result<Option<Member>, Violation> {
         let store = source.map_or_else(Store::default, |source| self.nodes[source].store.duplicate());
+        // A known fault: only a checkpoint tells a new set which set it comes from. If none does, it takes its own store for a foreign one.
+        let has_named_set = station.pointer_names_set(&members.nodes[node - FIRST]);
         let mut start = |store| Member::start(&self.plan, station, node, members, store);
-        match start(&store) {
+        let started = match (start(&store), source) {
+            // The operator follows the message, and gives it an empty store.
+            (Err(StartError::Mismatch(_)), Some(source)) if self.may_be_refused(source) || !has_named_set => {
+                start(&Store::default())
+            }
+            (started, _) => started,
+        };
+        match started {
             Ok(member) => Ok(Some(member)),
             Err(StartError::NoSource) if source.is_some() => Ok(None),
-            Err(StartError::Mismatch(_)) if source.is_some_and(|source| self.may_be_refused(source)) => {
-                Ok(None)
-            }
-            // The operator follows the message, and gives it an empty store.
-            Err(StartError::Mismatch(mismatch)) => start(&Store::default())
-                .map(Some)
-                .map_err(|error| fails(format!("{mismatch}; then: {error}"))),
             Err(error) => Err(fails(format!("a new member does not start: {error}"))),
         }
     }

@@ -294,7 +294,7 @@ pub fn change_checkpoint(
     version: Option<ProtocolVersion>,
     members: MemberSet,
 ) -> Result<(), RewriteError> {
-    rewrite(disk, path, path, version, members, false)
+    rewrite(disk, path, path, version, members, PendingChange::Keep)
 }
 
 /// Like [`change_checkpoint`], for the members of a new replica set. If the next vote is a reconfiguration, it gets
@@ -308,7 +308,16 @@ pub fn change_set(
     version: Option<ProtocolVersion>,
     members: MemberSet,
 ) -> Result<(), RewriteError> {
-    rewrite(disk, path, path, version, members, true)
+    rewrite(disk, path, path, version, members, PendingChange::ToNewMembers)
+}
+
+/// What becomes of a next vote that is a reconfiguration.
+#[derive(Clone, Copy)]
+pub(super) enum PendingChange {
+    Keep,
+    ToNewMembers,
+    /// An empty vote takes its place.
+    Drop,
 }
 
 /// Writes the checkpoint at `path` to `target`, with other members.
@@ -318,16 +327,24 @@ pub(super) fn rewrite(
     target: &Path,
     version: Option<ProtocolVersion>,
     members: MemberSet,
-    next_vote: bool,
+    pending: PendingChange,
 ) -> Result<(), RewriteError> {
     let unreadable = |error| RewriteError::Unreadable { path: path.to_owned(), error };
     let mut reader = CheckpointReader::open(&**disk, path).map_err(unreadable)?;
     let mut header = changed_header(reader.header(), version, members.clone())?;
-    if next_vote && header.next_vote.reconfiguration().is_some() {
-        header.next_vote = with_members(&header.next_vote, &members).map_err(|error| match error {
-            LogUpdateError::Members { error, .. } => RewriteError::Members(error),
-            other => RewriteError::Io(io::Error::other(other)),
-        })?;
+    let next = &header.next_vote;
+    match next.reconfiguration().map(|_| pending) {
+        None | Some(PendingChange::Keep) => {}
+        Some(PendingChange::ToNewMembers) => {
+            header.next_vote = with_members(next, &members).map_err(|error| match error {
+                LogUpdateError::Members { error, .. } => RewriteError::Members(error),
+                other => RewriteError::Io(io::Error::other(other)),
+            })?;
+        }
+        Some(PendingChange::Drop) => {
+            let empty = VoteContent { cookie: next.cookie().clone(), ..VoteContent::default() };
+            header.next_vote = Vote::with_link(*next.header(), &empty, next.link())?;
+        }
     }
     mark_intent(&**disk, parent(target), &header)?;
     // The closure closes the source at its end, because Windows may refuse to replace an open file.

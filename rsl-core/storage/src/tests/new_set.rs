@@ -131,6 +131,25 @@ fn a_new_set_inherits_no_loss() {
     }
 }
 
+/// The members of a restored set would all wait for the others to decide the change [HARD-395].
+#[test]
+fn a_restore_drops_an_undecided_change() {
+    let records = two_changes();
+    for change in [&records[7], &plain(7, 1, 1, &change())].map(as_vote) {
+        let (disk, decree) = (disk(), change.decree().previous());
+        assert!(change.reconfiguration().is_some());
+        checkpoint(&disk, decree.0, change.clone(), change.ballot(), b"state");
+        let (name, own) = (Listing::checkpoint_name(decree), path("new/4"));
+        let members = MemberSet { nodes: new_members(), ..MemberSet::default() };
+        crate::tools::restore_directory(&shared(&disk), &path(&name), &own, members).unwrap();
+        let next = CheckpointReader::open(&disk, &own.join(name)).unwrap().header().next_vote.clone();
+        assert_eq!(
+            (next.position(), next.link(), next.reconfiguration()),
+            (change.position(), change.link(), None)
+        );
+    }
+}
+
 /// A backup that was taken directly after a change of members has no vote that a log could begin with.
 #[test]
 fn a_checkpoint_with_a_placeholder_is_enough() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::create_directories;
 use crate::format::{CheckpointHeader, FileName};
-use crate::rewrite::rewrite;
+use crate::rewrite::{PendingChange, rewrite};
 use crate::types::{MemberSet, Node};
 use crate::{CheckpointReader, DirectoryError, Disk, RewriteError, StoredPosition};
 
@@ -72,7 +72,8 @@ pub fn restore_directory(
         return Err(BackupError::NotEmpty(own.to_owned()));
     }
     let target = own.join(name);
-    rewrite(disk, backup, &target, None, members, true).map_err(|error| match error {
+    // A member without a log does not vote while a change of members is undecided, and no member of this set has a log [HARD-395].
+    rewrite(disk, backup, &target, None, members, PendingChange::Drop).map_err(|error| match error {
         RewriteError::Io(error) => failed(&target)(error),
         error => error.into(),
     })
