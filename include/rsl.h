@@ -1058,6 +1058,7 @@ public:
 
     // Makes everything durable that was executed, and returns the sequence number that is stored with it; 0 for an empty state. If
     // it cannot, it calls FailRSLReplica. Called before each LoadState, after that of a copied state, and when a checkpoint is due.
+    // A LoadState that is not atomic first stores ~0ull: after a crash the replica then knows that the state is only a part of one.
     virtual unsigned long long MakeDurable() = 0;
 };
 

@@ -792,7 +792,7 @@ rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *mac
 //   when the state is ahead of the log.
 // - try_save_state is called only for a member that needs the whole state, and for a backup.
 // - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
-//   rsl_reader_sequence last, and 0 first unless all is one transaction.
+//   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
 //
 // RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,

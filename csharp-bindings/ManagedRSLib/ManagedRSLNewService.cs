@@ -8,7 +8,7 @@ namespace ManagedRSLib
     /// Implemented by a machine that keeps its state on its own disk; all members of a set must be of one kind. LoadState(null)
     /// then means "continue with what is committed", and only later decrees are executed. SaveState is called only for a member
     /// that needs the whole state, and for a backup. LoadState with a stream replaces the state, also on the thread that executes
-    /// while the machine runs: store GetCheckpointSequenceNumber last, and 0 first unless all is one transaction.
+    /// while the machine runs: store GetCheckpointSequenceNumber last, and ulong.MaxValue ("half loaded") first unless all is one transaction.
     /// </summary>
     public interface IManagedRSLStateOnDisk
     {

@@ -59,7 +59,7 @@ pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> 
 ///   when the state is ahead of the log.
 /// - try_save_state is called only for a member that needs the whole state, and for a backup.
 /// - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
-///   rsl_reader_sequence last, and 0 first unless all is one transaction.
+///   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
 ///
 /// RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 ///

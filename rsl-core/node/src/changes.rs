@@ -149,7 +149,7 @@ impl Change {
         let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         judge(present, members, absent, *check)?;
         if state.stored.is_on() && !is_kept {
-            // Members that leave serve no copy, and a checkpoint has none of the state.
+            // Members that leave may be stopped at once, and a checkpoint has none of the state.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }

@@ -14,7 +14,7 @@ use rsl_core_protocol::engine::{BootstrapToken, Command, Event as EngineEvent, R
 use rsl_core_protocol::types::Decree;
 
 impl World<'_> {
-    pub(super) fn fault(&mut self, index: usize) -> Check {
+    pub(super) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
         if self.is_healed() {
             return Ok(());
         }
@@ -23,6 +23,7 @@ impl World<'_> {
             fault = *aimed;
             self.open().last().into_iter().for_each(|primary| fault.aim_at(primary.node));
         }
+        target.into_iter().for_each(|node| fault.aim_at(node));
         self.trace.note(self.now, &[20, index as u64], || format!("fault: {fault:?}"));
         self.counts.faults += 1;
         let now = self.now;
@@ -169,7 +170,7 @@ impl World<'_> {
             Fault::Misreport { node, .. }
                 if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
             {
-                self.after(Duration::from_secs(1), Event::Fault(index));
+                self.after(Duration::from_secs(1), Event::Fault(index, target));
             }
             Fault::Misreport { node, says } => self.misreport = Some((node, says)),
         }

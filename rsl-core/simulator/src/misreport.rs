@@ -7,11 +7,11 @@
 use super::rng::Rng;
 use rsl_core_protocol::engine::Status;
 use rsl_core_protocol::types::{Ballot, Decree, ProtocolVersion};
-use rsl_core_protocol::wire::{Header, Join, LogRange, Message};
+use rsl_core_protocol::wire::{Header, Join, Kind, LogRange, Message};
 
-/// Whether the message answers the question of a consistent read, which names no member.
+/// Whether the message answers a consistent read, or a directory that asks whether it may vote.
 fn answers_a_read(message: &Message) -> bool {
-    matches!(message, Message::StatusResponse(response) if response.query.ballot == Ballot::EMPTY)
+    matches!(message.kind(), Kind::ReadIndexResponse | Kind::InquiryResponse)
 }
 
 /// Which value is wrong.

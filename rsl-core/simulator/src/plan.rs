@@ -142,6 +142,8 @@ pub(super) struct Plan {
     pub(super) copy_takes: Duration,
     /// How long a packet with a [`Fault::LongRequest`] takes, also when the faults have ended.
     pub(super) long_packet_takes: Duration,
+    /// The share of the ends of a process that another fault of the plan follows at the same node, in 1000.
+    pub(super) follow_ups: u64,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -254,6 +256,7 @@ impl Plan {
             preferred: None,
             copy_takes: Duration::ZERO,
             long_packet_takes: Duration::ZERO,
+            follow_ups: 0,
             faults,
         }
         .with_node();

@@ -9,6 +9,7 @@ use super::plan::node_at;
 use super::process::Work;
 use super::service::Store;
 use super::world::{Check, Event, World};
+use rsl_core_node::CopyPosition;
 use rsl_core_protocol::wire::admin::{Answer, MAX_ANSWER, Request, size};
 
 /// The pause between two attempts, and between two looks at the log.
@@ -21,27 +22,35 @@ pub(super) struct StateCopy {
     sources: VecDeque<usize>,
     /// An answer, and the bytes after it.
     received: Option<(Answer, Vec<u8>)>,
+    /// That of a complete copy which waits for the log. Its file cannot be kept between two events, so it is written again.
+    position: Option<CopyPosition>,
 }
 
 impl World<'_> {
     pub(super) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
         self.prepare_call(end.node);
         let (links, node, is_healed) = (self.links(end), end.node, self.is_healed());
-        let Some(process) = &self.nodes[node].process else { return Ok(()) };
+        let known = &mut self.nodes[node];
+        let Some(process) = &mut known.process else { return Ok(()) };
         let executor = process.machine.executor();
-        let is_due = |(answer, _): &mut (Answer, _)| !matches!(answer, Answer::State(decree, ..) if !executor.may_load(*decree));
-        let mut pause = LOOK;
-        if let Some((answer, bytes)) = copy.received.take_if(is_due) {
-            let loaded = executor.receive_state(answer, &mut &bytes[..], &process.files).map(|mut file| {
-                if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
-                    self.nodes[node].store.die_in_load(self.rng.below(Store::LOAD_WRITES));
+        let (mut pause, is_due) = (LOOK, copy.position.is_none_or(|position| executor.may_load(position)));
+        if let Some((answer, bytes)) = copy.received.take_if(|_| is_due) {
+            let received = executor.receive_state(answer.clone(), &mut &bytes[..], &process.files);
+            copy.position = received.as_ref().ok().map(|(_, position)| *position);
+            self.trace.note(self.now, &[27, node as u64], || {
+                format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
+            });
+            let is_loaded = received.is_ok_and(|(mut file, position)| {
+                if !executor.may_load(position) {
+                    copy.received = Some((answer, bytes));
+                    return false;
+                } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
+                    known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
                 }
                 executor.load_state(&mut file);
-                file.reader.header().executed
+                true
             });
-            self.trace
-                .note(self.now, &[27, node as u64], || format!("node {node} copies a state: {loaded:?}"));
-            if loaded.is_ok() {
+            if is_loaded {
                 self.counts.copied += 1;
                 return self.check_calls(end);
             }

@@ -158,11 +158,15 @@ impl World<'_> {
         });
         let source = &self.nodes[process.last_source];
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
-        let checkpoint = source.process.as_ref()?.core().status().log_range.checkpointed_decree;
+        let served = source.process.as_ref()?.core().status().log_range;
+        let checkpoint = served.checkpointed_decree;
+        // With a state on disk it also tries a log that begins among its undecided votes, which fits only if those were chosen.
+        let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
         let is_intact = self.plan.liar.is_none() && !source.disk.is_wounded();
         // By the old rules a transfer may also end well at the newest vote, if the cache has that too.
         let chosen = chosen.max().filter(|_| {
             is_intact
+                && !is_attempt
                 && status.accepted.decree > checkpoint
                 && self.checker.history.is_linked_at(status.accepted)
         })?;

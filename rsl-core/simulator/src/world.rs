@@ -57,7 +57,8 @@ pub(super) enum Event {
     Serve(End, FetchId),
     Piece(End, FetchId, Piece),
     TransferFails(End, FetchId),
-    Fault(usize),
+    /// The fault of the plan with this index, at its own node or at this one.
+    Fault(usize, Option<usize>),
     /// A condition of a node may have ended.
     Lifted(usize),
     Client,
@@ -218,7 +219,7 @@ impl<'a> World<'a> {
             world.after(after, Event::Start(node));
         }
         for (index, (at, _)) in plan.faults.iter().enumerate() {
-            world.after(*at, Event::Fault(index));
+            world.after(*at, Event::Fault(index, None));
         }
         if plan.bootstrap {
             let after = world.rng.millis(500, 4_000);
@@ -336,7 +337,7 @@ impl<'a> World<'a> {
                 self.transfer_fails(end, fetch);
                 Ok(())
             }
-            Event::Fault(index) => self.fault(index),
+            Event::Fault(index, node) => self.fault(index, node),
             Event::Lifted(node) => {
                 self.lift(node);
                 Ok(())

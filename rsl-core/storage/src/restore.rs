@@ -56,6 +56,12 @@ pub trait RestoreTarget {
     /// checkpoint.
     fn load(&mut self, state: Option<&mut CheckpointReader>) -> bool;
 
+    /// Whether the application itself has failed. A `load` that returns false then says nothing about the checkpoint, and the restart
+    /// ends without another attempt.
+    fn has_failed(&self) -> bool {
+        false
+    }
+
     /// Reports the configuration of the state that the replay begins with: before the first `load`, and after the last one. It
     /// has no members unless a checkpoint names them [API-93].
     fn configured(&mut self, configuration: &Configuration) {

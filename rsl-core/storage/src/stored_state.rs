@@ -32,6 +32,15 @@ impl StoredPosition {
     /// The length of its bytes.
     pub const SIZE: usize = 24;
 
+    /// The position of a state whose load has begun and not ended. Unlike an empty state, nothing can be executed on it.
+    pub const LOADING: StoredPosition = StoredPosition { set: None, decree: Decree(u64::MAX) };
+
+    /// Whether it has the decree of [`LOADING`](Self::LOADING).
+    #[must_use]
+    pub const fn is_loading(&self) -> bool {
+        self.decree.0 == Self::LOADING.decree.0
+    }
+
     /// Its bytes.
     #[must_use]
     pub fn encode(&self) -> [u8; Self::SIZE] {
@@ -93,9 +102,9 @@ pub struct Resume {
     /// The set of the directory.
     set: Option<SetId>,
     is_foreign: bool,
-    /// The state is older than the checkpoint.
+    /// The state is older than the checkpoint, or half loaded.
     is_short: bool,
-    /// The checkpoint holds a whole state.
+    /// There is a checkpoint with a whole state.
     is_whole: bool,
 }
 
@@ -114,7 +123,11 @@ impl Resume {
         // A set that was recovered from its directories has a new identity.
         let is_foreign = ![None, set, pointer.and_then(|pointer| pointer.set)].contains(&stored.set);
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
-        Ok(Resume { stored, set, is_foreign, is_short: stored.decree < needed, is_whole: pointer.is_none() })
+        let (is_short, is_whole) =
+            (stored.is_loading() || stored.decree < needed, executed.is_some() && pointer.is_none());
+        let stored =
+            if stored.is_loading() { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
+        Ok(Resume { stored, set, is_foreign, is_short, is_whole })
     }
 
     /// Whether the application has to load the checkpoint in place of its state.

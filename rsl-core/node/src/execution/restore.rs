@@ -71,6 +71,10 @@ impl RestoreTarget for Restoring<'_> {
         }
     }
 
+    fn has_failed(&self) -> bool {
+        self.executor.state.failure().is_some()
+    }
+
     fn configured(&mut self, configuration: &Configuration) {
         *self.executor.state.configuration.lock() = configuration.clone();
     }

@@ -3,12 +3,18 @@
 
 use std::io::{self, Read, Write};
 
+use bytes::{Bytes, BytesMut};
+
 use super::Executor;
 use crate::engine::Event;
 use crate::files::{Files, receive_state, send_state};
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
-use crate::types::{Configuration, Decree};
+use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
 use crate::wire::admin::{Answer, Request};
+use crate::wire::codec::{Reader, put_ballot};
+
+/// So many bytes after a state are read at most.
+const LONGEST_TRAILER: u64 = 4096;
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
@@ -22,6 +28,14 @@ pub struct WholeState<'a> {
     pub write: WriteState<'a>,
 }
 
+/// Where the copy of a state belongs in the history.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyPosition {
+    decree: Decree,
+    /// The promise of the source. All that it has executed was chosen under this ballot or a lower one. Earlier releases send none.
+    promised: Option<Ballot>,
+}
+
 impl<'a> Executor<'a> {
     /// The state after decree `at_least` or a later one, for another member or a backup.
     ///
@@ -33,13 +47,17 @@ impl<'a> Executor<'a> {
         let turn =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
-        let (decree, configuration) = (state.progress.executed(), state.configuration.lock().clone());
+        // After a restart the state may be ahead of the execution, which may not advance before the receiver has its copy and votes.
+        let decree = state.progress.executed().max(state.stored.skips_through());
+        let configuration = state.configuration.lock().clone();
         if !state.stored.is_on() {
             return Err(refused("its state is not on disk"));
         } else if !host.is_running() || state.failure().is_some() || state.stored.is_torn() {
             return Err(refused("it does not run"));
-        } else if decree < at_least.max(state.stored.skips_through()).max(Decree(1)) {
-            return Err(refused("it has not come so far"));
+        } else if state.progress.lacks_state() {
+            return Err(refused("it has to copy a state itself"));
+        } else if decree < at_least.max(Decree(1)) {
+            return Err(refused(&format!("it has executed only up to decree {decree}")));
         }
         let write: WriteState<'a> = match host.snapshot()? {
             Some(snapshot) => Box::new(move |into| {
@@ -55,7 +73,7 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// Writes the answer to [`Request::State`], and the state after it.
+    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot in the same form.
     ///
     /// # Errors
     /// When the connection or the application fails.
@@ -65,7 +83,13 @@ impl<'a> Executor<'a> {
             Ok(WholeState { decree, configuration, write }) => {
                 tracing::info!(%decree, "the application's state is sent");
                 send(Answer::State(decree, configuration.number, (*configuration.members).clone()))?;
-                send_state(into, write)
+                let mut promised = BytesMut::new();
+                put_ballot(*self.state.stored.promised.lock(), ProtocolVersion::V6, &mut promised)
+                    .map_err(io::Error::other)?;
+                send_state(into, write)?;
+                // A backup or an earlier release does not read that far, and may have closed the connection.
+                let _ = send_state(into, |into| into.write_all(&promised));
+                Ok(())
             }
             Err(error) => send(Answer::Failed(error.to_string())),
         }
@@ -92,23 +116,29 @@ impl<'a> Executor<'a> {
         answer: Answer,
         stream: &mut dyn Read,
         files: &'f Files,
-    ) -> io::Result<TemporaryCheckpoint<'f>> {
+    ) -> io::Result<(TemporaryCheckpoint<'f>, CopyPosition)> {
         match answer {
             Answer::State(decree, number, members) if decree >= self.state.progress.executed() => {
                 let configuration = Configuration { number, initial_decree: decree, members: members.into() };
-                files
+                let file = files
                     .keep_copy(decree, configuration, |into| receive_state(stream, into))
-                    .map_err(io::Error::other)
+                    .map_err(io::Error::other)?;
+                Ok((file, CopyPosition { decree, promised: receive_ballot(stream)? }))
             }
             Answer::Failed(why) => Err(io::Error::other(why)),
             other => Err(io::Error::other(format!("unexpected answer {other:?}"))),
         }
     }
 
-    /// Whether the copy of the state after this decree may be loaded yet. A restart refuses a state that is ahead of the log.
+    /// Whether the copy may be loaded yet. A restart refuses a state that is ahead of the log, so the log has to reach its decree for
+    /// good: the votes before it are known to be chosen, or they come from a primary that has all that the source has executed. The
+    /// first alone would not do, because the set may choose nothing more until this replica has its state.
     #[must_use]
-    pub fn may_load(&self, decree: Decree) -> bool {
-        self.state.progress.holds(decree)
+    pub fn may_load(&self, CopyPosition { decree, promised }: CopyPosition) -> bool {
+        let (progress, newest) = (&self.state.progress, *self.state.stored.accepted.lock());
+        let is_final =
+            progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
+        newest.decree >= decree && is_final && progress.is_logged(decree)
     }
 
     /// Has the application load the copy. The replica ends if it cannot.
@@ -123,10 +153,22 @@ impl<'a> Executor<'a> {
             return;
         }
         self.state.stored.skip_through(decree);
+        self.state.progress.set_lacks_state(false);
         drop(lock);
         tracing::info!(%decree, "the application has loaded the state of another member");
-        self.state.progress.set_lacks_state(false);
         self.host.wake_readers();
         self.host.post(Event::StateArrived, true);
     }
+}
+
+/// The ballot after a state. `None` if the stream ends with the state.
+fn receive_ballot(stream: &mut dyn Read) -> io::Result<Option<Ballot>> {
+    let (mut sent, mut bytes) = (Vec::new(), Vec::new());
+    // With TLS, the end of a stream may be an error. A ballot that it cuts short is refused below.
+    let _ = stream.take(LONGEST_TRAILER).read_to_end(&mut sent);
+    if sent.is_empty() {
+        return Ok(None);
+    }
+    receive_state(&mut &sent[..], &mut bytes)?;
+    Reader::new(&Bytes::from(bytes)).ballot(ProtocolVersion::V6).map(Some).map_err(io::Error::other)
 }

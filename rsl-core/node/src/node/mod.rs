@@ -25,6 +25,7 @@ pub use self::marks::Mark;
 use self::marks::Marks;
 use self::pipelining::PipeliningSwitch;
 use self::reports::Reports;
+use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use crate::batch::Written;
 use crate::engine::{
@@ -35,6 +36,7 @@ use crate::files::{Files, Schedule};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
+use crate::wire::Message;
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,6 +87,7 @@ pub struct ReplicaNode<C> {
     marks: Marks,
     appends: Appends,
     batch_delay: BatchDelay,
+    inviters: Inviters,
     lag: Lag,
     reports: Reports,
     scrub: Option<Schedule>,
@@ -132,6 +135,7 @@ impl<C: Consensus> ReplicaNode<C> {
             marks: Marks::new(core.return_mark()),
             appends: Appends::default(),
             batch_delay: BatchDelay::default(),
+            inviters: Inviters::default(),
             lag: Lag::default(),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
@@ -155,6 +159,9 @@ impl<C: Consensus> ReplicaNode<C> {
                     identity.admits(now, &self.core, &from, &message, announcement.as_deref())
                 };
                 if self.identity.as_mut().is_none_or(admits) {
+                    if let (Message::Join(join), Some(announcement)) = (&message, &announcement) {
+                        self.inviters.note(&self.state, &from, join, announcement);
+                    }
                     self.events.push(Event::Message { from, message });
                 } else {
                     actions.push(Action::Observe(Observation::Stranger(message.header().member)));
@@ -260,8 +267,11 @@ impl<C: Consensus> ReplicaNode<C> {
             actions.push(Action::Scrub);
         }
         self.order_effects(now, actions);
+        if self.state.stored.is_on() {
+            *self.state.stored.promised.lock() = self.core.promised();
+        }
         if self.state.progress.lacks_state() {
-            self.state.progress.set_accepted(self.core.accepted());
+            *self.state.stored.accepted.lock() = self.core.status().accepted;
         }
         now
     }

@@ -34,9 +34,14 @@ impl<C: Consensus> ReplicaNode<C> {
         })
     }
 
-    /// The learn ports from which a state can be copied: those of the peers of this set with a known address. The primary comes last,
-    /// because it has the most to do.
-    pub fn state_sources(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    /// The learn ports to ask for a state on disk in the next round.
+    pub fn state_sources(&mut self, links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        let peers = self.learn_ports(links);
+        peers.iter().copied().chain(self.inviters.take().filter(|port| !peers.contains(port))).collect()
+    }
+
+    /// Those of the peers of this set with a known address. The primary comes last, because it has the most to do.
+    fn learn_ports(&self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
         let is_known =
             |member| self.identity.as_ref().is_none_or(|identity| identity.machine.is_known(member));
         links.retain(|link| !link.ip.is_unspecified() && is_known(link.member));
@@ -50,7 +55,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let status = self.core.status();
         Sources {
             // The checkpoint of another member's state on disk points to that member's disk.
-            peers: if self.state.stored.is_on() { Vec::new() } else { self.state_sources(links) },
+            peers: if self.state.stored.is_on() { Vec::new() } else { self.learn_ports(links) },
             own: self.settings.engine.member,
             version: status.version,
             promised: status.promised,

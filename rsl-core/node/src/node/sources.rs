@@ -1,12 +1,45 @@
 //! The members from which a checkpoint or a state may be copied, and which checkpoint is worth it [XFER-26].
 
+use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 
-use crate::engine::CheckpointInfo;
+use crate::engine::{CheckpointInfo, Origin};
 use crate::files::Files;
+use crate::shared::NodeState;
 use crate::storage::OpenMode;
 use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
-use crate::wire::{Header, LogRange, Message};
+use crate::wire::{Announcement, Header, Join, LogRange, Message};
+
+/// So many inviters are remembered.
+const MAX_INVITERS: usize = 16;
+
+/// The learn ports of the replicas that have invited this one while it lacks its state. After a change of the members, only those
+/// that have left may have a state. They invite the new members until these have chosen something.
+#[derive(Debug, Default)]
+pub(super) struct Inviters(VecDeque<SocketAddrV4>);
+
+impl Inviters {
+    pub(super) fn note(
+        &mut self,
+        state: &NodeState,
+        from: &Origin,
+        join: &Join,
+        announcement: &Announcement,
+    ) {
+        let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
+        let is_of_this_set =
+            announcement.claim.settled.is_some_and(|set| Some(set) == *state.set_identity.lock());
+        if state.progress.lacks_state() && is_of_this_set && !self.0.contains(&port) {
+            self.0.push_front(port);
+            self.0.truncate(MAX_INVITERS);
+        }
+    }
+
+    /// Each is asked once for an invitation, because its address may belong to another set later.
+    pub(super) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
+        self.0.drain(..)
+    }
+}
 
 /// The possible sources of a checkpoint that the application has asked for, and what it must satisfy.
 #[derive(Debug)]

@@ -59,6 +59,12 @@ pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> 
     Ok((StoredPosition::read(&mut head)?, Time(head.read_u64::<LE>()?), head.read_u32::<LE>()?))
 }
 
+/// How far a store has come. An empty one has no notes, and only the beginning of a load writes a note 0 of zeroes.
+pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
+    let head = read_head(note)?;
+    Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
+}
+
 impl Notebook {
     /// Reads all notes of a store.
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Clients)> {

@@ -8,6 +8,7 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::notes::read_position;
 use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Request, Time, read_head};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
@@ -90,7 +91,7 @@ impl<A: Application> State<A> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
         store.sync(Notes::default())?;
         self.notebook.iter_mut().for_each(|(_, synced)| *synced = host.now());
-        Ok(Some(read_head(&|key| store.note(key))?.0))
+        read_position(&|key| store.note(key)).map(Some)
     }
 
     /// Takes the state of a checkpoint at this position. Without one, a state on disk continues as it is. Returns its clients.
@@ -104,10 +105,10 @@ impl<A: Application> State<A> {
         self.decree = position.decree;
         if let Some(from) = from {
             (clients, self.time) = Clients::load(from)?;
-            // Until the load is complete, the store counts as empty.
+            // A crash from here on leaves a part of a state, and `read_position` recognizes these notes.
             let mut notebook = Notebook::default();
-            let empty = notebook.notes(StoredPosition::default(), Time::default(), &clients);
-            application.as_store().map_or(Ok(()), |store| store.sync(empty))?;
+            let loading = notebook.notes(StoredPosition::default(), Time::default(), &clients);
+            application.as_store().map_or(Ok(()), |store| store.sync(loading))?;
             application.load(from)?;
             if let Some(store) = application.as_store() {
                 notebook.rewrite();

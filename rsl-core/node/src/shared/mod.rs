@@ -68,6 +68,7 @@ impl NodeState {
         progress.set_finished(recovered.executed);
         progress.set_passed(recovered.executed);
         progress.set_version(version);
+        *self.stored.promised.lock() = recovered.promised;
         *self.configuration.lock() = recovered.state_configuration.clone();
     }
 

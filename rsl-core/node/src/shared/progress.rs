@@ -15,8 +15,6 @@ pub struct Progress {
     /// The last decree that was executed as a whole.
     finished: AtomicU64,
     passed: AtomicU64,
-    /// The decree of the newest vote. Kept only while `lacks_state` is set.
-    accepted: AtomicU64,
     /// A state on disk has to be copied from another member.
     lacks_state: AtomicBool,
     /// The end of the primary's lease in microseconds of the replica's clock, or 0.
@@ -83,17 +81,6 @@ impl Progress {
 
     pub(crate) fn set_passed(&self, decree: Decree) {
         self.passed.store(decree.0, Ordering::Release);
-    }
-
-    pub(crate) fn set_accepted(&self, decree: Decree) {
-        self.accepted.store(decree.0, Ordering::SeqCst);
-    }
-
-    /// Whether the log reaches this chosen decree for good.
-    pub(crate) fn holds(&self, decree: Decree) -> bool {
-        self.accepted.load(Ordering::SeqCst) >= decree.0
-            && self.passed().next() >= decree
-            && self.is_logged(decree)
     }
 
     /// Whether a state on disk has to be copied from another member.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use crate::storage::{Resume, StoredPosition};
-use crate::types::Decree;
+use crate::types::{Ballot, Decree, Position};
 
 /// How far a state on disk has come, as the replica knows it.
 #[derive(Debug, Default)]
@@ -18,6 +18,10 @@ pub struct Stored {
     given: AtomicU64,
     /// It executes that decree, or has panicked in it.
     is_midway: AtomicBool,
+    /// The highest ballot that the replica has promised, for the receivers of its state.
+    pub(crate) promised: Mutex<Ballot>,
+    /// The newest vote. It is kept only while the state is missing.
+    pub(crate) accepted: Mutex<Position>,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
 }
@@ -63,7 +67,9 @@ impl Stored {
     /// Checks what the application says to have made durable. The log before it may be deleted.
     pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
         let (said, given) = (said.unwrap_or_default(), Decree(self.given.load(Ordering::Relaxed)));
-        if said.decree < given {
+        if said.is_loading() {
+            return Err(io::Error::other("its stored position says that a load has not ended"));
+        } else if said.decree < given {
             return Err(io::Error::other(format!(
                 "its stored position is {said}, although it has executed {given}"
             )));

@@ -193,8 +193,11 @@ impl Start<'_> {
 
     fn check_stored_state(&self, resume: &Resume, recovered: &Recovered) -> Result<(), StartError> {
         resume.check(recovered)?;
-        let members = &recovered.voting_configuration.members.nodes;
-        if resume.lacks_state() && members.iter().all(|node| node.id == self.node.id) {
+        let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
+        let is_alone = matches!(&members.nodes[..], [only] if only.id == self.node.id);
+        // A directory that has to learn may not know the present members, and those who have just left still offer their state.
+        let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
+        if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
             return Err(StartError::NoSource);
         }
         Ok(())

@@ -400,5 +400,13 @@ fn asks_from(cx: &Context, window: &LogWindow, source: &Answer) -> Decree {
         window.learns_from(cx)
     };
     let lacks_only_zero = log.min_decree_in_log == Decree(1) && log.checkpointed_decree == Decree::ZERO;
-    if from == Decree::ZERO && lacks_only_zero { Decree(1) } else { from }
+    // A state on disk is useless after the copy of a checkpoint, until another state is copied too. If the members that have chosen
+    // the checkpoint's decree gave theirs up, its source would have the only one. So they continue their own log where they can.
+    let may_continue =
+        cx.settings.stores_state && !cx.lacks_state && log.min_decree_in_log <= cx.accepted.decree().next();
+    if (from == Decree::ZERO && lacks_only_zero) || may_continue {
+        from.max(log.min_decree_in_log)
+    } else {
+        from
+    }
 }

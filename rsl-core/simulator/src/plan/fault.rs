@@ -107,6 +107,8 @@ impl Fault {
         | Fault::Harm { node, .. }
         | Fault::Holes { node, .. }
         | Fault::Lose { node, .. }
+        | Fault::StoreFails { node, .. }
+        | Fault::LoseStore { node, .. }
         | Fault::Freeze { node, .. }
         | Fault::Unload { node } = self
         {

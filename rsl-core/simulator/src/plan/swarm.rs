@@ -173,6 +173,7 @@ impl Plan {
             copy_takes: Duration::ZERO,
             long_packet_takes: Duration::ZERO,
             faults: faults(rng, &kinds, nodes, delay, safety),
+            follow_ups: rng.pick(&[0, 0, 200, 500]),
         }
         .with_operations()
         .with_service()

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rsl_core_node::replicated::{
     Admission, Done, Failure, Kind, Next, Position, Request, RequestId, Retries, Time,
 };
-use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::audit::{Audit, Check};

@@ -181,7 +181,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ///   fails if the state is ahead of the log, or belongs to another set.
     /// - The whole state is saved only for a member that needs it, and for a backup.
     /// - `load_state` with a checkpoint replaces the state, also while the replica runs. Store [`StateReader::decree`] last, and
-    ///   position 0 first unless the rest is one transaction.
+    ///   [`StoredPosition::LOADING`] first unless the rest is one transaction. Position 0 would call half a state empty.
     ///
     /// # Errors
     /// Then the replica ends.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::net::address::real;
 use crate::net::admin;
-use crate::node::Executor;
+use crate::node::{CopyPosition, Executor};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::storage::TemporaryCheckpoint;
@@ -29,8 +29,8 @@ pub(super) fn copy_state(shared: &Shared, executor: Executor<'_>, files: &Files)
         shared.mailbox.post(LoopMessage::Sources(sender));
         for source in sources.recv().unwrap_or_default() {
             match fetch(shared, executor, files, source) {
-                Ok(mut copy) => {
-                    while runs() && !executor.may_load(copy.reader.header().executed) {
+                Ok((mut copy, position)) => {
+                    while runs() && !executor.may_load(position) {
                         std::thread::sleep(LOOK);
                     }
                     return if runs() {
@@ -52,7 +52,7 @@ fn fetch<'a>(
     executor: Executor<'_>,
     files: &'a Files,
     source: SocketAddrV4,
-) -> io::Result<TemporaryCheckpoint<'a>> {
+) -> io::Result<(TemporaryCheckpoint<'a>, CopyPosition)> {
     let (request, timeouts) = (executor.state_request(), (shared.config.send_timeout, SILENCE));
     let (answer, mut stream) =
         admin::ask_member(source, &shared.tls, &request, timeouts, &shared.state_copy)?;

@@ -1,5 +1,6 @@
 //! A state on disk: restarts, copies, backups and failures.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
@@ -7,7 +8,8 @@ use super::*;
 use crate::net::tls::fixture::Place;
 use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
-/// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The file `broken` makes it fail.
+/// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The files `broken`, `no-sync` and
+/// `half-load` make it fail.
 struct Ledger {
     directory: PathBuf,
     kept: (Vec<String>, BTreeMap<u32, Vec<u8>>),
@@ -42,6 +44,9 @@ impl DiskApplication for Ledger {
     }
 
     fn sync(&mut self, notes: Notes) -> StoreResult<()> {
+        if self.directory.join("no-sync").exists() {
+            return Err("the disk is gone".into());
+        }
         self.kept.1.extend(notes);
         Ok(fs::write(self.directory.join("ledger"), serde_json::to_vec(&self.kept)?)?)
     }
@@ -57,6 +62,11 @@ impl DiskApplication for Ledger {
 
     fn load(&mut self, from: &mut dyn Read) -> StoreResult<()> {
         (self.kept.0, self.loads) = (serde_json::from_reader(from)?, self.loads + 1);
+        if fs::remove_file(self.directory.join("half-load")).is_ok() {
+            self.kept.0.truncate(1);
+            self.sync(Notes::default())?;
+            return Err("the load breaks off".into());
+        }
         Ok(())
     }
 }
@@ -97,8 +107,8 @@ async fn a_restart_applies_only_what_follows_and_repeats_answers() {
     assert_eq!(set.member(0).read_local(|ledger| (ledger.applied, ledger.loads)), (1, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
+/// A set that has deleted its first log while member 0 was stopped.
+async fn with_one_far_behind() -> Set {
     let short = |settings: Settings| {
         settings.config(|config| config.max_log_len(ByteSize::bytes(1 << 20)).max_logs(1).max_checkpoints(1))
     };
@@ -110,6 +120,12 @@ async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
     }
     let has_first_log = |member: &usize| set.directory(*member).join(format!("log/{member}/0.log")).exists();
     until(|| !(1..3).any(|member| has_first_log(&member))).await;
+    set
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
+    let mut set = with_one_far_behind().await;
     set.restart(0).await;
     let all = commands(&set).await;
     assert_eq!((set.member(0).read_local(|ledger| ledger.loads), once(set.member(0)).await), (1, 1));
@@ -120,6 +136,50 @@ async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
     assert_eq!(commands(&set).await, all);
     set.restart(1).await;
     assert_eq!((commands(&set).await, set.member(1).read_local(|ledger| ledger.loads)), (all, 0));
+}
+
+/// The source has stored more than it knows to be chosen after its restart, and nothing is chosen until the other has a state.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_with_one_far_behind_works_after_a_restart() {
+    let mut set = with_one_far_behind().await;
+    let (all, leader) = (commands(&set).await, set.leader().await);
+    stop_in_sync(&mut set, leader).await;
+    set.stop(3 - leader).await;
+    set.restart(leader).await;
+    set.restart(0).await;
+    set.write(&"a".to_owned()).await;
+    assert_eq!(commands(&set).await, all + " a");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_fails_in_a_load_is_not_taken_for_an_empty_one() {
+    let (mut first, mut set) = (with_one_far_behind().await, three().await);
+    fs::write(first.directory(0).join("store/half-load"), "").unwrap();
+    first.restart(0).await;
+    assert!(matches!(first.member(0).ended().await, Some(StopReason::ApplicationFailed(_))));
+
+    // This log begins at decree 0, so it could be executed on top of the half.
+    set.write(&"a".to_owned()).await;
+    stop_in_sync(&mut set, 0).await;
+    fs::copy(first.directory(0).join("store/ledger"), set.directory(0).join("store/ledger")).unwrap();
+    set.restart(0).await;
+    assert_eq!(commands(&set).await, "a");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_fails_at_the_start_costs_no_file() {
+    let mut set = with_one_far_behind().await;
+    set.stop(1).await;
+    let log = set.directory(1).join("log/1");
+    let files = || -> BTreeSet<PathBuf> {
+        let paths = log.read_dir().unwrap().map(|file| file.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|kind| kind == "log" || kind == "codex")).collect()
+    };
+    let before = files();
+    fs::write(set.directory(1).join("store/no-sync"), "").unwrap();
+    let error = set.try_restart(1).await.unwrap_err().to_string();
+    assert!(error.contains("the disk is gone"), "{error}");
+    assert_eq!(files(), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]

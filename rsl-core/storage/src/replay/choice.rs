@@ -37,6 +37,9 @@ impl Replay<'_> {
             } else {
                 self.load_nothing(target, decree == Decree::ZERO && !holds_damage)
             };
+            if target.has_failed() {
+                return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
+            }
             // The application may have ignored a read error. Its state must not be used then [STOR-46].
             if !loaded || reader.has_failed() {
                 holds_damage |= reader.has_failed();
@@ -48,7 +51,7 @@ impl Replay<'_> {
             return Ok(());
         }
         self.require_history(may_be_sound)?;
-        if !self.load_nothing(target, !holds_damage) {
+        if !self.load_nothing(target, !holds_damage) || target.has_failed() {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
         Ok(())

@@ -28,6 +28,7 @@ impl Learning {
         let decree = vote.decree();
         let is_newer = cx.newest().is_behind(&Newest::of(&vote));
         let is_held = window.vote_at(cx, decree).is_some_and(|own| own.position() == vote.position());
+        let is_first = self.reached.is_none() && self.last.is_none();
         let has_reached = self.reached.replace(decree) >= Some(decree.previous());
         if decree == cx.passed {
             self.base = Some(vote.clone());
@@ -42,6 +43,8 @@ impl Learning {
         self.drop_pending(self.pending.partition_point(|pending| pending.decree() < decree)..);
         if fits_own_log(cx, window, &vote) {
             self.drop_pending(..);
+        } else if is_first && cx.settings.stores_state {
+            return Err(Learned::Unproved);
         } else {
             self.check_follows(cx, window, &vote, has_reached)?;
         }

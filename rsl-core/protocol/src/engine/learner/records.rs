@@ -88,7 +88,10 @@ impl Learner {
         let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
         let follows_zero = current.decree == Decree::ZERO && position.decree == Decree(1);
         let follows = match learning.last {
-            None => position.decree == current.decree || follows_zero,
+            None if position.decree == current.decree || follows_zero => true,
+            // The log of the source begins after the own one. Its first vote has to fit as a live vote would.
+            None if cx.settings.stores_state && !position.is_next(&current) => return Err(Learned::Unproved),
+            None => cx.settings.stores_state,
             Some(last) => {
                 position.is_next(&last)
                     && (position.decree == current.decree || position.decree.follows(current.decree))

@@ -472,3 +472,23 @@ fn a_secondary_that_accepts_no_vote_starts_another_round() {
     replica.wait(replica.engine.cx.election_delay);
     assert_eq!(replica.engine.role(), Role::Initializing);
 }
+
+/// The replica has helped to choose decree 5, and the other member serves only what follows its checkpoint of that decree. A copy of
+/// that checkpoint would leave the other member with the only usable state on disk.
+#[test]
+fn a_state_on_disk_continues_its_log_before_it_copies_a_checkpoint() {
+    let held = at(5, 2, 2);
+    let learn = |stores_state, min, first: Position| {
+        let mut settings = settings(1);
+        settings.stores_state = stores_state;
+        let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
+        replica.receive(2, answer(at(9, 3, 2), held, 2, min, min - 1));
+        let (id, _, checkpoint) = fetch(&mut replica).unwrap();
+        replica.give(vec![Event::Fetched { fetch: id, records: vec![Record::Vote(vote(first, 2, "next"))] }]);
+        (checkpoint, replica.engine.status().accepted)
+    };
+    assert_eq!(learn(true, 6, at(6, 2, 2)), (None, at(6, 2, 2)));
+    assert_eq!(learn(true, 6, at(6, 3, 2)), (None, held), "a higher ballot does not prove the own vote");
+    assert_eq!(learn(true, 7, at(7, 2, 2)), (Some(6), held), "a vote is missing");
+    assert_eq!(learn(false, 6, at(6, 2, 2)), (Some(5), held), "a checkpoint has the whole state");
+}
