@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core::engine::{
-    Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, Engine, Input, Origin, Outbox,
-    PeerLink, Question, Request, RequestToken, Settings,
+    Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, Engine, Event, Origin, Outbox,
+    Output, PeerLink, Question, Request, RequestToken, Settings,
 };
 use rsl_core::storage::{
     CheckpointReader, Directory, LogWriter, MemDisk, RestoreSettings, RestoreTarget, Restored, Retention,
@@ -29,7 +29,7 @@ struct Replica {
     engine: Engine,
     outbox: Outbox,
     log: LogWriter,
-    inputs: Vec<Input>,
+    events: Vec<Event>,
     /// A stream from each replica.
     decoders: Vec<PacketDecoder>,
     executed: u64,
@@ -108,7 +108,7 @@ impl Cluster {
     /// Lets the first replica become primary.
     fn elect(&mut self) {
         for _ in 0..100 {
-            self.replicas[0].inputs.push(Input::Command(Command::AttemptPromotion));
+            self.replicas[0].events.push(Event::Command(Command::AttemptPromotion));
             self.settle();
             if self.replicas[0].engine.is_primary() {
                 return;
@@ -126,7 +126,7 @@ impl Cluster {
             last_decree: false,
         };
         let batch = (1..=count).map(request).collect();
-        self.replicas[0].inputs.push(Input::Command(Command::Replicate(batch)));
+        self.replicas[0].events.push(Event::Command(Command::Replicate(batch)));
         self.now = self.now + Duration::from_micros(200);
         self.settle();
     }
@@ -166,7 +166,7 @@ impl Cluster {
                 direction,
                 address: SocketAddrV4::new(ip(u8::try_from(from).unwrap_or(u8::MAX)), 50000),
             };
-            replica.inputs.push(Input::Message { from, message });
+            replica.events.push(Event::Message { from, message });
         }
     }
 
@@ -174,16 +174,16 @@ impl Cluster {
     fn turn(&mut self, place: usize) -> bool {
         let replica = &mut self.replicas[place];
         let due = replica.engine.deadline().is_some_and(|deadline| deadline <= self.now);
-        if replica.inputs.is_empty() && !due {
+        if replica.events.is_empty() && !due {
             return false;
         }
         if due {
-            replica.inputs.push(Input::Links(links(place)));
+            replica.events.push(Event::Links(links(place)));
         }
-        let mut effects = Vec::new();
-        replica.engine.turn(self.now, std::mem::take(&mut replica.inputs), &mut effects);
+        let mut output = Output::default();
+        replica.engine.handle(self.now, std::mem::take(&mut replica.events), &mut output);
         let (mut sent, mut appended) = (Vec::new(), None);
-        for effect in effects {
+        for effect in output.effects {
             match effect {
                 Effect::Send { to, message, after } => sent.extend(replica.outbox.submit(to, message, after)),
                 Effect::Append { seq, record, new_log } => {
@@ -195,21 +195,21 @@ impl Cluster {
                         Question::CanBecomePrimary => Answer::MayLead(Some(Bytes::new())),
                         Question::AcceptMessage { .. } => Answer::Accept(true),
                     };
-                    replica.inputs.push(Input::Answered { question, answer });
+                    replica.events.push(Event::Answered { question, answer });
                 }
                 Effect::Apply(Apply::Execute { vote, .. }) => {
                     replica.executed += vote.requests().count() as u64;
-                    let report = Input::Executed { decree: vote.decree(), save_state: false };
-                    replica.inputs.push(report);
+                    let report = Event::Executed { decree: vote.decree(), save_state: false };
+                    replica.events.push(report);
                 }
-                Effect::Peers(_) => replica.inputs.push(Input::Links(links(place))),
+                Effect::Peers(_) => replica.events.push(Event::Links(links(place))),
                 _ => {}
             }
         }
         if let Some(through) = appended {
             replica.log.flush().expect("memory takes it");
             sent.extend(replica.outbox.appended(through));
-            replica.inputs.push(Input::Appended { through });
+            replica.events.push(Event::Appended { through });
         }
         for (to, message) in sent {
             self.send(place, to, &message);
@@ -249,10 +249,14 @@ impl Replica {
             zeroes_ahead: 0,
         };
         let Restored { recovered, log, .. } = restore(&directory, &settings, &mut Nothing)?;
-        let engine =
-            Engine::recover(engine_settings(member), recovered, u64::from(number), Instant(1_000_000));
+        let engine = Engine::open(
+            engine_settings(member).into(),
+            recovered.into(),
+            u64::from(number),
+            Instant(1_000_000),
+        );
         let decoders = (0..REPLICAS).map(|_| PacketDecoder::new(PACKET_LIMIT)).collect();
-        Ok(Replica { engine, outbox: Outbox::default(), log, inputs: Vec::new(), decoders, executed: 0 })
+        Ok(Replica { engine, outbox: Outbox::default(), log, events: Vec::new(), decoders, executed: 0 })
     }
 }
 

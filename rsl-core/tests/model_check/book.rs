@@ -4,12 +4,16 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rsl_core::engine::Role;
-use rsl_core::wire::Message;
+use rsl_core::types::{Ballot, Decree};
 
 use super::facts::Facts;
-use super::replica::{Queries, Remains, Replica, Script, Told};
+use super::replica::{Packet, Queries, Remains, Replica, Script, Told};
+
+/// The most running replicas that are kept.
+const MAX_RUNNING: usize = 2048;
 
 /// One replica in one state, and how to get there.
 pub(crate) struct Local {
@@ -18,17 +22,14 @@ pub(crate) struct Local {
     pub(crate) role: Role,
     pub(crate) is_primary: bool,
     pub(crate) configuration: u32,
+    pub(crate) promised: Ballot,
+    pub(crate) passed: Decree,
+    /// See [`Replica::leased`].
+    pub(crate) leased: Option<Decree>,
     pub(crate) has_unsynced: bool,
     pub(crate) queries: Queries,
     /// The member that a pending transfer asks.
     pub(crate) source: Option<u64>,
-}
-
-/// A message with its sender and receiver.
-pub(crate) struct Packet {
-    pub(crate) from: u64,
-    pub(crate) to: u64,
-    pub(crate) message: Message,
 }
 
 /// What happens to one replica.
@@ -39,6 +40,11 @@ pub(crate) enum Event {
     Sync,
     Promote,
     Request(u8),
+    Forward(u8),
+    /// Its connection to this member closes.
+    Close(u64),
+    /// Its clock advances.
+    Tick(Duration),
     /// It hears from the replica in this state, which the next set adds.
     Introduce(usize),
     /// It is asked to change to the next set.
@@ -60,33 +66,45 @@ pub(crate) struct Book {
     /// Replicas crash, besides losing files.
     pub(crate) has_crashes: bool,
     pub(crate) locals: Vec<Arc<Local>>,
-    pub(crate) packets: Vec<Packet>,
+    pub(crate) packets: Vec<Arc<Packet>>,
     local_numbers: HashMap<u64, usize>,
     packet_numbers: HashMap<(u64, u64, Vec<u8>), usize>,
     steps: HashMap<(usize, Event), Step>,
+    /// Replicas that a step has left in these states. Each saves one replay.
+    running: HashMap<usize, Replica>,
 }
 
 impl Book {
     /// The number of the state that `replica` is in.
     pub(crate) fn local(&mut self, replica: Replica) -> usize {
-        *self.local_numbers.entry(replica.key()).or_insert_with(|| {
+        let number = *self.local_numbers.entry(replica.key()).or_insert_with(|| {
+            let status = replica.engine().status();
             self.locals.push(Arc::new(Local {
-                role: replica.engine.role(),
-                is_primary: replica.engine.is_primary(),
-                configuration: replica.engine.status().configuration,
+                role: replica.engine().role(),
+                is_primary: replica.engine().is_primary(),
+                configuration: status.configuration,
+                promised: status.promised,
+                passed: status.passed,
+                leased: replica.leased(),
                 has_unsynced: replica.has_unsynced(),
-                source: replica.fetch.map(|fetch| fetch.source),
-                script: replica.script,
-                facts: replica.facts,
-                queries: replica.queries,
+                source: replica.fetch.as_ref().map(|fetch| fetch.source),
+                script: replica.script.clone(),
+                facts: replica.facts.clone(),
+                queries: replica.queries.clone(),
             }));
             self.locals.len() - 1
-        })
+        });
+        if self.running.len() >= MAX_RUNNING {
+            self.running.clear();
+        }
+        self.running.entry(number).or_insert(replica);
+        number
     }
 
-    pub(crate) fn packet(&mut self, from: u64, to: u64, message: Message) -> usize {
-        *self.packet_numbers.entry((from, to, message.encode().unwrap().to_vec())).or_insert_with(|| {
-            self.packets.push(Packet { from, to, message });
+    pub(crate) fn packet(&mut self, packet: Packet) -> usize {
+        let bytes = packet.message.encode_announcing(packet.announcement.as_ref()).unwrap().to_vec();
+        *self.packet_numbers.entry((packet.from, packet.to, bytes)).or_insert_with(|| {
+            self.packets.push(Arc::new(packet));
             self.packets.len() - 1
         })
     }
@@ -95,23 +113,26 @@ impl Book {
         if let Some(known) = self.steps.get(&(from, event)) {
             return known.clone();
         }
-        let mut replica = self.locals[from].script.replay();
+        let mut replica = self.running.remove(&from).unwrap_or_else(|| self.locals[from].script.replay());
+        let next_set = || &self.sets[self.locals[from].configuration as usize];
         match event {
-            Event::Deliver(number) => {
-                let Packet { from, message, .. } = &self.packets[number];
-                replica.tell(Told::Message { from: *from, message: Box::new(message.clone()) });
-            }
+            Event::Deliver(number) => replica.tell(Told::Packet(Arc::clone(&self.packets[number]))),
             Event::Sync => replica.tell(Told::Synced),
             Event::Promote => replica.tell(Told::Promote),
             Event::Request(value) => replica.tell(Told::Request(value.into())),
-            Event::Introduce(added) => replica.tell(self.locals[added].script.replay().introduction()),
-            Event::Change => {
-                replica.tell(Told::Change(self.sets[self.locals[from].configuration as usize].clone()));
+            Event::Forward(value) => replica.tell(Told::Forward(value.into())),
+            Event::Close(peer) => replica.tell(Told::Closed(peer)),
+            Event::Tick(time) => replica.tell(Told::Time(replica.now + time)),
+            Event::Introduce(added) => {
+                replica.tell(self.locals[added].script.replay().introduction(next_set()))
             }
+            Event::Change => replica.tell(Told::Change(next_set().clone())),
             Event::Restart(remains) => replica = self.restart(replica, remains),
             Event::Serve(source) => {
                 let fetch = replica.fetch.as_ref().expect("a transfer is pending");
-                replica.tell(self.locals[source].script.replay().serve(fetch));
+                let source =
+                    self.running.entry(source).or_insert_with(|| self.locals[source].script.replay());
+                replica.tell(source.serve(fetch));
             }
         }
         while (self.syncs_at_once || replica.has_stopped) && replica.has_unsynced() {
@@ -123,8 +144,8 @@ impl Book {
             sent.append(&mut replica.sent);
         }
         // Status queries are delivered by the rounds of the model.
-        sent.retain(|(_, message)| !matches!(message, Message::StatusQuery(_)));
-        let sent = sent.into_iter().map(|(to, message)| self.packet(replica.member, to, message)).collect();
+        sent.retain(|packet| !packet.is_query());
+        let sent = sent.into_iter().map(|packet| self.packet(packet)).collect();
         let step = (self.local(replica), sent);
         self.steps.insert((from, event), step.clone());
         step

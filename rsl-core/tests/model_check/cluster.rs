@@ -2,19 +2,23 @@
 //!
 //! The network is a set of messages. Each may arrive in any order or never, and some arrive again at any later time.
 
-use std::collections::{BTreeSet, HashMap};
+mod properties;
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rsl_core::engine::Role;
 use rsl_core::types::Instant;
-use rsl_core::wire::Message;
+use rsl_core::wire::Kind;
 use stateright::{Model, Property};
 
-use super::book::{Book, Event, Local, Packet};
+use super::book::{Book, Event, Local};
 use super::facts::{Facts, History};
-use super::replica::{Remains, Start, Told, Weakness, members};
+use super::replica::{Packet, Remains, Start, Told};
 use super::run::Run;
-use super::store::Files;
+use super::settings::{Features, LEASE, MOMENT, members, number};
+use super::store::Contents;
+use super::weakness::Weakness;
 
 /// What may happen at most how often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,7 +35,26 @@ pub(crate) struct Bounds {
     pub(crate) lost_logs: u8,
     /// Copies of messages that arrive later; also of those from before the first state.
     pub(crate) copies: u8,
+    /// Requests at any member, for whichever one is primary.
+    pub(crate) forwards: u8,
+    /// Connections to the primary that a secondary sees closed. With these, only the replicas themselves start status rounds.
+    pub(crate) closes: u8,
+    /// Steps of all clocks: of one lease if there are leases, otherwise of a moment.
+    pub(crate) ticks: u8,
 }
+
+/// When a message arrives.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrives {
+    /// At any time, or never.
+    Whenever,
+    /// Within the step that sends it.
+    AtOnce,
+    Never,
+}
+
+/// Says that for a sender, a receiver and a kind of message. Status rounds are not affected.
+pub(crate) type Network = fn(u64, u64, Kind) -> Arrives;
 
 /// What happens, without faults, before the first state. Member 1 leads after each.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +73,8 @@ pub(crate) struct State {
     /// Member 1 is the first.
     nodes: Vec<usize>,
     network: BTreeSet<usize>,
+    /// The packets that arrive at once. Empty between two steps.
+    prompt: VecDeque<usize>,
     left: Bounds,
 }
 
@@ -72,6 +97,10 @@ pub(crate) enum Action {
         copy: bool,
     },
     Request(u64),
+    Forward(u64),
+    /// The first member sees its connection to the second one closed.
+    Close(u64, u64),
+    Tick,
     Change(u64),
     /// The same, but the primary hears from the added members first.
     IntroduceAndChange(u64),
@@ -99,7 +128,8 @@ pub(crate) struct Cluster {
     bounds: Bounds,
     before: &'static [Before],
     weakness: Weakness,
-    pipelining: bool,
+    features: Features,
+    network: Network,
     has_sequels: bool,
     book: Mutex<Book>,
     /// The first state, and the packets from before it.
@@ -129,7 +159,8 @@ impl Cluster {
             bounds,
             before: &[],
             weakness: Weakness::None,
-            pipelining: false,
+            features: Features::default(),
+            network: |_, _, _| Arrives::Whenever,
             has_sequels: false,
             book: Mutex::new(book),
             first: OnceLock::new(),
@@ -154,7 +185,29 @@ impl Cluster {
 
     /// Primaries activate version 7, with the first vote that they propose after their election.
     pub(crate) fn pipelining(self) -> Cluster {
-        Cluster { pipelining: true, ..self }
+        Cluster { features: Features { pipelining: true, ..self.features }, ..self }
+    }
+
+    /// Secondaries subscribe to heartbeats and Chosen messages, and status rounds are pre-votes.
+    pub(crate) fn fast_failover(self) -> Cluster {
+        Cluster { features: Features { fast_failover: true, ..self.features }, ..self }
+    }
+
+    pub(crate) fn leases(self) -> Cluster {
+        Cluster { features: Features { leases: true, ..self.features }, ..self }
+    }
+
+    /// Only some messages arrive at any time: fewer states.
+    pub(crate) fn over(self, network: Network) -> Cluster {
+        Cluster { network, ..self }
+    }
+
+    fn arrival(&self, packet: &Packet) -> Arrives {
+        if packet.is_status() {
+            Arrives::Whenever
+        } else {
+            (self.network)(packet.from, packet.to, packet.message.kind())
+        }
     }
 
     /// In every state all replicas crash. Then all of them, and all but each one, restart and run without further faults.
@@ -192,11 +245,19 @@ impl Cluster {
             let mut book = lock(&self.book);
             let nodes = replicas.into_iter().map(|mut replica| {
                 replica.tell(Told::Weaken(self.weakness));
+                replica.sent.clear();
                 book.local(replica)
             });
-            let state = State { nodes: nodes.collect(), network: BTreeSet::new(), left: self.bounds };
-            let earlier = messages.into_iter().filter(|(.., message)| !is_status(message));
-            (state, earlier.map(|(from, to, message)| book.packet(from, to, message)).collect())
+            let state = State {
+                nodes: nodes.collect(),
+                network: BTreeSet::new(),
+                prompt: VecDeque::new(),
+                left: self.bounds,
+            };
+            let earlier = messages
+                .into_iter()
+                .filter(|packet| !packet.is_status() && self.arrival(packet) == Arrives::Whenever);
+            (state, earlier.map(|packet| book.packet(packet)).collect())
         })
     }
 
@@ -204,20 +265,24 @@ impl Cluster {
         let start = |member| Start {
             member,
             first: self.sets[0].contains(&member).then(|| members(self.sets[0].clone())),
-            pipelining: self.pipelining,
+            features: self.features,
             weakness: Weakness::None,
             now: Instant(1_000_000_000),
             runs: 0,
-            files: Files::new(),
+            files: Contents::new(),
             facts: Facts::default(),
         };
         let mut run = Run::start(self.members().map(start).collect(), 100);
+        if self.features.leases {
+            // Nobody is elected earlier.
+            run.advance(LEASE);
+        }
         run.lead(&self.sets);
         for before in self.before {
             match *before {
                 Before::Request => assert!(run.serves()),
                 Before::Change => {
-                    let configuration = run.replicas[0].engine.status().configuration;
+                    let configuration = run.replicas[0].engine().status().configuration;
                     run.change(&self.sets[configuration as usize], &self.added_after(configuration));
                 }
                 Before::Checkpoint => run.checkpoint(),
@@ -231,9 +296,16 @@ impl Cluster {
 
     /// Applies an event to a member. Gives the packets that it sends.
     fn apply(&self, state: &mut State, member: u64, event: Event) -> Vec<usize> {
-        let (to, sent) = lock(&self.book).step(state.nodes[place(member)], event);
+        let mut book = lock(&self.book);
+        let (to, sent) = book.step(state.nodes[place(member)], event);
         state.nodes[place(member)] = to;
-        state.network.extend(&sent);
+        for &packet in &sent {
+            match self.arrival(&book.packets[packet]) {
+                Arrives::Whenever => drop(state.network.insert(packet)),
+                Arrives::AtOnce => state.prompt.push_back(packet),
+                Arrives::Never => {}
+            }
+        }
         sent
     }
 
@@ -249,15 +321,29 @@ impl Cluster {
             self.apply(state, member, Event::Promote);
         }
         for (_, query) in local(state).queries.iter().filter(|((receiver, _), _)| *receiver == peer) {
-            let query = lock(&self.book).packet(member, peer, query.clone());
+            let query = lock(&self.book).packet(query.clone());
             let mut answers = self.deliver(state, query);
-            answers.retain(|packet| is_status(&lock(&self.book).packets[*packet].message));
+            answers.retain(|packet| lock(&self.book).packets[*packet].is_status());
             for answer in answers {
                 if !copy {
                     state.network.remove(&answer);
                 }
                 self.deliver(state, answer);
             }
+        }
+    }
+
+    /// All clocks advance before any message arrives. With leases they drift as far as that rule allows, and in the direction that
+    /// endangers the first lease: the clock of member 1 is a tenth too slow, and the others are a tenth too fast [V7-36].
+    fn tick(&self, state: &mut State) {
+        for member in self.members() {
+            let time = match member {
+                _ if !self.features.leases => MOMENT,
+                1 if self.weakness == Weakness::SlowClock => LEASE / 2,
+                1 => LEASE * 9 / 11,
+                _ => LEASE,
+            };
+            self.apply(state, member, Event::Tick(time));
         }
     }
 
@@ -270,8 +356,8 @@ impl Cluster {
         *left -= 1;
         // A status answer travels on a connection of the process that has asked.
         state.network.retain(|packet| {
-            let Packet { to, message, .. } = &lock(&self.book).packets[*packet];
-            *to != member || !is_status(message)
+            let packet = &lock(&self.book).packets[*packet];
+            packet.to != member || !packet.is_status()
         });
         self.apply(state, member, Event::Restart(remains));
     }
@@ -341,10 +427,10 @@ impl Cluster {
         for action in actions {
             lines.push(match action {
                 Action::Deliver { packet, .. } | Action::Late(packet) => {
-                    let Packet { from, to, message } = &lock(&self.book).packets[*packet];
+                    let Packet { from, to, message, .. } = Packet::clone(&lock(&self.book).packets[*packet]);
                     format!(
                         "{action:?}: {:?} {} from {from} to {to}",
-                        message.id(),
+                        message.kind(),
                         message.header().position()
                     )
                 }
@@ -360,10 +446,6 @@ impl Cluster {
         let locals = lock(&self.book).locals.len();
         (locals, lock(&self.sequels).len())
     }
-}
-
-const fn is_status(message: &Message) -> bool {
-    matches!(message, Message::StatusQuery(_) | Message::StatusResponse(_))
 }
 
 impl Model for Cluster {
@@ -387,8 +469,16 @@ impl Model for Cluster {
         if left.copies > 0 {
             actions.extend(self.first().1.iter().copied().map(Action::Late));
         }
+        if left.ticks > 0 {
+            actions.push(Action::Tick);
+        }
         for (local, member) in locals.iter().zip(1..) {
-            let asks = matches!(local.role, Role::Secondary | Role::Initializing) && local.source.is_none();
+            let follows = local.role == Role::Secondary;
+            if left.closes > 0 && follows {
+                actions.push(Action::Close(member, number(local.promised.member)));
+            }
+            let asks = (local.role == Role::Initializing || (follows && self.bounds.closes == 0))
+                && local.source.is_none();
             if left.rounds > 0 && asks {
                 for &peer in
                     self.sets[local.configuration as usize - 1].iter().filter(|peer| **peer != member)
@@ -402,6 +492,7 @@ impl Model for Cluster {
                 (local.has_unsynced, Action::Sync(member)),
                 (local.source.is_some(), Action::Serve(member)),
                 (left.requests > 0 && local.is_primary, Action::Request(member)),
+                (left.forwards > 0, Action::Forward(member)),
                 (changes, Action::Change(member)),
                 (
                     changes && !self.added_after(local.configuration).is_empty(),
@@ -438,7 +529,19 @@ impl Model for Cluster {
             }
             Action::Request(member) => {
                 next.left.requests -= 1;
-                self.apply(&mut next, member, Event::Request(state.left.requests - 1));
+                self.apply(&mut next, member, Event::Request(state.left.requests));
+            }
+            Action::Forward(member) => {
+                next.left.forwards -= 1;
+                self.apply(&mut next, member, Event::Forward(self.bounds.requests + state.left.forwards));
+            }
+            Action::Close(member, peer) => {
+                next.left.closes -= 1;
+                self.apply(&mut next, member, Event::Close(peer));
+            }
+            Action::Tick => {
+                next.left.ticks -= 1;
+                self.tick(&mut next);
             }
             Action::Change(member) => {
                 next.left.changes -= 1;
@@ -457,72 +560,14 @@ impl Model for Cluster {
                 self.apply(&mut next, member, Event::Serve(state.nodes[place(source)]));
             }
         }
+        while let Some(packet) = next.prompt.pop_front() {
+            self.deliver(&mut next, packet);
+        }
         // After a step that changes no replica and sends nothing new, less can happen than before it.
         (next.nodes != state.nodes || !next.network.is_subset(&state.network)).then_some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        type P = Property<Cluster>;
-        let mut properties = vec![
-            P::always("one value is chosen", |model, state| model.history(state, |all| all.is_chosen_once())),
-            P::always("a primary has all chosen decrees", |model, state| {
-                model.history(state, |all| all.keeps_chosen())
-            }),
-            P::always("one value is executed", |model, state| {
-                model.history(state, |all| all.is_executed_once())
-            }),
-            P::always("promises are kept", |model, state| model.history(state, |all| all.broken().is_none())),
-        ];
-        if self.has_sequels {
-            properties.extend([
-                P::always("sequels keep the history", |model, state| {
-                    model.verdict(state).unsafe_because.is_none()
-                }),
-                P::always("a sound majority serves", |model, state| {
-                    model.verdict(state).stuck_because.is_none()
-                }),
-            ]);
-        }
-        // The bounds must be wide enough for what a check is about.
-        let Bounds { rounds, requests, changes, lost_disks, lost_logs, .. } = self.bounds;
-        let sometimes = [
-            (
-                rounds > 0,
-                P::sometimes("another member leads", |model, state| {
-                    model.locals(&state.nodes)[1..].iter().any(|local| local.is_primary)
-                }),
-            ),
-            (
-                requests > 0,
-                P::sometimes("a request is executed", |model, state| {
-                    model.some_replica(state, |facts| facts.has_executed(0))
-                }),
-            ),
-            (
-                self.pipelining && !self.before.is_empty() && requests > 1,
-                P::sometimes("votes overlap", |model, state| {
-                    model.some_replica(state, |facts| facts.has_overlapping_votes)
-                }),
-            ),
-            // The sequels with all replicas demand that anyway.
-            (
-                lost_disks + lost_logs > 0 && !self.has_sequels,
-                P::sometimes("a member votes after its loss", |model, state| {
-                    model.some_replica(state, |facts| facts.has_lost && facts.is_sound())
-                }),
-            ),
-            (
-                changes > 0,
-                P::sometimes("the set changes", |model, state| {
-                    model
-                        .locals(&state.nodes)
-                        .iter()
-                        .any(|local| local.configuration as usize == model.sets.len())
-                }),
-            ),
-        ];
-        properties
-            .extend(sometimes.into_iter().filter_map(|(applies, property)| applies.then_some(property)));
-        properties
+        self.rules_and_goals()
     }
 }

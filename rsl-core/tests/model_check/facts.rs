@@ -2,16 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use rsl_core::engine::{Recovered, Status};
 use rsl_core::format::Record;
 use rsl_core::types::{Ballot, MemberId};
-use rsl_core::wire::{Header, Message, Vote};
+use rsl_core::wire::{Header, Kind, Message, Vote};
 
 /// The configuration, decree and ballot of a vote.
 type Slot = (u32, u64, Ballot);
 
 const fn slot(header: &Header) -> Slot {
     (header.configuration, header.decree.0, header.ballot)
+}
+
+/// The bytes of the request with this number.
+pub(crate) fn payload(request: u64) -> Bytes {
+    format!("request {request}").into()
+}
+
+/// How often a [`value`] contains a request.
+fn occurrences(value: &str, request: u64) -> usize {
+    value.matches(&format!("request {request}\"")).count()
 }
 
 /// The value of a vote [PROTO-10].
@@ -38,6 +49,11 @@ pub(crate) struct Facts {
     answered: Ballot,
     /// The tokens that this run has returned to the application.
     returned: BTreeSet<u64>,
+    /// The forwarded requests of which it has said that they are never executed.
+    pub(crate) given_back: BTreeSet<u64>,
+    /// Its promise when it first sent a request to a primary, and the ballot of the vote that has answered one since.
+    pub(crate) forwarded_under: Option<Ballot>,
+    pub(crate) answered_under: Option<Ballot>,
     /// It has logged a vote that was proposed before the previous one was chosen.
     pub(crate) has_overlapping_votes: bool,
     /// It has lost its disk or its logs.
@@ -57,7 +73,7 @@ impl Facts {
     }
 
     pub(crate) fn has_executed(&self, request: u64) -> bool {
-        self.executed.values().any(|value| value.contains(&format!("request {request}\"")))
+        self.executed.values().any(|value| occurrences(value, request) > 0)
     }
 
     pub(crate) fn breaks(&mut self, rule: String) {
@@ -133,6 +149,20 @@ impl Facts {
         }
     }
 
+    /// The application executes a request of this vote with its cookie.
+    pub(crate) fn answers_request(&mut self, request: u64, vote: &Vote) {
+        self.returns_token(request);
+        if !vote.requests().any(|bytes| bytes == payload(request)) {
+            self.breaks(format!("API-65: the cookie of request {request} comes with another one"));
+        }
+        self.answered_under = self.forwarded_under.map(|_| vote.ballot());
+    }
+
+    pub(crate) fn gives_back(&mut self, request: u64) {
+        self.returns_token(request);
+        self.given_back.insert(request);
+    }
+
     pub(crate) fn sends(&mut self, member: MemberId, message: &Message) {
         let header = message.header();
         let ballot = header.ballot;
@@ -152,6 +182,9 @@ impl Facts {
             }
             Message::Vote(_) if ballot.member != member || self.promised < ballot => {
                 self.breaks(format!("PROTO-7: proposes under {ballot}"));
+            }
+            _ if message.kind() == Kind::Forward => {
+                self.forwarded_under.get_or_insert(self.promised);
             }
             _ => {}
         }
@@ -213,6 +246,12 @@ impl History<'_> {
         let mut values = BTreeMap::new();
         let mut executed = self.replicas.iter().flat_map(|facts| &facts.executed);
         executed.all(|(decree, value)| *values.entry(decree).or_insert(value) == value)
+    }
+
+    /// How often the history of the set contains a request, as far as anybody has executed it.
+    pub(crate) fn executions(&self, request: u64) -> usize {
+        let executed: BTreeMap<_, _> = self.replicas.iter().flat_map(|facts| &facts.executed).collect();
+        executed.values().map(|value| occurrences(value, request)).sum()
     }
 
     /// The first rule that one replica has broken by itself.

@@ -1,8 +1,8 @@
-//! Model checking of the production engine: every interleaving of a few replicas within small bounds.
+//! Model checking of the production node: every interleaving of a few replicas within small bounds.
 //!
-//! The replicas are the production engine, outbox, codecs, log writer, checkpoints and restart. A check begins with a set at
+//! The replicas are the production node, with its start, order of execution, codecs and files. A check begins with a set at
 //! rest that member 1 leads, and [`Bounds`] limits what may happen from there. Any message may be lost, and any order is tried.
-//! A crash takes what was not synced, or leaves it. Time stands still: a status round, and with it an election, begins when
+//! A crash takes what was not synced, or leaves it. The clocks advance, and a status round or an election begins, only when
 //! the checker says so.
 //!
 //! A member needs many steps to learn a history, and every further step multiplies the states. So some checks add *sequels*:
@@ -11,17 +11,21 @@
 //!
 //! `--show-output` prints the number of states of each check.
 
+mod application;
 mod book;
 mod cluster;
 mod facts;
 mod replica;
 mod run;
+mod settings;
 mod store;
+mod subscribers;
+mod weakness;
 
 use cluster::Before::{self, Away, Change, Checkpoint, Request};
 use cluster::{Bounds, Cluster};
-use replica::Weakness;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
+use weakness::Weakness;
 
 const TWO: &[&[u64]] = &[&[1, 2]];
 const THREE: &[&[u64]] = &[&[1, 2, 3]];
@@ -37,8 +41,18 @@ const LINKED: &[Before] = &[Request, Request];
 /// Member 4 has joined after the newest checkpoint, and holds requests that member 3 lacks.
 const JOINED: &[Before] = &[Checkpoint, Change, Request, Away(3), Request, Request];
 
-const NOTHING: Bounds =
-    Bounds { rounds: 0, requests: 0, changes: 0, crashes: 0, lost_disks: 0, lost_logs: 0, copies: 0 };
+const NOTHING: Bounds = Bounds {
+    rounds: 0,
+    requests: 0,
+    changes: 0,
+    crashes: 0,
+    lost_disks: 0,
+    lost_logs: 0,
+    copies: 0,
+    forwards: 0,
+    closes: 0,
+    ticks: 0,
+};
 
 /// Visits every state. All rules hold in each, and the states that make the check interesting are among them.
 fn check(model: Cluster) {

@@ -1,9 +1,11 @@
-//! One replica of the model: a driver for the production engine and outbox.
+//! One replica of the model: a driver that performs the actions of the production node.
 //!
-//! An engine cannot be cloned. So a replica records how it started and what it was told, and a copy is made by replaying that.
+//! A node cannot be cloned. So a replica records how it started and what it was told, and a copy is made by replaying that.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::mem;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,52 +13,66 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core::engine::{
-    Answer, AppendSeq, Apply, ChangeToken, Command, ConnectionId, Destination, Direction, Effect, Engine,
-    FetchId, FetchKind, FetchOutcome, Input, Notice, Options, Origin, Outbox, Output, PeerLink, Question,
-    Request, RequestToken, Role, Settings,
+    Answer, ChangeToken, Command, ConnectionId, Destination, Direction, Engine, Event, Fate, FetchId,
+    FetchKind, FetchOutcome, Origin, PeerLink, Probe, Question, Request, RequestToken, Role, Write,
 };
-use rsl_core::format::{Progress, Record};
-use rsl_core::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
-use rsl_core::wire::{Header, Message, StatusResponse};
+use rsl_core::format::Record;
+use rsl_core::node::files::write_identity;
+use rsl_core::node::{
+    Action, Admission, Appended, Batch, CallbackLock, Cookie, Due, Environment, Executor, Grouping,
+    NodeEvent, NodeState, Observation, ReplicaNode,
+};
+use rsl_core::types::{Decree, Instant, MemberId, MemberSet, ProtocolVersion};
+use rsl_core::wire::{Announcement, Kind, Message, Vote};
 
-use super::facts::Facts;
-use super::store::{Files, Found, Store};
+use super::application::Application;
+use super::facts::{Facts, payload};
+use super::settings::{Features, LEASE, MOMENT, id, ip, members, number};
+use super::store::{self, Contents, Store};
+use super::weakness::{Weakness, acknowledgement};
 
-/// A rule that is weakened, to see that the checker can fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Weakness {
-    None,
-    /// Messages leave before what they speak of is durable.
-    NoGate,
-    /// A restart forgets promises.
-    ForgetsPromises,
-    /// A primary counts a peer that has not answered: one vote is a majority.
-    QuorumOfOne,
-    /// A vote below the promise is acknowledged.
-    AcceptsBelowPromise,
-    /// A replica that has lost its disk votes at once.
-    VotesWhenEmpty,
-    /// No replica stands for election.
-    NeverLeads,
+/// A message with its sender and receiver.
+#[derive(Clone, Debug)]
+pub(crate) struct Packet {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    pub(crate) message: Message,
+    pub(crate) announcement: Option<Announcement>,
+}
+
+impl Packet {
+    /// Whether it is a question of a status round.
+    pub(crate) fn is_query(&self) -> bool {
+        matches!(self.message.kind(), Kind::StatusQuery | Kind::Inquiry)
+    }
+
+    /// Whether it is such a question, or the answer.
+    pub(crate) fn is_status(&self) -> bool {
+        self.is_query() || matches!(self.message, Message::StatusResponse(_))
+    }
 }
 
 /// What a replica is told.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
-    Message {
-        from: u64,
-        message: Box<Message>,
-    },
+    Packet(Arc<Packet>),
+    /// The connection to this member has closed.
+    Closed(u64),
     /// Everything appended is durable.
     Synced,
     /// The time is this.
     Time(Instant),
     Promote,
+    /// A request enters the admission queue. Its number is also its cookie.
+    Submit(u64),
+    /// A request reaches the engine. The checker chooses that moment in place of the batch delay, which needs a running clock.
     Request(u64),
-    /// The answer of a member that the next change adds.
-    Introduce(Box<StatusResponse>),
+    /// A request for whichever member is primary.
+    Forward(u64),
+    /// The answer of a member that the change to this set adds.
+    Introduce(Vec<u64>, Box<Probe>),
     Change(Vec<u64>),
-    /// The next executed decree asks for a checkpoint.
+    /// The next executed request asks for a checkpoint.
     Save,
     /// All records of the pending transfer.
     Fetched(Vec<Record>),
@@ -77,72 +93,18 @@ pub(crate) enum Remains {
     Nothing,
 }
 
-pub(crate) fn id(number: u64) -> MemberId {
-    MemberId::from_number(number)
-}
-
-fn number(member: MemberId) -> u64 {
-    member.as_number().unwrap()
-}
-
-fn ip(member: u64) -> Ipv4Addr {
-    Ipv4Addr::new(10, 0, 0, u8::try_from(member).unwrap())
-}
-
-pub(crate) fn members(numbers: impl IntoIterator<Item = u64>) -> Arc<MemberSet> {
-    let node = |number| Node {
-        id: id(number),
-        ip: ip(number),
-        rsl_port: 20000,
-        learn_port: 0,
-        app_port: 0,
-        host_name: Bytes::new(),
-    };
-    Arc::new(MemberSet { nodes: numbers.into_iter().map(node).collect(), cookie: Bytes::new() })
-}
-
-fn settings(member: u64) -> Settings {
-    let second = Duration::from_secs(1);
-    Settings {
-        member: id(member),
-        learn_port: 20001,
-        version: ProtocolVersion::V6,
-        new_leader_grace_period: second * 15,
-        heartbeat_interval: second * 2,
-        election_delay: second * 10,
-        election_randomize_percent: 0,
-        max_election_randomize: second,
-        initialize_retry_interval: second,
-        prepare_retry_interval: second,
-        vote_retry_interval: second * 3,
-        receive_timeout: second * 5,
-        vote_max_outstanding_interval: second * 480,
-        checkpoint_query_interval: second * 5,
-        join_messages_interval: second,
-        max_checkpoint_interval: Duration::ZERO,
-        max_log_len: 1 << 30,
-        log_len_randomize_percent: 0,
-        max_cache_len: 50 << 20,
-        max_vote_len: 100 << 20,
-        promote_while_catching_up: false,
-        remote_bootstrap: true,
-        use_global_accept_flag: true,
-    }
-}
-
 /// How a run of a replica begins.
 #[derive(Clone)]
 pub(crate) struct Start {
     pub(crate) member: u64,
     /// The set that a founder is started with.
     pub(crate) first: Option<Arc<MemberSet>>,
-    /// As primary it activates version 7.
-    pub(crate) pipelining: bool,
+    pub(crate) features: Features,
     pub(crate) weakness: Weakness,
     pub(crate) now: Instant,
     /// The number of earlier runs.
     pub(crate) runs: u64,
-    pub(crate) files: Files,
+    pub(crate) files: Contents,
     pub(crate) facts: Facts,
 }
 
@@ -167,7 +129,7 @@ impl Script {
 }
 
 /// The newest status queries that have left, by receiver and sender. An inquiry names no sender, so it comes first.
-pub(crate) type Queries = BTreeMap<(u64, MemberId), Message>;
+pub(crate) type Queries = BTreeMap<(u64, MemberId), Packet>;
 
 /// A transfer that waits for its source.
 #[derive(Debug)]
@@ -178,82 +140,79 @@ pub(crate) struct Fetch {
     kind: FetchKind,
 }
 
-/// An append that is not durable.
-#[derive(Debug)]
-struct Append {
-    record: Record,
-    new_log: Option<Decree>,
-    /// This replica has proposed it.
-    is_own: bool,
-}
-
 /// A running replica.
 pub(crate) struct Replica {
     pub(crate) member: u64,
     pub(crate) script: Script,
-    pub(crate) engine: Engine,
+    pub(crate) node: ReplicaNode<Engine>,
     pub(crate) facts: Facts,
     pub(crate) queries: Queries,
     pub(crate) fetch: Option<Fetch>,
-    /// Messages that have left and were not taken yet, with their receivers.
-    pub(crate) sent: Vec<(u64, Message)>,
-    /// The engine has ended, and wants a restart.
+    /// Packets that have left and were not taken yet.
+    pub(crate) sent: Vec<Packet>,
+    /// The node has ended, and wants a restart.
     pub(crate) has_stopped: bool,
+    pub(crate) now: Instant,
     weakness: Weakness,
-    now: Instant,
+    state: Arc<NodeState>,
     store: Store,
-    outbox: Outbox,
     peers: Vec<u64>,
-    appended: AppendSeq,
-    unsynced: Vec<Append>,
-    /// The contents of `defunct.txt` and `progress.dat` that wait for the unsynced appends.
-    defunct: Option<u32>,
-    progress: Option<Progress>,
-    return_mark: Option<Position>,
-    saves: bool,
+    announcement: Option<Announcement>,
+    /// The events for the next turn.
+    mailbox: Vec<NodeEvent>,
+    /// The batches that are not durable, and the votes in them that this replica has proposed.
+    unsynced: Vec<Batch>,
+    proposed: Vec<Vote>,
+    saves: Cell<bool>,
 }
 
 impl Replica {
     pub(crate) fn start(start: Arc<Start>) -> Replica {
-        let Start { member, weakness, now, .. } = *start;
-        let mut facts = start.facts.clone();
-        let (store, found) = Store::open(id(member), start.first.clone(), &start.files, &mut facts);
-        let Found { mut recovered, unpassed } = found;
-        if weakness == Weakness::ForgetsPromises {
-            recovered.promised = recovered.accepted.ballot();
-        }
-        if weakness == Weakness::VotesWhenEmpty {
-            // As if there had been records.
-            recovered.relearn = None;
-            recovered.logs.iter_mut().for_each(|log| log.len = log.len.max(512));
-        }
-        facts.starts(&recovered);
-        let mut options = Options::default();
-        (options.votes, options.progress) = (unpassed, store.directory.progress().unwrap());
-        let mut engine = Engine::start(settings(member), recovered, options, start.runs * 10 + member, now);
-        engine.notice(Notice::MayPipeline(start.pipelining));
+        let Start { member, weakness, now, runs, .. } = *start;
+        let (mut facts, saves, settings) =
+            (start.facts.clone(), Cell::new(false), start.features.settings(member));
+        let admission = Admission::new(u64::MAX, settings.engine.max_vote_len);
+        let state = Arc::new(NodeState::new(admission, u64::MAX, CallbackLock::default()));
+        let (host, mut random) = (Application::new(&mut facts, &saves), || runs * 10 + member);
+        let executor = Executor { state: &state, host: &host };
+        let (disk, mut started) =
+            store::open(member, start.first.as_deref(), &start.files, executor, &mut random);
+        let mailbox = host.into_events().into_iter().map(NodeEvent::Engine).collect();
+        weakness.alter_start(&mut started.recovered);
+        facts.starts(&started.recovered);
+        let opened_at = if weakness == Weakness::ForgetsLeases { now - LEASE } else { now };
+        let mut actions = Vec::new();
+        let node = ReplicaNode::new(
+            Engine::open,
+            settings,
+            &state,
+            &mut started,
+            &mut random,
+            opened_at,
+            &mut actions,
+        );
         let mut replica = Replica {
             member,
             script: Script { start, told: Vec::new() },
-            return_mark: engine.return_mark(),
-            engine,
+            node,
             facts,
             queries: Queries::new(),
             fetch: None,
             sent: Vec::new(),
             has_stopped: false,
-            weakness,
             now,
-            store,
-            outbox: Outbox::default(),
+            weakness,
+            state,
+            store: Store { disk, files: started.files, log: started.log },
             peers: Vec::new(),
-            appended: AppendSeq(0),
+            announcement: None,
+            mailbox,
             unsynced: Vec::new(),
-            defunct: None,
-            progress: None,
-            saves: false,
+            proposed: Vec::new(),
+            saves,
         };
-        replica.turns(Vec::new());
+        actions.into_iter().for_each(|action| replica.perform(action));
+        replica.turns();
         replica
     }
 
@@ -262,33 +221,43 @@ impl Replica {
         if remains == Remains::Appended {
             self.write_log();
         }
-        let mut files = self.store.files();
+        let mut files = self.store.contents();
         if remains >= Remains::NoLogs {
             files.retain(|path, _| remains == Remains::NoLogs && path.extension() != Some("log".as_ref()));
             self.facts.loses_history(id(self.member));
         }
         let Replica { member, weakness, now, facts, script: Script { start, .. }, .. } = self;
-        let (first, pipelining, runs) = (start.first.clone(), start.pipelining, start.runs + 1);
-        Start { member, first, pipelining, weakness, now, runs, files, facts }
+        let (first, features, runs) = (start.first.clone(), start.features, start.runs + 1);
+        Start { member, first, features, weakness, now, runs, files, facts }
     }
 
     pub(crate) const fn has_unsynced(&self) -> bool {
         !self.unsynced.is_empty()
     }
 
+    pub(crate) const fn engine(&self) -> &Engine {
+        self.node.core()
+    }
+
+    /// The decree that a reader waits for, if the node has published a lease that holds by its clock.
+    pub(crate) fn leased(&self) -> Option<Decree> {
+        let progress = &self.state.progress;
+        progress.lease().filter(|until| self.now < *until).map(|_| progress.passed())
+    }
+
     /// The hash of everything that decides what it does next, and of the observer's notes. It leaves out the engine's random
-    /// generator: while time stands still, that only chooses among equal sources to learn from.
+    /// generator, which chooses among equal sources to learn from and the pause of a refused candidate, and what the node keeps for
+    /// its readiness and its log lines.
     pub(crate) fn key(&self) -> u64 {
-        let Replica { member, engine, facts, queries, fetch, outbox, unsynced, defunct, saves, .. } = self;
-        let engine = format!("{engine:?}");
-        let (before, chance) = engine.split_once("prng: Prng(").expect("an engine has a generator");
-        let (_, after) = chance.split_once(')').expect("it ends");
-        let rest = format!(
-            "{facts:?}{queries:?}{fetch:?}{outbox:?}{unsynced:?}{:?}",
-            (self.weakness, self.progress)
-        );
+        let Replica { member, node, facts, queries, fetch, unsynced, proposed, weakness, .. } = self;
+        let node = format!("{node:?}");
+        let cut = "a node prints this field";
+        let (before, rest) = node.split_once("prng: Prng(").expect(cut);
+        let (rest, after) = rest.split_once(')').expect(cut).1.rsplit_once("excluded_since").expect(cut);
+        let (between, _) = rest.rsplit_once("lag: Lag {").expect(cut);
+        let text = (before, between, after, format!("{facts:?}{queries:?}{fetch:?}{unsynced:?}{weakness:?}"));
         let mut hasher = DefaultHasher::new();
-        (member, before, after, rest, defunct, saves, self.store.files()).hash(&mut hasher);
+        (member, text, proposed.len(), self.saves.get(), self.store.contents()).hash(&mut hasher);
         hasher.finish()
     }
 
@@ -300,26 +269,26 @@ impl Replica {
         }
     }
 
-    /// What a primary hears at the learn port of this replica before it adds it to the set.
-    pub(crate) fn introduction(mut self) -> Told {
+    /// What a primary hears at the learn port of this replica before it changes to `set`.
+    pub(crate) fn introduction(mut self, set: &[u64]) -> Told {
         let (connection, address) = (ConnectionId(0), SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
         let from = Origin { connection, direction: Direction::Learn, address };
-        self.turns(vec![Input::Message {
-            from,
-            message: Engine::question_for_newcomers(ProtocolVersion::V6),
-        }]);
+        self.post(Event::Message { from, message: Engine::question_for_newcomers(ProtocolVersion::V6) });
+        self.turns();
         match self.sent.pop() {
-            Some((0, Message::StatusResponse(answer))) => Told::Introduce(Box::new(answer)),
+            Some(Packet { from, to: 0, message: Message::StatusResponse(answer), announcement }) => {
+                Told::Introduce(set.to_vec(), Box::new((id(from), Some((answer, announcement)))))
+            }
             other => panic!("no answer at the learn port: {other:?}"),
         }
     }
 
-    /// Tells it one thing and performs its effects, until it rests. A panic is a broken rule.
+    /// Tells it one thing and performs its actions, until it rests. A panic is a broken rule.
     pub(crate) fn tell(&mut self, told: Told) {
         self.script.told.push(told.clone());
         let done = catch_unwind(AssertUnwindSafe(|| {
-            let inputs = self.inputs(told);
-            self.turns(inputs);
+            self.take(told);
+            self.turns();
         }));
         if let Err(panic) = done {
             let text = panic.downcast_ref::<String>().cloned();
@@ -328,201 +297,252 @@ impl Replica {
         }
     }
 
-    fn inputs(&mut self, told: Told) -> Vec<Input> {
+    fn post(&mut self, event: Event) {
+        self.mailbox.push(NodeEvent::Engine(event));
+    }
+
+    fn take(&mut self, told: Told) {
         match told {
-            Told::Message { from, message } => {
-                self.acknowledge_anyway(from, &message);
-                vec![arrival(from, *message)]
+            Told::Packet(packet) => self.arrive(Packet::clone(&packet)),
+            Told::Closed(peer) => self.post(Event::Closed(id(peer))),
+            Told::Synced => self.write_log(),
+            Told::Time(now) => self.now = now,
+            Told::Promote => self.post(Event::Command(Command::AttemptPromotion)),
+            Told::Submit(value) => {
+                self.state.admission.submit(payload(value), Cookie(value), Grouping::Batched).unwrap()
             }
-            Told::Synced => {
-                self.write_log();
-                for (to, message) in self.outbox.appended(self.appended) {
-                    self.leave(to, message);
-                }
-                vec![Input::Appended { through: self.appended }]
-            }
-            Told::Time(now) => {
-                self.now = now;
-                vec![Input::Links(self.peers.iter().copied().map(link).collect())]
-            }
-            Told::Promote => vec![Input::Command(Command::AttemptPromotion)],
             Told::Request(value) => {
-                let (payload, token) = (Bytes::from(format!("request {value}")), RequestToken(value));
+                let (payload, token) = (payload(value), RequestToken(value));
                 let request = Request { payload, token, exclusive: false, last_decree: false };
-                vec![Input::Command(Command::Replicate(vec![request]))]
+                self.post(Event::Command(Command::Replicate(vec![request])));
             }
-            Told::Introduce(answer) => {
-                self.engine.notice(Notice::Newcomer(&answer));
-                Vec::new()
+            Told::Forward(value) => {
+                let write =
+                    Write { payload: payload(value), token: RequestToken(value), until: self.now + MOMENT };
+                self.state.forward(write).unwrap();
             }
+            Told::Introduce(set, probe) => drop(self.node.introduce(&members(set), &[*probe])),
             Told::Change(set) => {
-                let token = ChangeToken(1000 + self.script.told.len() as u64);
-                vec![Input::Command(Command::ChangeConfiguration { members: members(set), token })]
+                let token = ChangeToken(1000 + u64::from(self.engine().status().configuration));
+                self.post(Event::Command(Command::ChangeConfiguration { members: members(set), token }));
             }
-            Told::Save => {
-                self.saves = true;
-                Vec::new()
-            }
+            Told::Save => self.saves.set(true),
             Told::Fetched(records) => {
                 let fetch = self.fetch.take().expect("a transfer is pending").id;
                 let outcome = FetchOutcome::VotesEnded { empty: records.is_empty() };
-                vec![Input::Fetched { fetch, records }, Input::FetchEnded { fetch, outcome }]
+                self.post(Event::Fetched { fetch, records });
+                self.post(Event::FetchEnded { fetch, outcome });
             }
             Told::Copied(bytes) => {
                 let fetch = self.fetch.take().expect("a transfer is pending");
-                vec![Input::FetchEnded { fetch: fetch.id, outcome: self.store.copy(fetch.kind, &bytes) }]
+                self.post(Event::FetchEnded {
+                    fetch: fetch.id,
+                    outcome: self.store.copy(fetch.kind, &bytes),
+                });
             }
-            Told::Weaken(weakness) => {
-                self.weakness = weakness;
-                Vec::new()
-            }
+            Told::Weaken(weakness) => self.weakness = weakness,
         }
+    }
+
+    fn arrive(&mut self, Packet { from, mut message, announcement, .. }: Packet) {
+        if self.weakness != Weakness::None {
+            self.acknowledge_anyway(from, &message);
+            self.weakness.alter_message(&mut message, &self.engine().status());
+        }
+        let (connection, address) = (ConnectionId(from), SocketAddrV4::new(ip(from), 50000));
+        let from = Origin { connection, direction: Direction::Inbound, address };
+        self.mailbox.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
     }
 
     fn write_log(&mut self) {
-        for Append { record, new_log, is_own } in std::mem::take(&mut self.unsynced) {
-            self.store.log.append(&record, new_log).unwrap();
-            self.facts.logs(&record);
-            if let (Record::Vote(vote), true) = (&record, is_own) {
-                self.facts.acknowledges(vote);
-            }
+        let (batches, proposed) = (mem::take(&mut self.unsynced), mem::take(&mut self.proposed));
+        let syncs = self.weakness != Weakness::NoGate;
+        if syncs {
+            batches.iter().flat_map(|batch| &batch.records).for_each(|(record, _)| self.facts.logs(record));
+            proposed.iter().for_each(|vote| self.facts.acknowledges(vote));
         }
-        self.store.log.flush().unwrap();
-        if let Some(number) = self.defunct.take() {
-            self.store.directory.write_defunct(number).unwrap();
+        let Store { files, log, .. } = &mut self.store;
+        let appended = Appended::new(files, log, batches).unwrap();
+        if syncs {
+            log.flush().unwrap();
         }
-        if let Some(progress) = self.progress.take() {
-            self.store.directory.keep_progress(&progress).unwrap();
-        }
+        self.mailbox.push(NodeEvent::Written(Ok(appended.finish(files, Duration::ZERO))));
     }
 
-    fn turns(&mut self, mut inputs: Vec<Input>) {
+    fn turns(&mut self) {
+        let mut actions = Vec::new();
         for _ in 0..100 {
-            let mut output = Output::default();
-            self.engine.step(self.now, std::mem::take(&mut inputs), &mut output);
-            if self.return_mark != self.engine.return_mark() {
-                self.return_mark = self.engine.return_mark();
-                self.store.directory.keep_return_mark(self.return_mark).unwrap();
+            for event in mem::take(&mut self.mailbox) {
+                self.node.handle(self.now, event, &mut actions);
+                actions.drain(..).for_each(|action| self.perform(action));
             }
-            for effect in output.effects {
-                self.perform(effect, &mut inputs);
+            if self.has_stopped {
+                return;
             }
-            self.progress = output.progress.or(self.progress);
-            if self.defunct.is_some() && !self.has_unsynced() {
-                self.write_log();
-            }
-            self.facts.has_status(&self.engine.status());
-            if inputs.is_empty() && self.engine.deadline().is_none_or(|due| due > self.now) {
+            self.node.turn(&mut Surroundings { now: self.now, peers: &self.peers }, &mut actions);
+            actions.drain(..).for_each(|action| self.perform(action));
+            self.facts.has_status(&self.node.core().status());
+            if self.mailbox.is_empty() && self.node.deadline().is_none_or(|due| due > self.now) {
                 return;
             }
         }
-        self.facts.breaks("the engine does not come to rest".to_owned());
+        self.facts.breaks("the node does not come to rest".to_owned());
     }
 
-    fn perform(&mut self, effect: Effect, inputs: &mut Vec<Input>) {
-        match effect {
-            Effect::Append { seq, record, new_log } => {
-                self.appended = seq;
-                // A member that has lost its logs learns its own earlier votes.
-                let is_own = record.position().ballot.member == id(self.member)
-                    && self.engine.role() != Role::Initializing;
-                if let (Weakness::QuorumOfOne, Record::Vote(vote), true) = (self.weakness, &record, is_own) {
-                    let peer = self.peers[0];
-                    inputs.push(arrival(peer, acknowledgement(peer, vote.header())));
-                }
-                self.unsynced.push(Append { record, new_log, is_own });
+    fn perform(&mut self, action: Action) {
+        match action {
+            Action::Mark(mark) => mark.write(self.store.files.directory()).unwrap(),
+            Action::StoreIdentity(file) => {
+                let stored = write_identity(self.store.files.directory(), &file).then_some(file);
+                self.mailbox.push(NodeEvent::IdentityStored(stored));
             }
-            Effect::Send { to, message, after } => {
-                let after = after.filter(|_| self.weakness != Weakness::NoGate);
-                if let Some((to, message)) = self.outbox.submit(to, message, after) {
-                    self.leave(to, message);
-                }
-            }
-            Effect::Peers(configuration) => {
+            Action::Announce(identity) => self.announcement = Some(identity.0),
+            Action::Peers(configuration) => {
                 let others = configuration.members.nodes.iter().map(|node| number(node.id));
                 self.peers = others.filter(|other| *other != self.member).collect();
             }
-            Effect::Ask { question, ask: Question::CanBecomePrimary } => {
-                let cookie = (self.weakness != Weakness::NeverLeads).then(Bytes::new);
-                inputs.push(Input::Answered { question, answer: Answer::MayLead(cookie) });
+            Action::Send(to, message) => self.leave(to, &message),
+            Action::Apply(work) => {
+                self.state.order.lock().submit(&self.state, self.now, work);
+                self.execute();
             }
-            Effect::Apply(apply) => self.apply(apply, inputs),
-            Effect::Fetch { fetch, from, request, kind } => {
+            Action::GiveBack(mut writes) => {
+                if self.weakness == Weakness::GivesBackSentRequests {
+                    writes.iter_mut().for_each(|(_, fate)| *fate = Fate::NotTaken);
+                }
+                self.state.order.lock().give_back(writes);
+                self.execute();
+            }
+            Action::Ask(question, ask) => {
+                let answer = match ask {
+                    Question::CanBecomePrimary => {
+                        Answer::MayLead((self.weakness != Weakness::NeverLeads).then(Bytes::new))
+                    }
+                    Question::AcceptMessage { .. } => Answer::Accept(true),
+                };
+                self.post(Event::Answered { question, answer });
+            }
+            Action::Fetch(fetch, from, request, kind) => {
                 let (source, decree) = (u64::from(from.ip().octets()[3]), request.header().decree);
                 self.fetch = Some(Fetch { id: fetch, source, decree, kind });
             }
-            Effect::CancelFetch(fetch) => drop(self.fetch.take_if(|pending| pending.id == fetch)),
-            Effect::PersistMembers(request) => {
-                self.store.save(id(self.member), &request, false);
-                inputs
-                    .push(Input::MembersPersisted { members: request.configuration.members, written: true });
+            Action::CancelFetch(fetch) => drop(self.fetch.take_if(|pending| pending.id == fetch)),
+            Action::CleanUp => self.store.files.clean_up(),
+            Action::Write { batch, .. } => self.append(batch),
+            Action::Observe(Observation::Stranger(member)) => {
+                self.facts.breaks(format!("V7-27: takes {member} for a stranger"));
             }
-            Effect::PersistDefunct { through, .. } => self.defunct = Some(through),
-            Effect::CleanUp { serve_from } => self.store.log.index().trim(serve_from),
-            Effect::Stop(_) => self.has_stopped = true,
-            Effect::Ask { .. }
-            | Effect::Disconnect(_)
-            | Effect::BootstrapEnded { .. }
-            | Effect::Voted { .. }
-            | Effect::Report(_) => {}
+            Action::Stop(reason) => {
+                self.has_stopped = true;
+                let mut actions = Vec::new();
+                self.node.end(self.now, &reason, &mut actions);
+                actions.into_iter().for_each(|action| self.perform(action));
+            }
+            Action::Disconnect(_)
+            | Action::Flush
+            | Action::Resolve
+            | Action::ReadIndex(..)
+            | Action::BootstrapEnded(..)
+            | Action::Scrub
+            | Action::Observe(_) => {}
         }
     }
 
-    fn apply(&mut self, apply: Apply, inputs: &mut Vec<Input>) {
-        match apply {
-            Apply::Execute { vote, tokens, change } => {
-                self.facts.executes(&vote);
-                let tokens = tokens.iter().map(|token| token.0).chain(change.map(|token| token.0));
-                tokens.for_each(|token| self.facts.returns_token(token));
-                inputs.push(Input::Executed {
-                    decree: vote.decree(),
-                    save_state: std::mem::take(&mut self.saves),
-                });
+    fn append(&mut self, batch: Batch) {
+        for (record, _) in &batch.records {
+            // A member that has lost its logs learns its own earlier votes.
+            if let Record::Vote(vote) = record
+                && vote.ballot().member == id(self.member)
+                && self.engine().role() != Role::Initializing
+            {
+                self.proposed.push(vote.clone());
+                if self.weakness == Weakness::QuorumOfOne {
+                    self.arrive(acknowledgement(self.peers[0], self.member, vote.header()));
+                }
             }
-            Apply::Abort { token, .. } => self.facts.returns_token(token.0),
-            Apply::AbortChange { token, .. } => self.facts.returns_token(token.0),
-            Apply::Save(request) => {
-                inputs.push(Input::Saved(self.store.save(id(self.member), &request, true)))
-            }
-            _ => {}
+        }
+        self.unsynced.push(batch);
+        // Only records wait for the checker.
+        if self.unsynced[0].records.is_empty() {
+            self.write_log();
         }
     }
 
-    fn leave(&mut self, to: Destination, message: Message) {
+    /// The application takes no time: it does all that is due.
+    fn execute(&mut self) {
+        let (state, host) = (&*self.state, Application::new(&mut self.facts, &self.saves));
+        let executor = Executor { state, host: &host };
+        loop {
+            let due = state.order.lock().next(state);
+            match due {
+                Due::Step(step) => drop(executor.perform(step, &*self.store.files, self.now)),
+                Due::Notifications => {
+                    let (notifications, last) = state.order.lock().take_due().expect("some are due");
+                    executor.deliver(notifications);
+                    state.order.lock().delivered(last);
+                }
+                Due::Nothing | Due::End => break,
+                Due::CopyState => unreachable!("the application has no state on disk"),
+            }
+        }
+        self.mailbox.extend(host.into_events().into_iter().map(NodeEvent::Engine));
+    }
+
+    fn leave(&mut self, to: Destination, message: &Message) {
         // Through real bytes.
-        let message = Message::decode(&message.encode().unwrap()).unwrap();
+        let bytes = message.encode_announcing(self.announcement.as_ref()).unwrap();
+        let message = Message::decode_packet_payload(&bytes).unwrap();
+        let announcement = Announcement::find(&message, &bytes);
         self.facts.sends(id(self.member), &message);
         let receivers = match to {
             Destination::AllPeers => self.peers.clone(),
             Destination::Peer(peer) => vec![number(peer)],
             Destination::Connection(connection) => vec![connection.0],
         };
-        for receiver in receivers {
-            if let Message::StatusQuery(query) = &message {
-                self.queries.insert((receiver, query.member), message.clone());
+        for to in receivers {
+            let packet = Packet { from: self.member, to, message: message.clone(), announcement };
+            if packet.is_query() {
+                self.queries.insert((to, message.header().member), packet.clone());
             }
-            self.sent.push((receiver, message.clone()));
+            self.sent.push(packet);
         }
     }
 
     /// [`Weakness::AcceptsBelowPromise`]: acknowledges what the engine refuses.
     fn acknowledge_anyway(&mut self, from: u64, message: &Message) {
         let (Weakness::AcceptsBelowPromise, Message::Vote(vote)) = (self.weakness, message) else { return };
-        let status = self.engine.status();
+        let status = self.engine().status();
         if vote.ballot() < status.promised && vote.header().configuration == status.configuration {
             self.facts.counts_as_acknowledged(vote);
-            self.sent.push((from, acknowledgement(self.member, vote.header())));
+            self.sent.push(acknowledgement(self.member, from, vote.header()));
         }
     }
 }
 
-fn arrival(from: u64, message: Message) -> Input {
-    let (connection, address) = (ConnectionId(from), SocketAddrV4::new(ip(from), 50000));
-    Input::Message { from: Origin { connection, direction: Direction::Inbound, address }, message }
+/// The clock and the connections of a turn. Messages come through the mailbox.
+struct Surroundings<'a> {
+    now: Instant,
+    peers: &'a [u64],
 }
 
-fn acknowledgement(member: u64, vote: &Header) -> Message {
-    Message::VoteAccepted(Header { member: id(member), checksum: 0, ..*vote })
+impl Environment for Surroundings<'_> {
+    fn receive(&mut self, _: &mut Vec<NodeEvent>) {}
+
+    fn now(&self) -> Instant {
+        self.now
+    }
+
+    fn date(&self) -> Duration {
+        self.now.since(Instant(0))
+    }
+
+    fn links(&self) -> Vec<PeerLink> {
+        self.peers.iter().copied().map(link).collect()
+    }
+
+    fn has_legacy_peers(&self) -> bool {
+        false
+    }
 }
 
 fn link(peer: u64) -> PeerLink {

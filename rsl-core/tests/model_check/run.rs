@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use rsl_core::engine::Role;
 use rsl_core::types::Instant;
-use rsl_core::wire::Message;
 
-use super::replica::{Remains, Replica, Start, Told};
+use super::replica::{Packet, Remains, Replica, Start, Told};
 
 /// How long a set may take to serve: six election delays.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -17,8 +16,8 @@ pub(crate) struct Run {
     pub(crate) replicas: Vec<Replica>,
     /// The members that get no messages and no time.
     pub(crate) away: Vec<u64>,
-    /// All messages so far: sender, receiver, message.
-    pub(crate) messages: Vec<(u64, u64, Message)>,
+    /// All messages so far.
+    pub(crate) messages: Vec<Packet>,
     now: Instant,
     requests: u64,
 }
@@ -53,15 +52,14 @@ impl Run {
     /// True if the replica had something to do.
     fn work(&mut self, place: usize) -> bool {
         let replica = &mut self.replicas[place];
-        let from = replica.member;
         if replica.has_unsynced() {
             replica.tell(Told::Synced);
         } else if !replica.sent.is_empty() {
-            for (to, message) in std::mem::take(&mut replica.sent) {
-                if let Some(receiver) = self.place(to) {
-                    self.replicas[receiver].tell(Told::Message { from, message: Box::new(message.clone()) });
+            for packet in std::mem::take(&mut replica.sent) {
+                if let Some(receiver) = self.place(packet.to) {
+                    self.replicas[receiver].tell(Told::Packet(Arc::new(packet.clone())));
                 }
-                self.messages.push((from, to, message));
+                self.messages.push(packet);
             }
         } else if replica.has_stopped {
             let start = self.replicas.remove(place).crash(Remains::Synced);
@@ -88,23 +86,28 @@ impl Run {
                 return true;
             }
             self.settle();
-            let next = self.present().filter_map(|replica| replica.engine.deadline()).min();
+            let next = self.present().filter_map(|replica| replica.node.deadline()).min();
             let Some(next) = next.filter(|next| *next <= end) else { return false };
-            self.now = next;
-            for replica in self.replicas.iter_mut().filter(|replica| !self.away.contains(&replica.member)) {
-                replica.tell(Told::Time(next));
-            }
+            self.advance(next.since(self.now));
+        }
+    }
+
+    /// Lets this time pass in one step.
+    pub(crate) fn advance(&mut self, time: Duration) {
+        self.now = self.now + time;
+        for replica in self.replicas.iter_mut().filter(|replica| !self.away.contains(&replica.member)) {
+            replica.tell(Told::Time(self.now));
         }
     }
 
     /// Whether a primary executes a new request in time.
     pub(crate) fn serves(&mut self) -> bool {
         self.until(|run| {
-            let Some(primary) = run.replicas.iter().position(|replica| replica.engine.is_primary()) else {
+            let Some(primary) = run.replicas.iter().position(|replica| replica.engine().is_primary()) else {
                 return false;
             };
             run.requests += 1;
-            run.replicas[primary].tell(Told::Request(run.requests));
+            run.replicas[primary].tell(Told::Submit(run.requests));
             run.settle();
             run.replicas[primary].facts.has_executed(run.requests)
         })
@@ -116,17 +119,18 @@ impl Run {
     }
 
     fn do_all_vote(&self, sets: &[Vec<u64>]) -> bool {
-        let newest = self.present().map(|replica| replica.engine.status().configuration).max().unwrap();
+        let newest = self.present().map(|replica| replica.engine().status().configuration).max().unwrap();
         let mut members =
             self.present().filter(|replica| sets[newest as usize - 1].contains(&replica.member));
-        members
-            .all(|replica| replica.facts.has_voted_in(newest) && replica.engine.role() != Role::Initializing)
+        members.all(|replica| {
+            replica.facts.has_voted_in(newest) && replica.engine().role() != Role::Initializing
+        })
     }
 
     /// Member 1 changes to `set`, after it has heard from the members that this adds.
     pub(crate) fn change(&mut self, set: &[u64], added: &[u64]) {
         for member in added {
-            let introduction = self.replicas[self.place(*member).unwrap()].script.replay().introduction();
+            let introduction = self.replicas[self.place(*member).unwrap()].script.replay().introduction(set);
             self.replicas[0].tell(introduction);
         }
         self.replicas[0].tell(Told::Change(set.to_vec()));
@@ -134,10 +138,10 @@ impl Run {
 
     /// Executes requests until every member has saved a checkpoint.
     pub(crate) fn checkpoint(&mut self) {
-        let saved = |replica: &Replica| replica.engine.status().log_range.checkpointed_decree;
+        let saved = |replica: &Replica| replica.engine().status().log_range.checkpointed_decree;
         for place in 0..self.replicas.len() {
             let replica = &mut self.replicas[place];
-            if matches!(replica.engine.role(), Role::Primary | Role::Secondary) {
+            if matches!(replica.engine().role(), Role::Primary | Role::Secondary) {
                 let before = saved(replica);
                 replica.tell(Told::Save);
                 assert!(
@@ -159,11 +163,11 @@ impl Run {
     /// Lets member 1 lead, and all others follow it.
     pub(crate) fn lead(&mut self, sets: &[Vec<u64>]) {
         let leads = self.until(|run| {
-            if run.replicas[0].engine.role() == Role::Secondary {
+            if run.replicas[0].engine().role() == Role::Secondary {
                 run.replicas[0].tell(Told::Promote);
                 run.settle();
             }
-            run.replicas[0].engine.is_primary() && run.do_all_vote(sets)
+            run.replicas[0].engine().is_primary() && run.do_all_vote(sets)
         });
         let broken: Vec<_> = self.replicas.iter().map(|replica| &replica.facts.broken).collect();
         assert!(leads, "member 1 does not come to lead: {broken:?}");

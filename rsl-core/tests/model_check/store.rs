@@ -1,67 +1,76 @@
 //! The directory of a replica, in memory: written, served and restored by the production code.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rsl_core::engine::{FetchKind, FetchOutcome, Recovered, SaveOutcome, SaveRequest};
-use rsl_core::format::{FileName, Record, RecordStream, read_exact_at};
-use rsl_core::storage::{
-    CheckpointReader, CheckpointWriter, CopyRequest, Directory, LogWriter, MemDisk, NewCheckpoint,
-    RestoreSettings, RestoreTarget, Restored, Retention, SaveAnswer, copy_checkpoint, restore_or_learn,
-};
-use rsl_core::types::{Configuration, Decree, MemberId, MemberSet, ProtocolVersion};
-use rsl_core::wire::Vote;
+use rsl_core::engine::{FetchKind, FetchOutcome};
+use rsl_core::format::{JournalKey, JournalMark, Record, RecordStream, read_exact_at};
+use rsl_core::node::files::{FileSettings, Files, StoppedTimer};
+use rsl_core::node::start::{Start, StartJournal, Started};
+use rsl_core::node::{Executor, Restoring};
+use rsl_core::storage::{Disk, EarlierRuns, LogWriter, MemDisk, Retention};
+use rsl_core::types::{Decree, MemberSet, ProtocolVersion};
 
-use super::facts::Facts;
+use super::settings::{id, members};
 
 /// The longest record and checkpoint header.
 const LIMIT: u32 = 1 << 20;
 
 /// The contents of a directory.
-pub(crate) type Files = BTreeMap<PathBuf, Vec<u8>>;
+pub(crate) type Contents = BTreeMap<PathBuf, Vec<u8>>;
 
 /// The directory of a running replica.
 pub(crate) struct Store {
-    disk: MemDisk,
-    pub(crate) directory: Directory,
+    pub(crate) disk: MemDisk,
+    pub(crate) files: Arc<Files>,
     pub(crate) log: LogWriter,
 }
 
-/// What a restart gives to the engine.
-pub(crate) struct Found {
-    pub(crate) recovered: Recovered,
-    pub(crate) unpassed: Vec<Vote>,
+/// Runs the start of a replica on a disk with these contents. A founder knows the `first` set.
+pub(crate) fn open(
+    member: u64,
+    first: Option<&MemberSet>,
+    contents: &Contents,
+    executor: Executor<'_>,
+    random: &mut dyn FnMut() -> u64,
+) -> (MemDisk, Started<NoJournal>) {
+    let path = Path::new("data");
+    let disk = MemDisk::with_directory(path);
+    contents.iter().for_each(|(path, bytes)| disk.put(path, bytes));
+    let (shared, own): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), members([member]));
+    let start = Start {
+        disk: &shared,
+        working_dir: path,
+        add_member_id: false,
+        journal: None,
+        node: &own.nodes[0],
+        version: ProtocolVersion::V6,
+        members: first,
+        repair_damage: false,
+        zeroes_ahead: 0,
+        has_identity: true,
+        restore: None,
+        files: FileSettings {
+            retention: Retention::default(),
+            member: id(member),
+            max_header: LIMIT.into(),
+            alert_size: 0,
+            alert_space: 0,
+            checkpoint_rate: 0,
+            reserve: 0,
+        },
+        timer: Arc::new(StoppedTimer),
+    };
+    let mut target = Restoring::for_start(executor, path);
+    let started = start.run(|_| unreachable!("no journal is named"), &mut target, random).unwrap();
+    executor.state.restored(&started, ProtocolVersion::V6);
+    (disk, started)
 }
 
 impl Store {
-    /// Restarts from `files`. A founder knows the `first` set.
-    pub(crate) fn open(
-        member: MemberId,
-        first: Option<Arc<MemberSet>>,
-        files: &Files,
-        facts: &mut Facts,
-    ) -> (Store, Found) {
-        let path = Path::new("data");
-        let disk = MemDisk::with_directory(path);
-        files.iter().for_each(|(path, bytes)| disk.put(path, bytes));
-        let settings = RestoreSettings {
-            member,
-            version: ProtocolVersion::V6,
-            initial_members: first,
-            retention: Retention::default(),
-            refuse_damaged_tail: false,
-            zeroes_ahead: 0,
-        };
-        let directory = Directory::open(Arc::new(disk.clone()), path).unwrap();
-        let restored = restore_or_learn(&directory, &settings, &mut Application(facts)).unwrap();
-        let unpassed = restored.unpassed_votes().unwrap();
-        let Restored { recovered, log, .. } = restored;
-        (Store { disk, directory, log }, Found { recovered, unpassed })
-    }
-
-    pub(crate) fn files(&self) -> Files {
+    pub(crate) fn contents(&self) -> Contents {
         self.disk.paths().into_iter().map(|path| (path.clone(), self.disk.get(&path).unwrap())).collect()
     }
 
@@ -77,47 +86,35 @@ impl Store {
         std::iter::from_fn(|| stream.next_record().unwrap()).collect()
     }
 
-    /// The bytes of a checkpoint; none without the file.
+    /// The bytes of a checkpoint; none unless it is the current one.
     pub(crate) fn checkpoint(&self, decree: Decree) -> Vec<u8> {
-        self.disk.get(&self.directory.file(FileName::Checkpoint(decree))).unwrap_or_default()
+        let bytes = self.disk.get(&self.files.checkpoint_path(decree));
+        bytes.filter(|_| self.files.is_current(decree)).unwrap_or_default()
     }
 
     /// Stores the checkpoint of another replica.
     pub(crate) fn copy(&self, kind: FetchKind, mut bytes: &[u8]) -> FetchOutcome {
         let FetchKind::Checkpoint { decree, size, promised } = kind else { panic!("votes were asked for") };
-        let request = CopyRequest { decree, size, promised, max_header: LIMIT.into() };
-        match copy_checkpoint(&self.directory, request, &mut bytes) {
+        match self.files.copy(decree, size, promised, &mut bytes) {
             Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
             Err(_) => FetchOutcome::CheckpointFailed,
         }
     }
-
-    /// Writes a checkpoint. The application has no state: the observer knows what it has executed.
-    pub(crate) fn save(&self, member: MemberId, request: &SaveRequest, state_saved: bool) -> SaveOutcome {
-        let next_vote = request.next_vote.as_ref().expect("no vote waits for its execution");
-        let mut new = NewCheckpoint::from_request(request, next_vote, member);
-        new.state_saved = state_saved;
-        let info = CheckpointWriter::new(&self.directory, new).and_then(CheckpointWriter::finish).unwrap();
-        SaveOutcome::Done { decree: info.decree, size: info.size }
-    }
 }
 
-/// Shows the observer what a restart executes.
-struct Application<'a>(&'a mut Facts);
+/// The replicas of the model sync their own logs.
+pub(crate) enum NoJournal {}
 
-impl RestoreTarget for Application<'_> {
-    fn load(&mut self, _: Option<&mut CheckpointReader>) -> bool {
-        true
+impl StartJournal for NoJournal {
+    fn with_earlier_runs<T>(&self, _: impl FnOnce(&mut EarlierRuns) -> T) -> T {
+        match *self {}
     }
 
-    fn execute(&mut self, vote: &Vote) -> bool {
-        self.0.executes(vote);
-        false
+    fn end_run(&self, _: JournalKey) {
+        match *self {}
     }
 
-    fn reconfigured(&mut self, _: &Configuration) {}
-
-    fn save(&mut self, _: &mut dyn Write) -> SaveAnswer {
-        SaveAnswer::Refused
+    fn mark(&self, _: JournalKey, _: &Path) -> io::Result<JournalMark> {
+        match *self {}
     }
 }
