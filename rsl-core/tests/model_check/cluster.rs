@@ -6,6 +6,7 @@ mod properties;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use rsl_core::engine::Role;
 use rsl_core::types::Instant;
@@ -39,7 +40,7 @@ pub(crate) struct Bounds {
     pub(crate) forwards: u8,
     /// Connections to the primary that a secondary sees closed. With these, only the replicas themselves start status rounds.
     pub(crate) closes: u8,
-    /// Steps of all clocks: of one lease if there are leases, otherwise of a moment.
+    /// Steps of all clocks.
     pub(crate) ticks: u8,
 }
 
@@ -130,6 +131,8 @@ pub(crate) struct Cluster {
     weakness: Weakness,
     features: Features,
     network: Network,
+    /// The length of a step of the clocks.
+    tick: Duration,
     has_sequels: bool,
     book: Mutex<Book>,
     /// The first state, and the packets from before it.
@@ -161,6 +164,7 @@ impl Cluster {
             weakness: Weakness::None,
             features: Features::default(),
             network: |_, _, _| Arrives::Whenever,
+            tick: MOMENT,
             has_sequels: false,
             book: Mutex::new(book),
             first: OnceLock::new(),
@@ -193,8 +197,9 @@ impl Cluster {
         Cluster { features: Features { fast_failover: true, ..self.features }, ..self }
     }
 
-    pub(crate) fn leases(self) -> Cluster {
-        Cluster { features: Features { leases: true, ..self.features }, ..self }
+    /// Primaries hold leases, and each step of the clocks takes `tick`.
+    pub(crate) fn leases(self, tick: Duration) -> Cluster {
+        Cluster { features: Features { leases: true, ..self.features }, tick, ..self }
     }
 
     /// Only some messages arrive at any time: fewer states.
@@ -338,10 +343,10 @@ impl Cluster {
     fn tick(&self, state: &mut State) {
         for member in self.members() {
             let time = match member {
-                _ if !self.features.leases => MOMENT,
-                1 if self.weakness == Weakness::SlowClock => LEASE / 2,
-                1 => LEASE * 9 / 11,
-                _ => LEASE,
+                _ if !self.features.leases => self.tick,
+                1 if self.weakness == Weakness::SlowClock => self.tick / 2,
+                1 => self.tick * 9 / 11,
+                _ => self.tick,
             };
             self.apply(state, member, Event::Tick(time));
         }

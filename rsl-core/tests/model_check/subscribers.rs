@@ -7,6 +7,7 @@ use rsl_core::wire::Kind;
 
 use super::cluster::Arrives::{self, AtOnce, Never, Whenever};
 use super::cluster::{Bounds, Cluster, Network};
+use super::settings::LEASE;
 use super::weakness::Weakness;
 use super::{LINKED, NOTHING, THREE, TWO, check, finds};
 
@@ -33,11 +34,11 @@ fn prompt_heartbeats(from: u64, to: u64, kind: Kind) -> Arrives {
     if late_heartbeats(from, to, kind) == Never { Never } else { AtOnce }
 }
 
-/// Member 1 exchanges heartbeats with both others, and hears who wants to take over.
-fn late_handover(from: u64, to: u64, kind: Kind) -> Arrives {
+/// Member 1 hears that member 3 wants to take over, and ends both leases at once. The responses of member 2 are late.
+fn late_responses(from: u64, to: u64, kind: Kind) -> Arrives {
     match (from, to, kind) {
-        (2.., 2.., _) => AtOnce,
-        (.., Kind::Heartbeat | Kind::HeartbeatResponse | Kind::TransferRequest | Kind::TakeOver) => Whenever,
+        (2.., 2.., _) | (1, _, Kind::Heartbeat) | (3, 1, Kind::TransferRequest) => AtOnce,
+        (2, 1, Kind::HeartbeatResponse) => Whenever,
         _ => Never,
     }
 }
@@ -68,19 +69,21 @@ fn no_new_subscriptions(_: u64, _: u64, kind: Kind) -> Arrives {
 /// [V7-35] [V7-36] Heartbeats and their responses may take longer than a lease.
 #[test]
 fn a_lease_ends_before_the_next_primary_begins() {
-    check(subscribed(THREE, Bounds { requests: 1, ticks: 2, ..A_LEASE_ENDS }, late_heartbeats).leases());
+    check(subscribed(THREE, Bounds { requests: 1, ticks: 2, ..A_LEASE_ENDS }, late_heartbeats).leases(LEASE));
 }
 
 /// [V7-35] [V7-36] Late responses do not renew a lease that the primary has given up.
 #[test]
 fn a_lease_meets_a_handover() {
-    check(subscribed(THREE, A_LEASE_ENDS, late_handover).leases());
+    // The transfer of leadership times out within one lease.
+    let bounds = Bounds { rounds: 2, copies: 1, ticks: 1, ..NOTHING };
+    check(subscribed(THREE, bounds, late_responses).leases(LEASE / 2));
 }
 
 /// [V7-35]
 #[test]
 fn a_lease_outlasts_a_restart() {
-    check(subscribed(THREE, A_GRANTOR_RESTARTS, prompt_heartbeats).leases());
+    check(subscribed(THREE, A_GRANTOR_RESTARTS, prompt_heartbeats).leases(LEASE));
 }
 
 /// [V7-37] [V7-38] [V7-39]
@@ -117,7 +120,7 @@ fn a_chosen_message_meets_a_failover() {
 #[test]
 #[ignore = "long: cargo xtask nightly"]
 fn nightly_subscribers() {
-    check(subscribed(THREE, A_GRANTOR_RESTARTS, late_heartbeats).leases());
+    check(subscribed(THREE, A_GRANTOR_RESTARTS, late_heartbeats).leases(LEASE));
     check(subscribed(TWO, Bounds { copies: 1, ticks: 1, ..A_FORWARD }, prompt_subscriptions));
     check(subscribed(THREE, Bounds { copies: 1, ..A_FORWARD }, late_proposals).pipelining().after(LINKED));
     check(subscribed(THREE, Bounds { ticks: 1, ..A_FAILOVER }, no_new_subscriptions));
@@ -126,14 +129,14 @@ fn nightly_subscribers() {
 /// The check can fail: the clocks drift more than leases allow.
 #[test]
 fn a_slow_clock_is_found() {
-    let model = subscribed(THREE, A_LEASE_ENDS, late_heartbeats).leases();
+    let model = subscribed(THREE, A_LEASE_ENDS, late_heartbeats).leases(LEASE);
     finds(Weakness::SlowClock, model, "nobody is ahead of a lease");
 }
 
 /// The check can fail: a restarted replica helps to elect at once.
 #[test]
 fn a_forgotten_lease_is_found() {
-    let model = subscribed(THREE, A_GRANTOR_RESTARTS, prompt_heartbeats).leases();
+    let model = subscribed(THREE, A_GRANTOR_RESTARTS, prompt_heartbeats).leases(LEASE);
     finds(Weakness::ForgetsLeases, model, "nobody is ahead of a lease");
 }
 

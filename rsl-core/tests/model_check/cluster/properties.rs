@@ -99,7 +99,7 @@ fn leases() -> Vec<P> {
             let mut leases = locals.iter().filter_map(|local| local.leased);
             leases.all(|leased| locals.iter().all(|other| other.passed <= leased))
         }),
-        P::sometimes("a lease is renewed", |model, state| {
+        P::sometimes("member 1 has a lease after a step of the clocks", |model, state| {
             state.left.ticks < model.bounds.ticks && model.locals(&state.nodes)[0].leased.is_some()
         }),
         P::sometimes("the next holder is ahead of a primary that has not noticed", |model, state| {
