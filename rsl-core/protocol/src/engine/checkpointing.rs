@@ -263,8 +263,10 @@ impl Checkpointing {
             return;
         }
         let wanted = self.wanted_save(cx.now);
-        // The application has to continue before it can save a later state.
-        if let Some(decree) = self.held_at.take_if(|held| wanted.is_none_or(|at| at > *held)) {
+        // The application has to continue before it can save a later state. It has continued already if a save of this very decree
+        // has crossed its request.
+        let is_over = |held: &mut Decree| wanted.is_none_or(|at| at > *held) || self.saving.contains(held);
+        if let Some(decree) = self.held_at.take_if(is_over) {
             out.apply(Apply::Release { decree });
         }
         if !self.save_is_due(cx, subscription) || !cx.log.all_durable() {

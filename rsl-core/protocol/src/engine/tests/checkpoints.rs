@@ -230,6 +230,19 @@ fn a_requested_save_is_taken_at_its_decree() {
     assert_eq!((save.at, save.next_vote.is_none()), (Decree(6), true));
 }
 
+/// A second save of the decree would come too late: the application has taken the first one for its answer [XFER-35].
+#[test]
+fn a_save_that_crosses_a_request_answers_it() {
+    let mut replica = small_logs(settings(1));
+    replica.hold_execution = true;
+    accept(&mut replica, 6);
+    accept(&mut replica, 7);
+    let at = saves(&replica)[0].at;
+    replica.execute(at.0, true);
+    assert_eq!(saves(&replica).len(), 1);
+    assert!(matches!(replica.applied.last(), Some(Apply::Release { decree }) if *decree == at));
+}
+
 /// A save that the application refuses or forbids remains pending until it is allowed. Execution continues
 /// [SCN-45] [XFER-38] [XFER-39].
 #[test]
