@@ -37,7 +37,7 @@ impl World<'_> {
             StopReason::CheckpointCopied => self.counts.reloads += 1,
             StopReason::Relinquished => {
                 self.counts.relinquished += 1;
-                self.nodes[node].abstains = self.rng.chance(500);
+                self.nodes[node].last_stop = self.rng.chance(500).then(|| reason.clone());
             }
             StopReason::Unloaded => self.counts.unloaded += 1,
             // The old library fails an assertion.

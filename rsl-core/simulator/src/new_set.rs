@@ -123,7 +123,7 @@ impl World<'_> {
             }
             self.prepare_call(node);
             let mut sent = Vec::new();
-            process.machine.executor().serve_state(Decree::ZERO, &mut sent).ok()?;
+            process.machine.executor().serve_state(rsl_core_node::Recipient::Backup, &mut sent).ok()?;
             let (Answer::State(decree, number, members), state) = split_answer(sent)? else { return None };
             Some(station.back_up_state((decree, number, members), &state))
         };

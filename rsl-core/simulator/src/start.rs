@@ -18,7 +18,7 @@ use legacy_model::Core;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
 use rsl_core_node::{Action, NodeEvent, NodeSettings, ReplicaNode, Restoring};
-use rsl_core_protocol::engine::{Parameters, Recovered};
+use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
 use rsl_core_protocol::format::Promise;
 use rsl_core_protocol::types::{Instant, Position, ProtocolVersion};
 use rsl_core_storage::{Disk, Note, RestoreError};
@@ -64,8 +64,7 @@ pub(super) struct Start<'a> {
     pub(super) disk: &'a SimDisk,
     pub(super) store: &'a Store,
     pub(super) has_lost_store: bool,
-    /// It leaves the next election to the others.
-    pub(super) abstains: bool,
+    pub(super) last_stop: Option<StopReason>,
     /// Its disk may fail: a failed start proves nothing.
     pub(super) faulty: bool,
     pub(super) refuses_saves: bool,
@@ -111,7 +110,7 @@ impl Start<'_> {
         };
         let (is_model, now, mut actions) = (self.plan.models[self.node], clock.shows(self.now), Vec::new());
         let open = |parameters, restart, seed, now| Core::open_as(is_model, parameters, restart, seed, now);
-        let settings = self.settings(rng, now);
+        let settings = self.settings(rng);
         machine.state.restored(&started, self.version);
         let node = ReplicaNode::new(
             open,
@@ -131,7 +130,7 @@ impl Start<'_> {
         Ok((process, actions))
     }
 
-    fn settings(&self, rng: &mut Rng, now: Instant) -> NodeSettings {
+    fn settings(&self, rng: &mut Rng) -> NodeSettings {
         let (plan, is_ours) = (self.plan, !self.plan.models[self.node]);
         let mut engine = Parameters::from(plan.settings.clone());
         (engine.member, engine.version) = (member(self.node), self.version);
@@ -146,7 +145,7 @@ impl Start<'_> {
             found_with_pipelining: plan.node.found_with_pipelining,
             accept_all_messages: plan.node.accept_all_messages && is_ours,
             scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
-            no_candidate_until: self.abstains.then(|| now + engine.election_delay),
+            last_stop: self.last_stop.clone(),
             engine,
         }
     }

@@ -9,7 +9,8 @@ use super::plan::node_at;
 use super::process::Work;
 use super::service::Store;
 use super::world::{Check, Event, World};
-use rsl_core_node::CopyPosition;
+use rsl_core_node::{CopyPosition, CopyStep, Recipient};
+use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::admin::{Answer, MAX_ANSWER, Request, size};
 
 /// The pause between two attempts, and between two looks at the log.
@@ -22,8 +23,9 @@ pub(super) struct StateCopy {
     sources: VecDeque<usize>,
     /// An answer, and the bytes after it.
     received: Option<(Answer, Vec<u8>)>,
-    /// That of a complete copy which waits for the log. Its file cannot be kept between two events, so it is written again.
-    position: Option<CopyPosition>,
+    /// That of a complete copy which waits for the log, and since when. Its file cannot be kept between two events, so it is written
+    /// again.
+    position: Option<(CopyPosition, Instant)>,
 }
 
 impl World<'_> {
@@ -33,15 +35,20 @@ impl World<'_> {
         let known = &mut self.nodes[node];
         let Some(process) = &mut known.process else { return Ok(()) };
         let executor = process.machine.executor();
-        let (mut pause, is_due) = (LOOK, copy.position.is_none_or(|position| executor.may_load(position)));
+        let step =
+            copy.position.map(|(position, since)| position.next_step(&process.state, self.now.since(since)));
+        if step == Some(CopyStep::Discard) {
+            (copy.received, copy.position) = (None, None);
+        }
+        let (mut pause, is_due) = (LOOK, step != Some(CopyStep::Wait));
         if let Some((answer, bytes)) = copy.received.take_if(|_| is_due) {
             let received = executor.receive_state(answer.clone(), &mut &bytes[..], &process.files);
-            copy.position = received.as_ref().ok().map(|(_, position)| *position);
+            copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
             self.trace.note(self.now, &[27, node as u64], || {
                 format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
             });
             let is_loaded = received.is_ok_and(|(mut file, position)| {
-                if !executor.may_load(position) {
+                if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
                     copy.received = Some((answer, bytes));
                     return false;
                 } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
@@ -90,11 +97,13 @@ impl World<'_> {
         };
         let mut bytes = Vec::new();
         // The receiver has to notice a state that breaks off.
-        let _ = server.machine.executor().serve_state(*at_least, &mut bytes);
+        let _ = server.machine.executor().serve_state(Recipient::Member(*at_least), &mut bytes);
         let (answer, mut rest) = split_answer(bytes)
             .ok_or_else(|| Violation::new("stored state", format!("node {source} sends no answer")))?;
         if !self.is_healed() && self.rng.chance(100) {
-            rest.truncate(self.rng.index(rest.len() + 1));
+            // A cut near the end leaves the state whole, and takes its ballot.
+            let most = self.rng.pick(&[rest.len(), rest.len().min(100)]);
+            rest.truncate(rest.len() - self.rng.index(most + 1));
         }
         Ok(Some((answer, rest)))
     }

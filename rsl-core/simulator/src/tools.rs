@@ -189,7 +189,8 @@ impl Workstation {
         self.files.put(path, EARLIER_BACKUP);
         self.files.settle();
         let broken = &sent[..self.rng.index(sent.len())];
-        if attempt(self, broken).is_ok() {
+        // A state is whole without the ballot that follows it.
+        if attempt(self, broken).is_ok() && self.files.get(path) != whole {
             return Err(violated("a part of a state is taken for a backup"));
         }
         let decree = self.run(|station| {

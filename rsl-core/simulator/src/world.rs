@@ -21,7 +21,7 @@ use super::trace::Trace;
 use super::transfer::Piece;
 use super::written::Written;
 use rsl_core_node::NodeEvent;
-use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId};
+use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId, StopReason};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, ProtocolVersion, SetId};
 
 pub(super) type Check = Result<(), Violation>;
@@ -97,8 +97,8 @@ pub(super) struct Node {
     pub(super) store: Store,
     /// That was deleted, and the member has not had a state since.
     pub(super) has_lost_store: bool,
-    /// It restarts in place after it has given up leadership.
-    pub(super) abstains: bool,
+    /// Why its last run has ended, if it restarts in place.
+    pub(super) last_stop: Option<StopReason>,
     pub(super) version: ProtocolVersion,
     pub(super) process: Option<Process>,
     pub(super) incarnation: u64,
@@ -180,7 +180,7 @@ impl<'a> World<'a> {
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
             store: Store::default(),
             has_lost_store: false,
-            abstains: false,
+            last_stop: None,
             version: *version,
             process: None,
             incarnation: 0,
@@ -432,7 +432,7 @@ impl<'a> World<'a> {
             disk: &known.disk,
             store: &known.store,
             has_lost_store: known.has_lost_store,
-            abstains: std::mem::take(&mut known.abstains),
+            last_stop: known.last_stop.take(),
             faulty: known.conditions.full_disk > self.now,
             refuses_saves: known.conditions.refuses_saves > self.now,
             fails_to_load,

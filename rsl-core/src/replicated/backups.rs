@@ -9,8 +9,8 @@ use super::handle::blocking;
 use super::machine::{Reply, cookie_of};
 use super::settings::member_set;
 use super::{Member, Replicable, Replicated, WriteError};
-use crate::node::WholeState;
 use crate::node::replicated::Kind;
+use crate::node::{Recipient, WholeState};
 use crate::replica::{
     BackupError, MachineHost, Replica, restore_directory, write_backup, write_state_backup,
 };
@@ -68,7 +68,8 @@ impl<A: Replicable> Replicated<A> {
         let write = move || {
             let shared = this.0.replica.run();
             let host = MachineHost::new(&shared, &*this.0.machine, shared.config.working_dir());
-            let WholeState { decree, configuration, write } = host.executor().whole_state(Decree::ZERO)?;
+            let WholeState { decree, configuration, write } =
+                host.executor().whole_state(Recipient::Backup)?;
             write_state_backup((decree, configuration.number, (*configuration.members).clone()), write, &path)
                 .map(drop)
         };

@@ -16,4 +16,4 @@ pub use notification::Notification;
 pub use order::{Due, ExecutionOrder, NextVote, Step};
 pub use restore::Restoring;
 pub use saving::SnapshotSave;
-pub use state_transfer::{CopyPosition, WholeState};
+pub use state_transfer::{CopyPosition, CopyStep, Recipient, WholeState};

@@ -2,12 +2,14 @@
 //! the copy, but follows the log meanwhile. So catching up ends, however long the copy takes.
 
 use std::io::{self, Read, Write};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
 use super::Executor;
 use crate::engine::Event;
 use crate::files::{Files, receive_state, send_state};
+use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
 use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
 use crate::wire::admin::{Answer, Request};
@@ -15,6 +17,8 @@ use crate::wire::codec::{Reader, put_ballot};
 
 /// So many bytes after a state are read at most.
 const LONGEST_TRAILER: u64 = 4096;
+/// How long a copy without a ballot waits for the word that its decree is chosen. That word may need this replica's vote.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
@@ -28,20 +32,63 @@ pub struct WholeState<'a> {
     pub write: WriteState<'a>,
 }
 
+/// Who asks for a state on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recipient {
+    /// A member, which needs the state after this decree or a later one.
+    Member(Decree),
+    /// A backup, which also takes its members from the answer.
+    Backup,
+}
+
+/// What to do with a complete copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyStep {
+    /// Pass it to [`Executor::load_state`].
+    Load,
+    /// Keep it, and ask again soon.
+    Wait,
+    /// Drop it, and fetch another one.
+    Discard,
+}
+
 /// Where the copy of a state belongs in the history.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPosition {
     decree: Decree,
-    /// The promise of the source. All that it has executed was chosen under this ballot or a lower one. Earlier releases send none.
+    /// The promise of the source. All that it has executed was chosen under this ballot or a lower one. Earlier releases send none,
+    /// nor does a source that may have lost its promise.
     promised: Option<Ballot>,
 }
 
+impl CopyPosition {
+    /// Judges a copy that has been complete for so long. A restart refuses a state that is ahead of the log, so the log has to reach its decree for
+    /// good: the votes before it are known to be chosen, or they come from a primary that has all that the source has executed. The
+    /// first alone would not do, because the set may choose nothing more until this replica has its state.
+    #[must_use]
+    pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
+        let CopyPosition { decree, promised } = self;
+        let (progress, newest) = (&state.progress, *state.stored.accepted.lock());
+        let is_final =
+            progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
+        if newest.decree < decree || !progress.is_logged(decree) {
+            CopyStep::Wait
+        } else if is_final {
+            CopyStep::Load
+        } else if promised.is_none() && waited >= PROOF_TIMEOUT {
+            CopyStep::Discard
+        } else {
+            CopyStep::Wait
+        }
+    }
+}
+
 impl<'a> Executor<'a> {
-    /// The state after decree `at_least` or a later one, for another member or a backup.
+    /// The state for another member or a backup.
     ///
     /// # Errors
     /// When this replica has no such state to give.
-    pub fn whole_state(self, at_least: Decree) -> io::Result<WholeState<'a>> {
+    pub fn whole_state(self, recipient: Recipient) -> io::Result<WholeState<'a>> {
         let Executor { state, host } = self;
         let refused = |why: &str| io::Error::other(why.to_owned());
         let turn =
@@ -50,6 +97,10 @@ impl<'a> Executor<'a> {
         // After a restart the state may be ahead of the execution, which may not advance before the receiver has its copy and votes.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
+        let at_least = match recipient {
+            Recipient::Member(at_least) => at_least,
+            Recipient::Backup => Decree::ZERO,
+        };
         if !state.stored.is_on() {
             return Err(refused("its state is not on disk"));
         } else if !host.is_running() || state.failure().is_some() || state.stored.is_torn() {
@@ -58,6 +109,9 @@ impl<'a> Executor<'a> {
             return Err(refused("it has to copy a state itself"));
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
+        } else if recipient == Recipient::Backup && decree > state.progress.executed() {
+            // The members may have changed in between.
+            return Err(refused("it has restarted, and its log has not caught up with its state yet"));
         }
         let write: WriteState<'a> = match host.snapshot()? {
             Some(snapshot) => Box::new(move |into| {
@@ -77,18 +131,16 @@ impl<'a> Executor<'a> {
     ///
     /// # Errors
     /// When the connection or the application fails.
-    pub fn serve_state(self, at_least: Decree, into: &mut dyn Write) -> io::Result<()> {
+    pub fn serve_state(self, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
         let mut send = |answer: Answer| into.write_all(&answer.encode().map_err(io::Error::other)?);
-        match self.whole_state(at_least) {
+        match self.whole_state(recipient) {
             Ok(WholeState { decree, configuration, write }) => {
                 tracing::info!(%decree, "the application's state is sent");
                 send(Answer::State(decree, configuration.number, (*configuration.members).clone()))?;
-                let mut promised = BytesMut::new();
-                put_ballot(*self.state.stored.promised.lock(), ProtocolVersion::V6, &mut promised)
-                    .map_err(io::Error::other)?;
+                let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
                 // A backup or an earlier release does not read that far, and may have closed the connection.
-                let _ = send_state(into, |into| into.write_all(&promised));
+                let _ = promised.map(|promised| send_ballot(promised, into));
                 Ok(())
             }
             Err(error) => send(Answer::Failed(error.to_string())),
@@ -123,22 +175,11 @@ impl<'a> Executor<'a> {
                 let file = files
                     .keep_copy(decree, configuration, |into| receive_state(stream, into))
                     .map_err(io::Error::other)?;
-                Ok((file, CopyPosition { decree, promised: receive_ballot(stream)? }))
+                Ok((file, CopyPosition { decree, promised: receive_ballot(stream) }))
             }
             Answer::Failed(why) => Err(io::Error::other(why)),
             other => Err(io::Error::other(format!("unexpected answer {other:?}"))),
         }
-    }
-
-    /// Whether the copy may be loaded yet. A restart refuses a state that is ahead of the log, so the log has to reach its decree for
-    /// good: the votes before it are known to be chosen, or they come from a primary that has all that the source has executed. The
-    /// first alone would not do, because the set may choose nothing more until this replica has its state.
-    #[must_use]
-    pub fn may_load(&self, CopyPosition { decree, promised }: CopyPosition) -> bool {
-        let (progress, newest) = (&self.state.progress, *self.state.stored.accepted.lock());
-        let is_final =
-            progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
-        newest.decree >= decree && is_final && progress.is_logged(decree)
     }
 
     /// Has the application load the copy. The replica ends if it cannot.
@@ -161,14 +202,36 @@ impl<'a> Executor<'a> {
     }
 }
 
-/// The ballot after a state. `None` if the stream ends with the state.
-fn receive_ballot(stream: &mut dyn Read) -> io::Result<Option<Ballot>> {
-    let (mut sent, mut bytes) = (Vec::new(), Vec::new());
-    // With TLS, the end of a stream may be an error. A ballot that it cuts short is refused below.
-    let _ = stream.take(LONGEST_TRAILER).read_to_end(&mut sent);
-    if sent.is_empty() {
-        return Ok(None);
+fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {
+    let mut bytes = BytesMut::new();
+    put_ballot(ballot, ProtocolVersion::V6, &mut bytes).map_err(io::Error::other)?;
+    send_state(into, |into| into.write_all(&bytes))
+}
+
+/// The ballot after a state, if one arrives. The state is complete without it.
+fn receive_ballot(stream: &mut dyn Read) -> Option<Ballot> {
+    let mut bytes = Vec::new();
+    receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;
+    Reader::new(&Bytes::from(bytes)).ballot(ProtocolVersion::V6).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::{Admission, CallbackLock};
+    use crate::types::{MemberId, Position};
+
+    #[test]
+    fn a_copy_waits_for_its_proof_only_while_that_can_come() {
+        let state = NodeState::new(Admission::new(1, 1), 1, CallbackLock::default());
+        let ballot = |id| Ballot::new(id, MemberId::from_number(1));
+        *state.stored.accepted.lock() = Position::new(Decree(9), ballot(2));
+        let step = |decree, promised: Option<u32>, seconds| {
+            let position = CopyPosition { decree: Decree(decree), promised: promised.map(ballot) };
+            position.next_step(&state, Duration::from_secs(seconds))
+        };
+        assert_eq!([step(9, Some(2), 0), step(1, None, 0)], [CopyStep::Load; 2]);
+        assert_eq!([step(9, Some(3), 60), step(10, None, 60), step(9, None, 4)], [CopyStep::Wait; 3]);
+        assert_eq!(step(9, None, 5), CopyStep::Discard);
     }
-    receive_state(&mut &sent[..], &mut bytes)?;
-    Reader::new(&Bytes::from(bytes)).ballot(ProtocolVersion::V6).map(Some).map_err(io::Error::other)
 }

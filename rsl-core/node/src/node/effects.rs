@@ -88,7 +88,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
-                if self.settings.no_candidate_until.is_some_and(|until| now < until) {
+                if now < self.abstains_until {
                     self.events.push(Event::Answered { question, answer: Answer::MayLead(None) });
                 } else {
                     rest.later.push(Action::Ask(question, Question::CanBecomePrimary));

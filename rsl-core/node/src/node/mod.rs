@@ -54,8 +54,8 @@ pub struct NodeSettings {
     pub accept_all_messages: bool,
     /// How often the files are checked for damage, if they are.
     pub scrub_interval: Option<Duration>,
-    /// Until this time the replica leaves elections to the other members [HARD-321].
-    pub no_candidate_until: Option<Instant>,
+    /// Why the last run has ended, if the replica restarts in place.
+    pub last_stop: Option<StopReason>,
 }
 
 impl From<Parameters> for NodeSettings {
@@ -66,7 +66,7 @@ impl From<Parameters> for NodeSettings {
             found_with_pipelining: false,
             accept_all_messages: false,
             scrub_interval: None,
-            no_candidate_until: None,
+            last_stop: None,
         }
     }
 }
@@ -91,6 +91,8 @@ pub struct ReplicaNode<C> {
     lag: Lag,
     reports: Reports,
     scrub: Option<Schedule>,
+    /// Until this time a replica that has given up leadership leaves elections to the other members [HARD-321].
+    abstains_until: Instant,
     /// The events for the engine's next turn.
     events: Vec<Event>,
     /// Empty between turns. They keep their memory.
@@ -139,6 +141,10 @@ impl<C: Consensus> ReplicaNode<C> {
             lag: Lag::default(),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
+            abstains_until: match settings.last_stop {
+                Some(StopReason::Relinquished) => now + settings.engine.election_delay,
+                _ => now,
+            },
             events: refusal.into_iter().collect(),
             arrived: Vec::new(),
             output: Output::default(),
@@ -268,7 +274,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         self.order_effects(now, actions);
         if self.state.stored.is_on() {
-            *self.state.stored.promised.lock() = self.core.promised();
+            *self.state.stored.promised.lock() = (!self.core.must_relearn()).then(|| self.core.promised());
         }
         if self.state.progress.lacks_state() {
             *self.state.stored.accepted.lock() = self.core.status().accepted;

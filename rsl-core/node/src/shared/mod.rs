@@ -68,7 +68,7 @@ impl NodeState {
         progress.set_finished(recovered.executed);
         progress.set_passed(recovered.executed);
         progress.set_version(version);
-        *self.stored.promised.lock() = recovered.promised;
+        *self.stored.promised.lock() = recovered.relearn.is_none().then_some(recovered.promised);
         *self.configuration.lock() = recovered.state_configuration.clone();
     }
 

@@ -18,8 +18,8 @@ pub struct Stored {
     given: AtomicU64,
     /// It executes that decree, or has panicked in it.
     is_midway: AtomicBool,
-    /// The highest ballot that the replica has promised, for the receivers of its state.
-    pub(crate) promised: Mutex<Ballot>,
+    /// The highest ballot that the replica has promised, for the receivers of its state. `None` while it may have lost a higher one.
+    pub(crate) promised: Mutex<Option<Ballot>>,
     /// The newest vote. It is kept only while the state is missing.
     pub(crate) accepted: Mutex<Position>,
     /// Held while the state is sent to somebody.

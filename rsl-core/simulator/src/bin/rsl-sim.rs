@@ -119,6 +119,10 @@ fn main() -> ExitCode {
     };
     // A panic is a finding, reported with its seed.
     std::panic::set_hook(Box::new(|_| {}));
+    if options.log {
+        // What the replicas tell their operator stands between the events.
+        tracing_subscriber::fmt().without_time().with_target(false).log_internal_errors(false).init();
+    }
     let started = Instant::now();
     let mut outcomes = Vec::new();
     let mut failures: Vec<Outcome> = Vec::new();

@@ -114,7 +114,7 @@ impl Member {
             found_with_pipelining: plan.node.found_with_pipelining,
             accept_all_messages: true,
             scrub_interval: None,
-            no_candidate_until: None,
+            last_stop: None,
         };
         let mut actions = Vec::new();
         let node =

@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 
 use crate::engine::Event;
 use crate::net::admin::Caller;
+use crate::node::Recipient;
 use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
-use crate::types::{Decree, MemberId};
+use crate::types::MemberId;
 use crate::wire::admin::{Answer, Description, Edit, Request};
 
 /// The name of the local socket in the data directory.
@@ -76,7 +77,7 @@ impl Administration {
                     into,
                 );
             }
-            Request::State(at_least) => return self.send_state(*at_least, into),
+            Request::State(at_least) => return self.send_state(Recipient::Member(*at_least), into),
             _ => {}
         }
         if let Err(why) = permit(shared.config.admin.as_ref(), caller) {
@@ -101,7 +102,7 @@ impl Administration {
                 shared.mailbox.event(Event::CopyCheckpoint(*decree));
                 Answer::Done
             }
-            Request::Backup if shared.stored.is_on() => return self.send_state(Decree::ZERO, into),
+            Request::Backup if shared.stored.is_on() => return self.send_state(Recipient::Backup, into),
             Request::Backup => match self.newest_checkpoint() {
                 Ok((length, mut file)) => {
                     return send(&Answer::File(length), into)
@@ -114,11 +115,11 @@ impl Administration {
         send(&answer, into)
     }
 
-    fn send_state(&self, at_least: Decree, into: &mut dyn Write) -> io::Result<()> {
+    fn send_state(&self, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
         let shared = self.replica.run();
         MachineHost::new(&shared, &*self.machine, self.files.directory().path())
             .executor()
-            .serve_state(at_least, into)
+            .serve_state(recipient, into)
     }
 
     fn describe(&self) -> Option<Description> {

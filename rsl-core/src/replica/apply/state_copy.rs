@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::net::address::real;
 use crate::net::admin;
-use crate::node::{CopyPosition, Executor};
+use crate::node::{CopyPosition, CopyStep, Executor};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
 use crate::storage::TemporaryCheckpoint;
@@ -27,17 +27,23 @@ pub(super) fn copy_state(shared: &Shared, executor: Executor<'_>, files: &Files)
     while runs() {
         let (sender, sources) = mpsc::channel();
         shared.mailbox.post(LoopMessage::Sources(sender));
-        for source in sources.recv().unwrap_or_default() {
+        let sources = sources.recv().unwrap_or_default();
+        if sources.is_empty() && runs() && limit.allows(shared.clock.now(), None).is_some() {
+            tracing::warn!("the state cannot be copied: this replica reaches no other member of its set");
+        }
+        for source in sources {
             match fetch(shared, executor, files, source) {
                 Ok((mut copy, position)) => {
-                    while runs() && !executor.may_load(position) {
-                        std::thread::sleep(LOOK);
+                    let arrived = shared.clock.now();
+                    while runs() {
+                        match position.next_step(shared, shared.clock.now().since(arrived)) {
+                            CopyStep::Load => return executor.load_state(&mut copy),
+                            CopyStep::Wait => std::thread::sleep(LOOK),
+                            CopyStep::Discard => break,
+                        }
                     }
-                    return if runs() {
-                        executor.load_state(&mut copy);
-                    };
                 }
-                Err(error) if runs() && limit.allows(shared.clock.now(), source).is_some() => {
+                Err(error) if runs() && limit.allows(shared.clock.now(), Some(source)).is_some() => {
                     tracing::warn!(from = %real(source), %error, "the state cannot be copied from this member");
                 }
                 Err(_) => {}

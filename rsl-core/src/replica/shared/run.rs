@@ -82,8 +82,8 @@ pub(crate) struct Shared {
     pub(crate) is_reload: bool,
     /// Whether a caller has asked the replica to end. This also applies while it restarts in place.
     unload_wanted: AtomicBool,
-    /// Until this time the replica leaves elections to the other members [HARD-321].
-    pub(crate) no_candidate_until: Option<Instant>,
+    /// Why the last run has ended, after a restart in place.
+    pub(crate) last_stop: Option<StopReason>,
     life: Mutex<Life>,
     ended: Condvar,
     /// They are called when the run has ended.
@@ -174,7 +174,7 @@ impl Shared {
             current_primary: Mutex::new(None),
             is_reload: false,
             unload_wanted: AtomicBool::new(false),
-            no_candidate_until: None,
+            last_stop: None,
             life: Mutex::new(Life::Starting),
             ended: Condvar::new(),
             watchers: Watchers::default(),

@@ -99,9 +99,7 @@ impl Reload for Launcher {
         let mut next = last.next_run(&self.setup);
         let payload = last.vote_payload.load(Ordering::Relaxed);
         next.vote_payload.store(payload, Ordering::Relaxed);
-        if *reason == StopReason::Relinquished {
-            next.no_candidate_until = Some(next.clock.now() + self.setup.config.election_delay());
-        }
+        next.last_stop = Some(reason.clone());
         let next = Arc::new(next);
         next.mailbox.event(Event::Command(Command::SetVotePayload(payload)));
         tracing::info!(?reason, "the replica restarts in place");
@@ -175,7 +173,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
         found_with_pipelining: config.found_with_pipelining,
         accept_all_messages: config.accept_all_messages,
         scrub_interval: config.repair_damage.then_some(config.scrub_interval),
-        no_candidate_until: shared.no_candidate_until,
+        last_stop: shared.last_stop.clone(),
     }
 }
 
