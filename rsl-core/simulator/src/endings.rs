@@ -143,8 +143,12 @@ impl World<'_> {
         self.counts.crashes += 1;
         self.trace
             .note(self.now, &[14, node as u64], || format!("node {node} is gone ({crash:?}) for {down:?}"));
+        self.start_after(node, down);
+    }
+
+    /// Starts a node later. A machine that has failed once is likely to fail again.
+    pub(super) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
-        // A machine that has failed once is likely to fail again.
         if !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
             let (pause, fault) = (self.rng.any_scale(down * 2), self.rng.index(self.plan.faults.len()));
             self.after(pause, Event::Fault(fault, Some(node)));

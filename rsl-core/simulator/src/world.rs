@@ -425,6 +425,9 @@ impl<'a> World<'a> {
             known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
         });
         known.store.restart();
+        if !healed && self.rng.chance(self.plan.service.dies_in_load) {
+            known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
+        }
         let start = Start {
             node,
             plan: &self.plan,
@@ -486,7 +489,7 @@ impl<'a> World<'a> {
                 self.nodes[node].store.crash(&mut self.rng);
                 self.counts.crashes += 1;
                 let pause = self.rng.millis(10, 500);
-                self.after(pause, Event::Start(node));
+                self.start_after(node, pause);
                 Ok(())
             }
             Err(NoStart::Refused(text)) => {

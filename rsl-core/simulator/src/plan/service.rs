@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{Fault, Plan};
+use crate::disk::Loss;
 use crate::rng::Rng;
 
 /// The features of the service. The default has none.
@@ -43,11 +44,13 @@ impl Plan {
                 dies_in_load: rng.pick(&[0, 300, 700]),
             };
         }
-        for _ in 0..if self.service.stores_state { rng.pick(&[0, 2, 6]) } else { 0 } {
+        for _ in 0..if self.service.stores_state { rng.pick(&[0, 4, 12]) } else { 0 } {
             let node = rng.index(self.models.len());
-            let fault = match rng.chance(500) {
-                true => Fault::StoreFails { node, writes: rng.below(8) },
-                false => Fault::LoseStore { node, down: rng.any_scale(delay) },
+            let fault = match rng.below(4) {
+                0 => Fault::StoreFails { node, writes: rng.below(8) },
+                1 => Fault::LoseStore { node, down: rng.any_scale(delay) },
+                2 => Fault::Lose { node, loss: Loss::Disk, down: rng.any_scale(delay) },
+                _ => Fault::Checkpoint { node },
             };
             self.faults.push((rng.between(delay, self.safety), fault));
         }
