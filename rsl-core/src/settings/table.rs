@@ -105,6 +105,10 @@ settings! {
         /// disk, and a member stands only if a majority has lost the primary too. Secondaries execute a request as soon as it is
         /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay**.
         fast_failover: bool = "off", new "on", by bool;
+        /// With `fast_failover`, a primary steps down when its execution stands still for `majority_timeout` while another member's
+        /// continues, and it slows the writes when no secondary executes fast enough to take over. Leave it off if a callback may
+        /// block for long.
+        watch_execution: bool = "off", new "on", by bool;
         /// The primary answers consistent reads by itself while a majority has promised to elect nobody else for this time, which
         /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual
         /// machine that is paused. Every member needs the setting; before a start with a shorter time, wait for the longer one.

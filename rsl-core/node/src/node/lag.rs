@@ -32,8 +32,13 @@ impl Lag {
 
     /// Whether a decree has waited for longer than `limit`.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
+        executed < self.learned || self.waited(now, executed) > limit
+    }
+
+    /// For how long the oldest decree after `executed` has been chosen.
+    pub(super) fn waited(&self, now: Instant, executed: Decree) -> Duration {
         let oldest = self.marks.iter().find(|(decree, _)| *decree > executed);
-        executed < self.learned || oldest.is_some_and(|(_, at)| now.since(*at) > limit)
+        oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))
     }
 }
 

@@ -339,7 +339,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         progress.set_lease(lease);
         actions.extend(self.output.reads.take().map(|(last, decree)| Action::ReadIndex(last, decree)));
-        self.lag.note(now, progress.is_stable(), self.core.passed(), progress.executed());
+        self.lag.note(now, progress.is_stable(), self.core.passed(), progress.finished());
         progress.set_version(self.core.version());
         progress.set_pipelining(self.core.is_pipelining());
         if progress.set_role(role) {

@@ -1,6 +1,7 @@
 //! What other threads ask the loop of a node.
 
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
 use super::{ReplicaNode, Sources};
 use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
@@ -27,11 +28,16 @@ impl<C: Consensus> ReplicaNode<C> {
         let (settings, progress) = (&self.settings.engine, &self.state.progress);
         let lately = settings.election_delay.max(2 * settings.heartbeat_interval);
         self.core.unready(now).map(|why| why.to_string()).or_else(|| {
-            let lags = self.lag.exceeds(lately, now, progress.executed());
+            let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
                 format!("its execution lags: {} chosen decrees wait for the application", progress.pending())
             })
         })
+    }
+
+    /// For how long the oldest chosen decree has waited for the end of its execution.
+    pub fn execution_lag(&self, now: Instant) -> Duration {
+        self.lag.waited(now, self.state.progress.finished())
     }
 
     /// The learn ports to ask for a state on disk in the next round.

@@ -57,6 +57,7 @@ pub struct Options {
     pub read_lease: Option<Duration>,
     pub saves_in_turn: bool,
     pub stores_state: bool,
+    pub watches_execution: bool,
     pub lacks_state: bool,
 }
 
@@ -125,7 +126,7 @@ same_fields! {
         join_messages_interval max_checkpoint_interval max_log_len log_len_randomize_percent max_cache_len
         max_vote_len promote_while_catching_up remote_bootstrap use_global_accept_flag;
     Options: majority_timeout steps_down_in_place window spare_logs prefers_to_lead fast_failover read_lease
-        saves_in_turn stores_state
+        saves_in_turn stores_state watches_execution
 }
 
 impl From<Settings> for Parameters {

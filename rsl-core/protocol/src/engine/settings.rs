@@ -70,6 +70,8 @@ pub struct Parameters {
     pub prefers_to_lead: bool,
     /// Elections take milliseconds, and an idle set writes nothing.
     pub fast_failover: bool,
+    /// A primary whose execution hangs steps down, and it slows its writes while no secondary is near.
+    pub watches_execution: bool,
     /// The length of the leases that this replica grants and asks for.
     pub read_lease: Option<Duration>,
     /// A secondary saves a checkpoint only while no other one does.

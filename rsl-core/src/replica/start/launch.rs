@@ -165,6 +165,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     engine.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
     engine.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
     engine.fast_failover = config.fast_failover;
+    engine.watches_execution = config.watch_execution;
     engine.read_lease = config.read_lease;
     engine.saves_in_turn = config.save_in_turn;
     NodeSettings {
