@@ -91,6 +91,7 @@ pub(super) fn settings(member: u64) -> Parameters {
         read_lease: None,
         saves_in_turn: false,
         stores_state: false,
+        watches_execution: false,
     }
 }
 
