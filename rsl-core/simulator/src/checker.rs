@@ -141,6 +141,12 @@ impl Checker {
         self.acknowledged.len() as u64
     }
 
+    /// Whether the request with this token is acknowledged.
+    pub(super) fn has_acknowledged(&self, token: u64) -> bool {
+        let number = format!("request {token} ");
+        self.acknowledged.iter().rev().any(|request| payload_of(request).starts_with(number.as_bytes()))
+    }
+
     /// Whether a replica has acknowledged a vote since its start.
     pub(super) fn has_voted(&self, node: usize) -> bool {
         self.facts[node].has_voted

@@ -37,7 +37,7 @@ impl World<'_> {
     }
 
     pub(super) fn client(&mut self) -> Check {
-        if matches!(self.phase, Phase::Convergence { .. } | Phase::Done) {
+        if matches!(self.phase, Phase::Convergence { .. } | Phase::Examination(_) | Phase::Done) {
             return Ok(());
         }
         self.read()?;
@@ -49,8 +49,7 @@ impl World<'_> {
         }
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
         let node = self.rng.index(self.nodes.len());
-        let forwards =
-            self.rng.chance(self.plan.service.forwards) && self.nodes[node].version.has_primary_cookie();
+        let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node);
         if let Some(end) = self.end(node).filter(|_| forwards) {
             let delay = self.plan.settings.election_delay;
             let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
@@ -72,6 +71,10 @@ impl World<'_> {
         Ok(())
     }
 
+    pub(super) fn can_forward(&self, node: usize) -> bool {
+        self.nodes[node].version.has_primary_cookie() && !self.plan.models[node]
+    }
+
     /// The bytes of the next request. `self.requests` is its token.
     pub(super) fn request(&mut self, end: End, way: Way) -> Result<Bytes, Violation> {
         let payload = self.payload();
@@ -80,7 +83,9 @@ impl World<'_> {
 
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;
-        let longest = if self.plan.long_requests && self.rng.chance(30) { 20_000 } else { 200 };
+        let share =
+            if self.network.is_narrow(self.now) { 200 } else { 30 * u64::from(self.plan.long_requests) };
+        let longest = if self.rng.chance(share) { 20_000 } else { 200 };
         let mut payload = format!("request {} ", self.requests).into_bytes();
         payload.resize(payload.len() + self.rng.index(longest), b'x');
         payload
@@ -129,7 +134,7 @@ impl World<'_> {
     }
 
     /// Gives any member the newest request.
-    fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
+    pub(super) fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
         let (token, until) = (self.requests, self.now + timeout);
         let Some(process) = self.process(end) else { return };
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
@@ -206,14 +211,19 @@ impl World<'_> {
             self.check_read(node, seen)?;
         }
         if self.rng.chance(self.plan.reads) && !self.plan.models[node] {
-            self.consistent_reads += 1;
-            let read = ReadToken(self.consistent_reads);
-            if let Some(process) = self.process(end) {
-                process.reads.insert(read, seen);
-            }
-            self.give(end, EngineEvent::Read(read));
+            self.begin_read(end);
         }
         Ok(())
+    }
+
+    /// Begins a read that must see everything that anybody has seen before.
+    pub(super) fn begin_read(&mut self, end: End) {
+        self.consistent_reads += 1;
+        let (read, seen) = (ReadToken(self.consistent_reads), self.checker.history.last_executed());
+        if let Some(process) = self.process(end) {
+            process.reads.insert(read, seen);
+        }
+        self.give(end, EngineEvent::Read(read));
     }
 
     /// Checks the decree that a replica has found for its reads up to `last`.

@@ -134,7 +134,7 @@ impl World<'_> {
             known.written = Written::default();
         }
         self.network.ended(end);
-        if crash == Crash::Kill && self.plan.service.fast_failover > 0 {
+        if crash == Crash::Kill {
             for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
                 let pause = self.rng.millis(0, 20);
                 self.after(pause, Event::Closed(other, node));

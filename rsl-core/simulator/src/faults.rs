@@ -67,10 +67,12 @@ impl World<'_> {
             Fault::Storm { lasts } => self.network.storm(now + lasts),
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
-                if let Some(end) = self.end(a).filter(|_| self.plan.service.fast_failover > 0) {
+                if let Some(end) = self.end(a).filter(|_| !self.plan.models[a]) {
                     self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(b))));
                 }
             }
+            Fault::Mute { node, others } => self.network.mute(node, &others),
+            Fault::HangExecution { node, lasts } => self.nodes[node].conditions.hung_execution = now + lasts,
             Fault::BrokenSync { node, down } => {
                 if self.nodes[node].process.is_some() {
                     self.nodes[node].disk.set_broken(true);
@@ -177,7 +179,7 @@ impl World<'_> {
         Ok(())
     }
 
-    fn freeze(&mut self, node: usize, lasts: Duration) {
+    pub(super) fn freeze(&mut self, node: usize, lasts: Duration) {
         let (now, thaw) = (self.now, self.now + lasts);
         let Some(end) = self.end(node) else { return };
         let Some(process) = self.process(end) else { return };

@@ -2,7 +2,7 @@
 //!
 //! It runs the node that ships (`rsl-core-node`), with its start, its files and the core of `Replicated`. Only clock, disk,
 //! network, application and scheduler are simulated. A run has two phases: *safety* (anything may go wrong, nothing
-//! may be violated) and *liveness* (everything is healed, a primary and equal states are demanded).
+//! may be violated) and *liveness* (a sound majority serves while the rest stays broken; then everything is healed, and every member works).
 //!
 //! | file | duty |
 //! |---|---|
@@ -15,7 +15,7 @@
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `operator.rs` | changes of members and `rsl vouch` |
-//! | `liveness.rs` | the liveness phase |
+//! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
 //! | `misreport.rs` | a member whose words are wrong in one value |
@@ -51,6 +51,8 @@
 //! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
+//! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
+//! | liveness | all are healed | `World::examine`: each member is ready, reads, forwards, and takes over |
 //! | non-voting | a message leaves | `Checker::sent`: such a member promises, proposes and acknowledges nothing that counts |
 //! | checked change | a primary accepts it | `World::submit_change`: a majority of the new voters runs |
 //! | new set | a tool has run | `World::make_new_set`: the set serves, with all that a directory had executed |
@@ -68,6 +70,7 @@ mod clients;
 mod counts;
 mod disk;
 mod endings;
+mod examination;
 mod faults;
 mod history;
 mod identity;
@@ -80,6 +83,7 @@ mod misreport;
 mod network;
 mod new_set;
 mod operator;
+mod outage;
 mod perform;
 mod plan;
 mod process;
@@ -101,7 +105,7 @@ use std::time::Duration;
 pub use checker::Violation;
 pub use counts::Counts;
 use plan::Plan;
-pub use plan::Profile;
+pub use plan::{Defaults, Profile};
 use rsl_core_protocol::types::RareBranch;
 pub use trace::Printer;
 use trace::Trace;

@@ -18,11 +18,7 @@ impl World<'_> {
     /// From now on nothing goes wrong any more, and the cluster has to work.
     pub(super) fn heal(&mut self) {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
-        if self.plan.loses_minority {
-            self.lose_minority();
-        } else {
-            self.demand_progress();
-        }
+        self.demand_progress();
         self.network.heal();
         for node in 0..self.nodes.len() {
             self.nodes[node].conditions = Conditions::default();
@@ -40,13 +36,18 @@ impl World<'_> {
                 self.after(pause, Event::Start(node));
             }
         }
+        if self.has_sound_majority() {
+            self.begin_outage();
+        } else if self.plan.loses_minority {
+            self.lose_minority();
+        }
         self.after(Duration::from_millis(50), Event::Look);
         if self.plan.models.contains(&true) {
             self.after(self.plan.patience() / 2, Event::Care);
         }
     }
 
-    fn demand_progress(&mut self) {
+    pub(super) fn demand_progress(&mut self) {
         let until = self.now + self.plan.patience();
         self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + PROBES };
     }
@@ -107,9 +108,12 @@ impl World<'_> {
 
     /// Whether the liveness phase has reached its goal, or has failed to.
     pub(super) fn look(&mut self) -> Check {
-        self.vouch_where_needed();
+        if !matches!(self.phase, Phase::Outage(_)) {
+            self.vouch_where_needed();
+        }
         match self.phase {
             Phase::Safety | Phase::Done => return Ok(()),
+            Phase::Outage(outage) => self.watch_outage(outage)?,
             Phase::BareMajority { until, decree } => {
                 // A change of the configuration that was under way can leave too few members.
                 let are_needed = !self.must_serve();
@@ -119,22 +123,25 @@ impl World<'_> {
                     }
                     self.demand_progress();
                 } else if self.now > until {
-                    return Err(self.stuck("the majority acknowledges no request"));
+                    return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
                 }
             }
-            Phase::Progress { .. } | Phase::Convergence { .. } if !self.must_serve() => {
+            Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_)
+                if !self.must_serve() =>
+            {
                 self.counts.beyond += 1;
                 self.phase = Phase::Beyond { until: self.now + self.plan.settings.election_delay * 6 };
             }
             Phase::Beyond { until } if self.now > until => self.phase = Phase::Done,
             Phase::Beyond { .. } => {}
+            Phase::Examination(examination) => self.examine(examination)?,
             Phase::Progress { until, acknowledged } => {
                 if self.checker.acknowledged() >= acknowledged {
                     let until = self.now + self.plan.patience();
                     let decree = self.checker.history.last_chosen();
                     self.phase = Phase::Convergence { until, decree };
                 } else if self.now > until {
-                    return Err(self.stuck("no request is acknowledged"));
+                    return Err(self.stuck("no request is acknowledged", self.plan.patience()));
                 }
             }
             Phase::Convergence { until, decree } => {
@@ -142,10 +149,9 @@ impl World<'_> {
                     self.submit_special(SAVE, &[]);
                 }
                 if self.has_converged(decree) {
-                    self.phase = Phase::Done;
-                    return Ok(());
+                    self.begin_examination();
                 } else if self.now > until {
-                    return Err(self.stuck(&format!("not all have executed {decree}")));
+                    return Err(self.stuck(&format!("not all have executed {decree}"), self.plan.patience()));
                 }
             }
         }
@@ -192,7 +198,7 @@ impl World<'_> {
             && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))
     }
 
-    fn stuck(&self, what: &str) -> Violation {
+    pub(super) fn stuck(&self, what: &str, after: Duration) -> Violation {
         let state = |node: &super::world::Node| match &node.process {
             None => "down".to_owned(),
             Some(process) => {
@@ -214,6 +220,6 @@ impl World<'_> {
             }
         };
         let states: Vec<_> = self.nodes.iter().map(state).collect();
-        Violation::new("liveness", format!("{what} after {:?}: {}", self.plan.patience(), states.join("; ")))
+        Violation::new("liveness", format!("{what} after {after:?}: {}", states.join("; ")))
     }
 }

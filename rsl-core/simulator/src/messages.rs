@@ -143,8 +143,12 @@ impl World<'_> {
         for (at, delivery) in deliveries {
             if let Some((from, to)) = self.network.ends_of_long(&delivery) {
                 let mut moves_at = at - self.plan.long_packet_takes;
+                // The sender sees nothing of the bytes that wait in buffers on the way.
+                let written_at = moves_at + self.rng.between(Duration::ZERO, self.plan.long_packet_takes);
                 while moves_at < at {
-                    self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));
+                    if moves_at <= written_at {
+                        self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));
+                    }
                     self.at(moves_at, Event::Traffic(to, from.node, delivery.clone()));
                     moves_at = moves_at + Duration::from_millis(150);
                 }

@@ -13,6 +13,9 @@ use rsl_core_protocol::wire::PacketDecoder;
 /// Largest packet.
 const PACKET_LIMIT: u64 = 100 << 20;
 
+/// The largest packet that passes where large ones do not.
+const SMALL_PACKET: usize = 1400;
+
 /// How much later the copy of a message may arrive.
 const LATEST_ECHO: Duration = Duration::from_secs(30);
 
@@ -42,6 +45,8 @@ struct Connection {
     closed: bool,
     /// What is in flight still arrives after it has been closed.
     late: bool,
+    /// It stays open, and takes bytes that never arrive.
+    mute: bool,
     /// When the last bytes of each direction arrive: later ones arrive later.
     last: [Instant; 2],
     decoders: [PacketDecoder; 2],
@@ -65,6 +70,8 @@ pub(super) struct Network {
     connections: BTreeMap<u64, Connection>,
     /// The connection each run opened to each node.
     outbound: BTreeMap<(End, usize), u64>,
+    /// The runs whose connection to a node has broken, and that have not been told.
+    broken: Vec<(End, usize)>,
     opened: u64,
     healed: bool,
 }
@@ -86,6 +93,7 @@ impl Network {
             blocks: Vec::new(),
             connections: BTreeMap::new(),
             outbound: BTreeMap::new(),
+            broken: Vec::new(),
             opened: 0,
             healed: false,
         }
@@ -107,13 +115,27 @@ impl Network {
         self.storm_until = until;
     }
 
-    fn blocked(&self, from: usize, to: usize, now: Instant) -> Option<&Block> {
-        self.blocks.iter().find(|block| block.from == from && block.to == to && block.until > now)
+    fn blocks(&self, from: usize, to: usize, now: Instant) -> impl Iterator<Item = &Block> {
+        self.blocks.iter().filter(move |block| block.from == from && block.to == to && block.until > now)
+    }
+
+    /// What stops a packet of this length.
+    fn blocked(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
+        self.blocks(from, to, now).find(|block| match block.stop {
+            Stop::Lose | Stop::Hold => true,
+            Stop::Large => len > SMALL_PACKET,
+            Stop::Transfers => false,
+        })
+    }
+
+    /// Whether some link lets only small packets pass.
+    pub(super) fn is_narrow(&self, now: Instant) -> bool {
+        self.blocks.iter().any(|block| block.stop == Stop::Large && block.until > now)
     }
 
     /// Whether bytes of a learn transfer pass.
     pub(super) fn passes(&self, from: usize, to: usize, now: Instant) -> bool {
-        self.blocked(from, to, now).is_none()
+        self.blocks(from, to, now).next().is_none()
     }
 
     /// The sender and the receiver, if the packet is a long one.
@@ -126,8 +148,9 @@ impl Network {
 
     /// Whether the bytes of a long packet move at present.
     pub(super) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
-        self.ends_of_long(delivery).is_some_and(|(from, to)| self.passes(from.node, to.node, now))
-            && !self.connections[&delivery.connection].closed
+        let passes = |(from, to): (End, End)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
+        let works = |connection: &Connection| !connection.closed && !connection.mute;
+        self.ends_of_long(delivery).is_some_and(passes) && works(&self.connections[&delivery.connection])
     }
 
     pub(super) fn is_connected(&self, from: End, to: usize) -> bool {
@@ -158,8 +181,15 @@ impl Network {
     fn add(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
         self.opened += 1;
         let decoders = [PacketDecoder::new(PACKET_LIMIT), PacketDecoder::new(PACKET_LIMIT)];
-        let connection =
-            Connection { opener, acceptor, closed: false, late: false, last: [now; 2], decoders };
+        let connection = Connection {
+            opener,
+            acceptor,
+            closed: false,
+            late: false,
+            mute: false,
+            last: [now; 2],
+            decoders,
+        };
         self.connections.insert(self.opened, connection);
         self.opened
     }
@@ -195,7 +225,7 @@ impl Network {
         forward: bool,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
-        let Some(connection) = self.connections.get(&id).filter(|known| !known.closed) else {
+        let Some(connection) = self.connections.get(&id).filter(|known| !known.closed && !known.mute) else {
             return Vec::new();
         };
         let (from, to) = if forward {
@@ -209,10 +239,14 @@ impl Network {
             weather.doubled += 150;
             weather.late += 200;
         }
-        match self.blocked(from, to, now).map(|block| (block.stop, block.until)) {
+        match self.blocked(from, to, now, bytes.len()).map(|block| (block.stop, block.until)) {
             Some((Stop::Lose, _)) => return Vec::new(),
             Some((Stop::Hold, until)) => starts = until,
-            None => {}
+            Some((Stop::Large, _)) => {
+                self.connections.entry(id).and_modify(|connection| connection.mute = true);
+                return Vec::new();
+            }
+            Some((Stop::Transfers, _)) | None => {}
         }
         if rng.chance(weather.lost) {
             return Vec::new();
@@ -250,7 +284,7 @@ impl Network {
             return self.echo(delivery, run_of);
         }
         let connection = self.connections.get_mut(&delivery.connection)?;
-        if connection.closed && !connection.late {
+        if connection.mute || (connection.closed && !connection.late) {
             return None;
         }
         let (from, to) = if delivery.forward {
@@ -301,31 +335,49 @@ impl Network {
     }
 
     pub(super) fn close(&mut self, id: u64, late: bool) {
-        if let Some(connection) = self.connections.get_mut(&id) {
-            connection.closed = true;
-            connection.late = late;
+        let Some(connection) = self.connections.get_mut(&id) else { return };
+        let link = (connection.opener, connection.acceptor.node);
+        if !connection.closed && self.outbound.get(&link) == Some(&id) {
+            self.broken.push(link);
         }
+        (connection.closed, connection.late) = (true, late);
+    }
+
+    /// A run whose connection to a node has broken since the last call.
+    pub(super) fn take_broken(&mut self) -> Option<(End, usize)> {
+        self.broken.pop()
+    }
+
+    /// Gives up the connection of a run to a node. What is in flight may still arrive.
+    pub(super) fn hang_up(&mut self, from: End, to: usize, late: bool) {
+        self.outbound.get(&(from, to)).copied().into_iter().for_each(|id| self.close(id, late));
+    }
+
+    /// The open connections whose ends meet a condition, in either order.
+    fn between(&self, meet: impl Fn(End, End) -> bool) -> Vec<u64> {
+        let meets =
+            |known: &Connection| meet(known.opener, known.acceptor) || meet(known.acceptor, known.opener);
+        let open = self.outbound.values().copied();
+        open.filter(|id| !self.connections[id].closed && meets(&self.connections[id])).collect()
     }
 
     /// Breaks all connections between two nodes.
     pub(super) fn reset(&mut self, a: usize, b: usize, late: bool) {
-        for connection in self.connections.values_mut() {
-            let (opener, acceptor) = (connection.opener.node, connection.acceptor.node);
-            if (opener, acceptor) == (a, b) || (opener, acceptor) == (b, a) {
-                connection.closed = true;
-                connection.late |= late;
-            }
+        self.between(|one, other| (one.node, other.node) == (a, b))
+            .into_iter()
+            .for_each(|id| self.close(id, late));
+    }
+
+    /// The connections between a node and these others deliver nothing any more.
+    pub(super) fn mute(&mut self, node: usize, others: &[usize]) {
+        for id in self.between(|one, other| one.node == node && others.contains(&other.node)) {
+            self.connections.entry(id).and_modify(|connection| connection.mute = true);
         }
     }
 
     /// A run has ended: what it sent may still arrive, nothing reaches it any more.
     pub(super) fn ended(&mut self, end: End) {
-        for connection in self.connections.values_mut() {
-            if connection.opener == end || connection.acceptor == end {
-                connection.closed = true;
-                connection.late = true;
-            }
-        }
+        self.between(|one, _| one == end).into_iter().for_each(|id| self.close(id, true));
     }
 }
 

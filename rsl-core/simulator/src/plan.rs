@@ -1,5 +1,6 @@
 //! What a seed means: the cluster, its settings, the weather of the network, and the faults with their times.
 
+mod defaults;
 mod fault;
 mod node;
 mod service;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 
 use super::loss::losses;
 use super::rng::Rng;
+pub use defaults::Defaults;
 pub(super) use fault::{Fault, Stop};
 use fault::{errands, faults, harmful, lie};
 use node::NodePlan;
@@ -46,7 +48,7 @@ pub enum Profile {
     /// Short runs of three members, one of them with a disk that often damages what it has stored. Even seeds are otherwise like
     /// [`Pipelining`](Self::Pipelining).
     Damage,
-    /// Short runs in which a minority stays down when the faults end, so that a bare majority has to make progress. Even seeds
+    /// Short runs in which a minority stays broken when the other faults end, so that a bare majority has to make progress. Even seeds
     /// are otherwise like [`Pipelining`](Self::Pipelining).
     Minority,
     /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
@@ -97,6 +99,10 @@ pub(super) struct Plan {
     /// Restarts may come with another version.
     pub(super) upgrades: bool,
     pub(super) settings: Settings,
+    /// The timers and switches are those that ship.
+    pub(super) defaults: Option<Defaults>,
+    /// Every other start of a member has these in their place.
+    pub(super) other_defaults: Option<Defaults>,
     pub(super) retention: Retention,
     pub(super) weather: Weather,
     /// Mean time between client calls.
@@ -126,7 +132,7 @@ pub(super) struct Plan {
     pub(super) window: Option<Window>,
     /// The node whose words may be wrong in one value: only where the others are a majority of ours.
     pub(super) liar: Option<usize>,
-    /// A minority stays down when the faults end.
+    /// A minority stays broken when the other faults end.
     pub(super) loses_minority: bool,
     /// Any number of members may lose something at once. The set may stop then, but must stay right.
     pub(super) exceeds_model: bool,
@@ -150,7 +156,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
         if profile == Profile::Swarm {
-            return Plan::swarm(seed).with_node();
+            return Plan::swarm(seed).with_node().with_defaults();
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
@@ -185,7 +191,7 @@ impl Plan {
         } else {
             rng.millis(20_000, 60_000)
         };
-        let settings = settings(&mut rng);
+        let settings = settings(seed, &mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
         let frail =
             (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
@@ -230,6 +236,8 @@ impl Plan {
             bootstrap,
             lowest,
             settings,
+            defaults: Defaults::of(seed),
+            other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(4), max_logs: 1 + rng.index(5) },
             weather: weather(&mut rng),
             load: rng.pick(&[30, 100, 100, 300, 1000]) * Duration::from_millis(1) / flurry,
@@ -260,6 +268,7 @@ impl Plan {
             faults,
         }
         .with_node();
+        let plan = if mixture.is_some() { plan.with_features() } else { plan }.with_defaults();
         if pipelines { plan.with_long_tails() } else { plan }
     }
 
@@ -288,7 +297,7 @@ impl Plan {
     pub(super) fn patience(&self) -> Duration {
         if self.models.contains(&true) {
             // An old candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
-            LIVENESS + self.settings.election_delay * 45
+            LIVENESS + self.slowest_delay() * 45
         } else {
             // An election may need several long packets in a row.
             LIVENESS + (self.copy_takes + self.long_packet_takes) * 10
@@ -380,7 +389,12 @@ pub(super) fn at_least(lowest: ProtocolVersion) -> Vec<ProtocolVersion> {
     ProtocolVersion::ALL.into_iter().filter(|version| *version >= lowest).collect()
 }
 
-fn settings(rng: &mut Rng) -> Settings {
+fn settings(seed: u64, rng: &mut Rng) -> Settings {
+    let drawn = drawn_settings(rng);
+    Defaults::of(seed).map(|defaults| defaults.with_sizes_of(&drawn)).unwrap_or(drawn)
+}
+
+fn drawn_settings(rng: &mut Rng) -> Settings {
     // Nobody stands against a primary that sends its heartbeats in time, on clocks that differ.
     let heartbeat = rng.millis(200, 1_000);
     Settings {

@@ -9,7 +9,7 @@ use super::checker::{Checker, Violation};
 use super::disk::SimDisk;
 use super::log::{SimJournal, SimLog};
 use super::machine::{Call, Machine};
-use super::plan::{self, Plan, member};
+use super::plan::{self, Defaults, Plan, member};
 use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
 use super::service::Store;
@@ -132,18 +132,23 @@ impl Start<'_> {
 
     fn settings(&self, rng: &mut Rng) -> NodeSettings {
         let (plan, is_ours) = (self.plan, !self.plan.models[self.node]);
-        let mut engine = Parameters::from(plan.settings.clone());
+        let other = plan.defaults_of_start(self.node, rng);
+        let settings =
+            other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
+        let (mut engine, is_new) = (Parameters::from(settings), other.map(|other| other == Defaults::New));
         (engine.member, engine.version) = (member(self.node), self.version);
         engine.steps_down_in_place = plan.steps_down_in_place;
         engine.window = plan.window.unwrap_or_default();
         engine.prefers_to_lead = plan.preferred == Some(self.node);
         engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
-        engine.fast_failover = rng.chance(plan.service.fast_failover);
-        (engine.read_lease, engine.saves_in_turn) = (plan.service.lease, plan.service.saves_in_turn);
+        engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
+        engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
+        engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
+        engine.read_lease = plan.service.lease;
         NodeSettings {
             pipelining: plan.node.pipelining,
             found_with_pipelining: plan.node.found_with_pipelining,
-            accept_all_messages: plan.node.accept_all_messages && is_ours,
+            accept_all_messages: is_new.unwrap_or(plan.node.accept_all_messages) && is_ours,
             scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
             last_stop: self.last_stop.clone(),
             engine,

@@ -7,9 +7,11 @@ use std::time::Duration;
 use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::{Crash, SimDisk};
+use super::examination::Examination;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
 use super::operator::Change;
+use super::outage::Outage;
 use super::perform::FileTask;
 use super::plan::{Plan, at_least, member};
 use super::process::{DIRECTORY, Process};
@@ -83,6 +85,8 @@ pub(super) struct Conditions {
     pub(super) slow_disk: Instant,
     pub(super) full_disk: Instant,
     pub(super) slow_execution: Instant,
+    pub(super) hung_disk: Instant,
+    pub(super) hung_execution: Instant,
     pub(super) refuses_saves: Instant,
     pub(super) unelectable: Instant,
     pub(super) gate_closed: Instant,
@@ -121,7 +125,9 @@ pub(super) struct Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Safety,
-    /// Members are absent. Waits until a request in a later decree is acknowledged: they may have voted up to this one.
+    /// A sound majority has to serve in time, without an operator, while all others may be broken.
+    Outage(Outage),
+    /// The majority may need an operator. The others are absent. Waits until a request in a later decree is acknowledged: they may have voted up to this one.
     BareMajority {
         until: Instant,
         decree: Decree,
@@ -136,6 +142,8 @@ pub(super) enum Phase {
         until: Instant,
         decree: Decree,
     },
+    /// Each member has to show that it does everything.
+    Examination(Examination),
     /// The set may stop. It runs on for a while, and must stay right.
     Beyond {
         until: Instant,
@@ -159,6 +167,8 @@ pub(super) struct World<'a> {
     pub(super) phase: Phase,
     /// Members that must not start yet, although the cluster is healed.
     pub(super) absent: Vec<usize>,
+    /// The members that stay broken in the outage.
+    pub(super) outside: Vec<usize>,
     /// What the first replica settled on.
     pub(super) set_identity: Option<SetId>,
     /// A majority has lost that, or had not stored it yet when one of them lost its file.
@@ -206,6 +216,7 @@ impl<'a> World<'a> {
             counts: Counts::default(),
             phase: Phase::Safety,
             absent: Vec::new(),
+            outside: Vec::new(),
             set_identity: None,
             identity_is_lost: false,
             changes: Vec::new(),
@@ -287,18 +298,37 @@ impl<'a> World<'a> {
         if node.incarnation == end.incarnation { node.process.as_mut() } else { None }
     }
 
+    /// When the last of the work and the packets that are under way at these nodes will be done.
+    pub(super) fn calm_at(&self, counts: impl Fn(usize) -> bool) -> Instant {
+        let is_pending = |event: &Event| match event {
+            Event::Flushed(end) | Event::Worked(end) | Event::SavedAside(end) | Event::Piece(end, ..) => {
+                counts(end.node) && self.end(end.node) == Some(*end)
+            }
+            Event::Deliver(delivery) => !delivery.is_echo,
+            _ => false,
+        };
+        let last = self.events.iter().rev().find(|(_, event)| is_pending(event)).map(|((at, _), _)| *at);
+        let running =
+            (0..self.nodes.len()).filter(|node| counts(*node)).flat_map(|node| &self.nodes[node].process);
+        running.map(|process| process.frozen_until).chain(last).fold(self.now, Instant::max)
+    }
+
+    /// Until when a frozen process, or a disk or an application that hangs, puts this event off.
+    fn held_until(&mut self, event: &Event) -> Option<Instant> {
+        let (end, hangs) = match *event {
+            Event::Worked(end) => (end, self.nodes[end.node].conditions.hung_execution),
+            Event::Flushed(end) | Event::SavedAside(end) | Event::FileTask(end, _) => {
+                (end, self.nodes[end.node].conditions.hung_disk)
+            }
+            Event::Alarm(end, _) | Event::Piece(end, ..) | Event::Greet(end, _) => (end, Instant(0)),
+            _ => return None,
+        };
+        Some(self.process(end)?.frozen_until.max(hangs))
+    }
+
     fn happen(&mut self, event: Event) -> Check {
-        if let Event::Flushed(end)
-        | Event::Worked(end)
-        | Event::SavedAside(end)
-        | Event::FileTask(end, _)
-        | Event::Alarm(end, _)
-        | Event::Piece(end, ..)
-        | Event::Greet(end, _) = event
-            && let Some(thaw) = self.process(end).map(|process| process.frozen_until)
-            && thaw > self.now
-        {
-            self.at(thaw, event);
+        if let Some(until) = self.held_until(&event).filter(|until| *until > self.now) {
+            self.at(until, event);
             return Ok(());
         }
         match event {

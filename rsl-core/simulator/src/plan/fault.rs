@@ -14,6 +14,10 @@ pub(crate) enum Stop {
     Lose,
     /// They arrive when it is over, as with a TCP connection that survives.
     Hold,
+    /// Small packets pass. A large one never arrives, and holds up all after it on its connection.
+    Large,
+    /// Packets pass, and the learn port is silent.
+    Transfers,
 }
 
 /// Something that goes wrong, or that an operator does.
@@ -31,6 +35,8 @@ pub(crate) enum Fault {
     Storm { lasts: Duration },
     /// The connections between two replicas break; what is in flight is lost, or arrives late.
     Reset { a: usize, b: usize, late: bool },
+    /// The connections between a replica and some others stay open, and deliver nothing ever again. New ones work.
+    Mute { node: usize, others: Vec<usize> },
     /// Syncs take long.
     SlowDisk { node: usize, lasts: Duration },
     /// The next sync fails.
@@ -39,6 +45,8 @@ pub(crate) enum Fault {
     FullDisk { node: usize, lasts: Duration },
     /// Decrees take long to execute.
     SlowExecution { node: usize, lasts: Duration },
+    /// The application stands still in one call.
+    HangExecution { node: usize, lasts: Duration },
     /// The application declines to save.
     RefuseSaves { node: usize, lasts: Duration },
     /// The application declines to lead.
@@ -103,7 +111,9 @@ impl Fault {
         | Fault::SlowDisk { node, .. }
         | Fault::BrokenSync { node, .. }
         | Fault::FullDisk { node, .. }
+        | Fault::Mute { node, .. }
         | Fault::SlowExecution { node, .. }
+        | Fault::HangExecution { node, .. }
         | Fault::Harm { node, .. }
         | Fault::Holes { node, .. }
         | Fault::Lose { node, .. }

@@ -9,8 +9,9 @@ use crate::rng::Rng;
 /// The features of the service. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Service {
-    /// The share of starts with fast fail-over, per thousand.
+    /// The shares of starts with these switches, per thousand.
     pub(crate) fast_failover: u64,
+    pub(crate) watches_execution: u64,
     pub(crate) lease: Option<Duration>,
     pub(crate) saves_in_turn: bool,
     /// Checkpoints are written from a snapshot.
@@ -28,11 +29,28 @@ pub(crate) struct Service {
 }
 
 impl Plan {
+    /// The features that our members may have beside legacy ones.
+    pub(super) fn with_features(mut self) -> Plan {
+        let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
+        if rng.chance(500) {
+            self.service = Service {
+                fast_failover: rng.pick(&[0, 500, 1000]),
+                watches_execution: rng.pick(&[0, 1000]),
+                lease: rng.chance(300).then(|| rng.between(delay / 2, delay)),
+                saves_in_turn: rng.chance(500),
+                forwards: rng.pick(&[0, 300]),
+                ..Service::default()
+            };
+        }
+        self
+    }
+
     pub(super) fn with_service(mut self) -> Plan {
         let (rng, delay) = (&mut Rng::new(self.seed, 15), self.settings.election_delay);
         if rng.chance(500) {
             self.service = Service {
                 fast_failover: rng.pick(&[0, 500, 1000, 1000]),
+                watches_execution: rng.pick(&[0, 500, 1000, 1000]),
                 lease: rng.chance(400).then(|| rng.between(delay / 2, delay * 3)),
                 saves_in_turn: rng.chance(500),
                 saves_aside: rng.chance(300),

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::fault::{COMMON_KINDS, common};
-use super::{Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
+use super::{Defaults, Fault, NodePlan, Plan, Service, Stop, settings, versions, weather};
 use crate::disk::{Crash, Harm, Loss};
 use crate::rng::Rng;
 use crate::tools::Tool;
@@ -21,6 +21,10 @@ enum Kind {
     Freeze,
     Split,
     CutOff,
+    Mute,
+    /// A reset that loses what is in flight.
+    Reset,
+    Hang,
     Promote,
     /// A node is down until the faults end.
     Death,
@@ -43,6 +47,7 @@ fn kinds(rng: &mut Rng) -> Vec<Kind> {
     let families = [
         vec![Kind::Freeze, Kind::Split, Kind::CutOff],
         vec![Kind::Freeze, Kind::Split, Kind::CutOff, Kind::Promote, Kind::Death],
+        vec![Kind::Mute, Kind::Reset, Kind::Hang, Kind::CutOff],
         vec![Kind::Step, Kind::Replace],
         [Loss::Disk].into_iter().chain(Loss::ALL).map(Kind::Lose).collect(),
         [Kind::Holes].into_iter().chain(Harm::ALL.map(Kind::Harm)).collect(),
@@ -60,12 +65,15 @@ fn kinds(rng: &mut Rng) -> Vec<Kind> {
 fn fault(rng: &mut Rng, kind: Kind, nodes: usize, longest: Duration) -> Fault {
     let (node, lasts) = (rng.index(nodes), rng.between(longest / 10, longest));
     let down = if rng.chance(500) { lasts } else { rng.millis(10, 500) };
-    let stop = rng.pick(&[Stop::Lose, Stop::Hold]);
+    let stop = rng.pick(&[Stop::Lose, Stop::Lose, Stop::Hold, Stop::Hold, Stop::Large]);
     match kind {
         Kind::Common(kind) => common(rng, kind, nodes),
         Kind::Freeze => Fault::Freeze { node, lasts },
         Kind::Split => Fault::Split { side: some_of(rng, nodes), stop, lasts },
         Kind::CutOff => Fault::Isolate { node, inbound: true, outbound: true, stop, lasts },
+        Kind::Mute => Fault::Mute { node, others: some_of(rng, nodes) },
+        Kind::Reset => Fault::Reset { a: node, b: rng.index(nodes), late: false },
+        Kind::Hang => Fault::HangExecution { node, lasts },
         Kind::Promote => Fault::Promote { node },
         Kind::Death => {
             Fault::Crash { node, crash: Crash::Power, fuse: None, down: Duration::from_secs(3600) }
@@ -129,7 +137,7 @@ impl Plan {
             (None, true) => ProtocolVersion::V4,
             (None, false) => ProtocolVersion::V1,
         };
-        let mut settings = settings(rng);
+        let mut settings = settings(seed, rng);
         settings.max_log_len = rng.pick(&[4, 16, 64, 1024, 1024]) * 1024;
         let delay = settings.election_delay;
         let safety = delay * rng.pick(&[5, 10, 20]);
@@ -146,9 +154,12 @@ impl Plan {
             lowest,
             upgrades: rng.chance(200),
             settings,
+            defaults: Defaults::of(seed),
+            other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(3), max_logs: 1 + rng.index(4) },
             weather,
-            load: Duration::from_millis(rng.pick(&[30, 100, 100, 300, 1000])),
+            // A run has about as many requests whatever its timers.
+            load: delay * rng.pick(&[1, 3, 3, 10, 30]) / 100,
             reads: rng.pick(&[100, 1000]),
             writes: rng.pick(&[1000, 1000, 100, 20]),
             long_requests: rng.chance(200),

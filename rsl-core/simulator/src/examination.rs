@@ -1,0 +1,112 @@
+//! After everything has healed, every member acknowledges votes, reads, forwards, and can take over. Learning alone is not enough.
+
+use super::clients::Way;
+use super::network::End;
+use super::plan::member;
+use super::process::Process;
+use super::soundness::{nodes_of, voters_of};
+use super::world::{Check, Phase, World};
+use rsl_core_protocol::engine::{Event as EngineEvent, Role};
+use rsl_core_protocol::types::Instant;
+
+/// What one member has to show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Examination {
+    node: usize,
+    task: Task,
+    /// When the task was set, and when it was last given to the member.
+    since: Instant,
+    given_at: Option<Instant>,
+    /// The last write that it was given.
+    token: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    BeReady,
+    Read,
+    Forward,
+    TakeOver,
+}
+
+impl World<'_> {
+    pub(super) fn begin_examination(&mut self) {
+        // One that reports wrongly need not work, and can keep others from working.
+        self.set_task(if self.plan.liar.is_some() { self.nodes.len() } else { 0 }, Task::BeReady);
+    }
+
+    fn set_task(&mut self, node: usize, task: Task) {
+        self.phase = match node < self.nodes.len() {
+            true => Phase::Examination(Examination { node, task, since: self.now, given_at: None, token: 0 }),
+            false => Phase::Done,
+        };
+    }
+
+    /// Whether the task applies to this node under the present primary. `None` while there is none.
+    fn has_task(&self, node: usize, task: Task) -> Option<bool> {
+        let primary = self.open().last()?.node;
+        let status = self.nodes[primary].process.as_ref()?.core().status();
+        // A directory that has lost something needs answers from all others.
+        let may_wait =
+            !self.all_answer() && self.nodes[node].process.as_ref().is_some_and(Process::must_relearn);
+        let is_excused = self.plan.models[node] || self.nodes[node].is_stranded || may_wait;
+        // Legacy primaries take no forwarded requests, and hand over to nobody.
+        let can_be_asked = !self.plan.models[primary];
+        let applies = match task {
+            Task::BeReady | Task::Read => true,
+            Task::Forward => can_be_asked && self.can_forward(node) && status.version.has_primary_cookie(),
+            Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
+        };
+        Some(applies && !is_excused && nodes_of(&status.state_members).contains(&node))
+    }
+
+    fn has_done(&self, examination: &Examination) -> bool {
+        let Some(process) = &self.nodes[examination.node].process else { return false };
+        match examination.task {
+            Task::BeReady => process.node.unready(process.clock.shows(self.now)).is_none(),
+            Task::Read => {
+                examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
+            }
+            Task::Forward => self.checker.has_acknowledged(examination.token),
+            Task::TakeOver => process.core().role() == Role::Primary && process.state.admission.is_open(),
+        }
+    }
+
+    fn give_task(&mut self, end: End, examination: &mut Examination) -> Check {
+        match examination.task {
+            Task::BeReady => {}
+            Task::Read => self.begin_read(end),
+            Task::Forward => {
+                let timeout = self.plan.slowest_delay();
+                let request = self.request(end, Way::Anywhere(timeout))?;
+                examination.token = self.requests;
+                self.forward(end, request, timeout);
+            }
+            Task::TakeOver => self.give(end, EngineEvent::HandOver(member(end.node))),
+        }
+        examination.given_at = Some(self.now);
+        Ok(())
+    }
+
+    pub(super) fn examine(&mut self, mut examination: Examination) -> Check {
+        let Examination { node, task, since, given_at, .. } = examination;
+        if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
+            match task {
+                Task::BeReady => self.set_task(node, Task::Read),
+                Task::Read => self.set_task(node, Task::Forward),
+                Task::Forward => self.set_task(node, Task::TakeOver),
+                Task::TakeOver => self.set_task(node + 1, Task::BeReady),
+            }
+            return Ok(());
+        } else if self.now.since(since) > self.plan.patience() {
+            return Err(self.stuck(&format!("node {node} fails at {task:?}"), self.plan.patience()));
+        }
+        // A caller tries again, because a member that saves cannot lead, and a write can meet an election.
+        let is_due = given_at.is_none_or(|at| self.now.since(at) > self.plan.slowest_delay() * 2);
+        if let Some(end) = self.end(node).filter(|_| is_due) {
+            self.give_task(end, &mut examination)?;
+        }
+        self.phase = Phase::Examination(examination);
+        Ok(())
+    }
+}

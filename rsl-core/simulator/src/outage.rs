@@ -1,0 +1,186 @@
+//! Faults that stay. One sound majority is healed and connected, and everything outside it may be broken for good. That majority has to
+//! serve within ten election delays, plus the time that bytes need, and no operator helps it.
+
+use std::time::Duration;
+
+use super::disk::Crash;
+use super::plan::{Stop, node_of};
+use super::world::{Check, Conditions, Event, Phase, World};
+use rsl_core_protocol::engine::Command;
+use rsl_core_protocol::types::{Decree, Instant};
+
+/// Longer than any outage.
+const FOR_GOOD: Duration = Duration::from_secs(36_000);
+/// The majority has to serve so many times, two election delays apart, because a broken member may disturb it again.
+const ROUNDS: u32 = 3;
+/// The longest time until a member that is down runs, and that for a small copy with the restart or the load after it.
+const START: Duration = Duration::from_secs(1);
+const COPY: Duration = Duration::from_secs(2);
+
+/// One round of the outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Outage {
+    round: u32,
+    begins: Instant,
+    /// How far the set was when the round began.
+    before: Option<Mark>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Mark {
+    acknowledged: u64,
+    chosen: Decree,
+    copied: u64,
+}
+
+impl World<'_> {
+    /// Whether the members that are sound, and not outside, suffice. Legacy members, and one that reports wrongly, give no bound.
+    pub(super) fn has_sound_majority(&self) -> bool {
+        let counts =
+            |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
+        !self.plan.models.contains(&true) && self.plan.liar.is_none() && self.has_majority(counts)
+    }
+
+    /// Breaks as many members as the set can spare, if the plan says so.
+    pub(super) fn begin_outage(&mut self) {
+        let mut members: Vec<usize> =
+            self.checker.history.members().into_iter().filter_map(node_of).collect();
+        // A broken primary is the hardest case.
+        let first = self.open().last().map(|end| end.node).filter(|_| self.rng.chance(600));
+        members.sort_by_cached_key(|node| (Some(*node) != first, self.rng.bits()));
+        members.retain(|_| self.plan.loses_minority);
+        for node in members {
+            self.outside.push(node);
+            if !self.has_sound_majority() {
+                self.outside.pop();
+            }
+        }
+        let is_down = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
+        let starts = if (0..self.nodes.len()).any(is_down) { START } else { Duration::ZERO };
+        let begins = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + starts);
+        for node in self.outside.clone() {
+            self.counts.absent += 1;
+            self.break_for_good(node);
+        }
+        self.phase = Phase::Outage(Outage { round: 1, begins, before: None });
+    }
+
+    fn break_for_good(&mut self, node: usize) {
+        let (until, kind) = (self.now + FOR_GOOD, self.rng.below(9));
+        let conditions = &mut self.nodes[node].conditions;
+        let what = match kind {
+            0 => {
+                self.absent.push(node);
+                let crash = self.rng.pick(&[Crash::Power, Crash::Kill]);
+                self.crash(node, crash, Duration::ZERO);
+                "is down"
+            }
+            1 => {
+                self.freeze(node, FOR_GOOD);
+                "is frozen"
+            }
+            2 | 3 => {
+                conditions.hung_disk = until;
+                "has a disk that hangs"
+            }
+            // Without the switches such a primary stays, which GUARANTEES says.
+            4 if self.plan.all_watch_execution() => {
+                conditions.hung_execution = until;
+                "has an application that hangs"
+            }
+            5 => {
+                (conditions.gate_closed, conditions.unelectable) = (until, until);
+                self.end(node)
+                    .into_iter()
+                    .for_each(|end| self.command(end, Command::SetAcceptMessages(false)));
+                "has an application that declines everything"
+            }
+            6 => {
+                conditions.slow_execution = until;
+                "has a slow application"
+            }
+            _ => "runs",
+        };
+        self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
+        if what == "runs" || self.rng.chance(500) {
+            self.break_links(node, until);
+        }
+    }
+
+    fn break_links(&mut self, node: usize, until: Instant) {
+        let stop = self.rng.pick(&[Stop::Lose, Stop::Lose, Stop::Large, Stop::Transfers]);
+        let (share, is_mutual) = (self.rng.pick(&[500, 1000]), self.rng.chance(500));
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            let outward = self.rng.chance(share);
+            let inward = if is_mutual { outward } else { self.rng.chance(500) };
+            for (from, to, _) in
+                [(node, other, outward), (other, node, inward)].into_iter().filter(|link| link.2)
+            {
+                self.network.block(from, to, stop, until);
+                self.trace.note(self.now, &[31, from as u64, to as u64], || {
+                    format!("{stop:?} from {from} to {to} for good")
+                });
+            }
+        }
+    }
+
+    fn mark(&self) -> Mark {
+        Mark {
+            acknowledged: self.checker.acknowledged(),
+            chosen: self.checker.history.last_chosen(),
+            copied: self.counts.copied,
+        }
+    }
+
+    /// The bound of GUARANTEES, after so many copies.
+    fn outage_bound(&self, copies: u64) -> Duration {
+        let plan = &self.plan;
+        let bytes =
+            plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * u32::try_from(copies.min(4)).unwrap_or(0);
+        plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
+    }
+
+    pub(super) fn watch_outage(&mut self, mut outage: Outage) -> Check {
+        let now = self.mark();
+        // A change of the members that was under way can leave too few of them.
+        if !self.has_sound_majority() {
+            self.end_outage();
+            return Ok(());
+        } else if self.now < outage.begins {
+            return Ok(());
+        }
+        let before = *outage.before.get_or_insert(now);
+        let bound = self.outage_bound(now.copied - before.copied);
+        if now.acknowledged > before.acknowledged && now.chosen > before.chosen {
+            if outage.round == ROUNDS || self.outside.is_empty() {
+                self.end_outage();
+                return Ok(());
+            }
+            let begins = self.now + self.plan.settings.election_delay * 2;
+            outage = Outage { round: outage.round + 1, begins, before: None };
+        } else if self.now > outage.begins + bound {
+            return Err(
+                self.stuck(&format!("a sound majority without {:?} serves nothing", self.outside), bound)
+            );
+        }
+        self.phase = Phase::Outage(outage);
+        Ok(())
+    }
+
+    /// Repairs the others. What hangs is restarted.
+    fn end_outage(&mut self) {
+        self.trace.note(self.now, &[32], || "the outage ends".to_owned());
+        self.network.heal();
+        self.absent.clear();
+        for node in std::mem::take(&mut self.outside) {
+            let conditions = std::mem::take::<Conditions>(&mut self.nodes[node].conditions);
+            let frozen = self.nodes[node].process.as_ref().map_or(Instant(0), |process| process.frozen_until);
+            if frozen.max(conditions.hung_disk).max(conditions.hung_execution) > self.now {
+                self.crash(node, Crash::Kill, START);
+            }
+            self.lift(node);
+            self.after(START, Event::Start(node));
+        }
+        self.demand_progress();
+    }
+}

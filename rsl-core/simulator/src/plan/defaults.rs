@@ -1,0 +1,127 @@
+//! The settings that ship, and members whose settings differ.
+
+use std::time::Duration;
+
+use super::{LEARN_PORT, Plan};
+use crate::rng::Rng;
+use rsl_core_protocol::engine::Settings;
+use rsl_core_protocol::types::{MemberId, ProtocolVersion};
+
+/// The two sets of defaults. A test of `rsl-core` compares them with the table of settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defaults {
+    /// Those of a service that comes from the legacy library.
+    Ported,
+    /// Those of a new service.
+    New,
+}
+
+impl Defaults {
+    /// The switches that are on for a new service and off for a ported one.
+    pub const SWITCHES: [&str; 4] =
+        ["fast_failover", "watch_execution", "save_in_turn", "accept_all_messages"];
+
+    /// The settings of the engine, for a member without an id.
+    #[must_use]
+    pub const fn settings(self) -> Settings {
+        const fn millis(defaults: Defaults, ported: u64, new: u64) -> Duration {
+            Duration::from_millis(if matches!(defaults, Defaults::New) { new } else { ported })
+        }
+        Settings {
+            member: MemberId::EMPTY,
+            learn_port: LEARN_PORT,
+            version: ProtocolVersion::V6,
+            new_leader_grace_period: millis(self, 15_000, 2_000),
+            heartbeat_interval: millis(self, 2_000, 1_000),
+            election_delay: millis(self, 10_000, 700),
+            election_randomize_percent: 10,
+            max_election_randomize: Duration::from_secs(1),
+            initialize_retry_interval: Duration::from_secs(1),
+            prepare_retry_interval: Duration::from_secs(1),
+            vote_retry_interval: millis(self, 3_000, 1_000),
+            receive_timeout: Duration::from_secs(5),
+            vote_max_outstanding_interval: Duration::from_secs(480),
+            checkpoint_query_interval: millis(self, 5_000, 1_000),
+            join_messages_interval: Duration::from_secs(1),
+            max_checkpoint_interval: Duration::ZERO,
+            max_log_len: 100 << 20,
+            log_len_randomize_percent: 20,
+            max_cache_len: 50 << 20,
+            max_vote_len: (100 << 20) + 832,
+            promote_while_catching_up: false,
+            remote_bootstrap: true,
+            use_global_accept_flag: matches!(self, Defaults::New),
+        }
+    }
+
+    /// Half of all seeds have one of them.
+    pub(super) fn of(seed: u64) -> Option<Defaults> {
+        Rng::new(seed, 18).pick(&[
+            None,
+            None,
+            None,
+            Some(Defaults::Ported),
+            Some(Defaults::New),
+            Some(Defaults::New),
+        ])
+    }
+
+    /// The same with the sizes of `drawn`, because no run is long enough to fill a log of the real size.
+    pub(crate) const fn with_sizes_of(self, drawn: &Settings) -> Settings {
+        Settings {
+            max_checkpoint_interval: drawn.max_checkpoint_interval,
+            max_log_len: drawn.max_log_len,
+            max_cache_len: drawn.max_cache_len,
+            ..self.settings()
+        }
+    }
+}
+
+impl Plan {
+    /// Sets the switches of the defaults, and lets some sets be in the middle of a change to other settings.
+    pub(super) fn with_defaults(mut self) -> Plan {
+        let rng = &mut Rng::new(self.seed, 19);
+        if let Some(defaults) = self.defaults {
+            let is_new = defaults == Defaults::New;
+            let share = if is_new { 1000 } else { 0 };
+            (self.service.fast_failover, self.service.watches_execution) = (share, share);
+            (self.service.saves_in_turn, self.node.accept_all_messages) = (is_new, is_new);
+        }
+        self.other_defaults = rng.chance(150).then(|| rng.pick(&[Defaults::Ported, Defaults::New]));
+        self
+    }
+
+    /// The defaults that take the place of the plan's settings at one start of a node, if any do.
+    pub(crate) fn defaults_of_start(&self, node: usize, rng: &mut Rng) -> Option<Defaults> {
+        let other = self.other_defaults.filter(|_| rng.chance(500));
+        // A legacy primary has no heartbeats for the short delay of a new service.
+        if self.models[node] { other.or(self.defaults).map(|_| Defaults::Ported) } else { other }
+    }
+
+    /// The longest election delay of any member. Drawn settings may repeat a step more slowly than that, and then count with that
+    /// time.
+    pub(crate) fn slowest_delay(&self) -> Duration {
+        let own = &self.settings;
+        let steps = [
+            own.new_leader_grace_period,
+            own.initialize_retry_interval,
+            own.prepare_retry_interval,
+            own.vote_retry_interval,
+            own.receive_timeout,
+        ];
+        let legacy = self.defaults.filter(|_| self.models.contains(&true)).map(|_| Defaults::Ported);
+        let others = [self.other_defaults, legacy].into_iter().flatten();
+        let delays = others.map(|defaults| defaults.settings().election_delay);
+        delays
+            .chain(steps.into_iter().filter(|_| self.defaults.is_none()))
+            .fold(own.election_delay, Duration::max)
+    }
+
+    /// Whether every member replaces a primary whose execution hangs.
+    pub(crate) fn all_watch_execution(&self) -> bool {
+        let service = self.service;
+        (service.fast_failover, service.watches_execution) == (1000, 1000)
+            && self.other_defaults != Some(Defaults::Ported)
+            && self.lowest.has_primary_cookie()
+    }
+}
