@@ -35,6 +35,8 @@ pub(super) enum Closed {
     Itself,
     #[error("a packet was not written within the send timeout")]
     Timeout,
+    #[error("nothing was answered on it")]
+    Unanswered,
     #[error("a message from an unknown member arrived")]
     Stranger,
     #[error("closed to make room for another connection")]

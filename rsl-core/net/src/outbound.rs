@@ -1,6 +1,6 @@
 //! Connections to peers: opening, reading, writing, timeouts and reconnecting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::socket;
 use crate::address::real;
 use crate::engine::Direction;
 use crate::limits;
-use crate::types::Instant;
+use crate::types::{Instant, MemberId};
 
 /// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
@@ -42,6 +42,8 @@ pub(super) struct Outbounds {
     all: BTreeMap<SocketAddrV4, Outbound>,
     /// The addresses of those that have a socket.
     tokens: BTreeMap<usize, SocketAddrV4>,
+    /// The members whose connection has ended, until the replica has been told.
+    reset: BTreeSet<MemberId>,
 }
 
 impl Outbounds {
@@ -145,7 +147,23 @@ impl PacketService {
         }
     }
 
-    /// Handles the end of an outbound connection. The queued packets wait for the next connection [WIRE-25].
+    /// The members whose connection has ended since the last call. What it had taken may be lost, and its waiting packets are dropped.
+    /// That holds only for a service that [announces](Self::announce) its replica.
+    pub fn take_reset(&mut self) -> BTreeSet<MemberId> {
+        std::mem::take(&mut self.outbound.reset)
+    }
+
+    /// Closes the connection to a member, unless it is still being opened. The next packet opens another one.
+    pub fn redial(&mut self, now: Instant, member: MemberId, events: &mut Vec<NetEvent>) {
+        let address = self.peers.place(member).and_then(|place| self.peers[place].address());
+        let is_open = |out: &Outbound| out.connection.as_ref().is_some_and(|open| !open.connecting);
+        if let Some(address) = address.filter(|address| self.outbound.get(*address).is_some_and(is_open)) {
+            self.outbound_broke(now, address, &Closed::Unanswered, events);
+        }
+    }
+
+    /// Handles the end of an outbound connection. A replica of ours sends again what is not answered, and would send the queued
+    /// packets twice. In legacy they wait for the next connection [WIRE-25].
     pub(super) fn outbound_broke(
         &mut self,
         now: Instant,
@@ -166,6 +184,16 @@ impl PacketService {
                 self.outbound.tokens.remove(&token);
             }
             outbound.queue.rewind();
+            if self.greeting.is_some() && !connection.connecting {
+                for packet in outbound.queue.clear() {
+                    self.stats.packets_aborted += 1;
+                    self.peers.owner(packet.owner).into_iter().for_each(|peer| peer.finished(now));
+                }
+                self.outbound
+                    .reset
+                    .extend(self.peers.with_address(address).map(|place| self.peers[place].node.id));
+                self.agenda.unfinished = true;
+            }
             is_call = connection.connecting && outbound.queue.is_empty();
             // The pause prevents frequent attempts at a peer that refuses or closes connections [WIRE-26] [HARD-26].
             outbound.next_attempt = if connection.connecting {

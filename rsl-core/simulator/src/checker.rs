@@ -291,7 +291,8 @@ impl Checker {
             | Named::Forward(..)
             | Named::ForwardPlaced(..)
             | Named::ForwardRepeated(..)
-            | Named::ForwardRefused(..) => return Ok(()),
+            | Named::ForwardRefused(..)
+            | Named::Receipt(..) => return Ok(()),
             _ => {}
         }
         if self.history.is_non_voting(member(node), message.header().configuration) {

@@ -102,7 +102,10 @@ impl World<'_> {
             _ => "runs",
         };
         self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
-        if what == "runs" || self.rng.chance(500) {
+        // Without a pre-vote, a member that does not hear the primary deposes it in every election delay. GUARANTEES says that a
+        // message which takes longer may then never arrive.
+        let may_disturb = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
+        if may_disturb && (what == "runs" || self.rng.chance(500)) {
             self.break_links(node, until);
         }
     }

@@ -7,7 +7,7 @@ use super::disk::Crash;
 use super::messages::Sockets;
 use super::network::End;
 use super::operator::invitations;
-use super::plan::{member, node_at};
+use super::plan::{member, node_at, node_of};
 use super::process::{CallbackTask, Process};
 use super::world::{Check, Event, MAX_SPINS, World};
 use rsl_core_node::{Action, NodeEvent, Observation};
@@ -194,6 +194,10 @@ impl World<'_> {
             }
             Action::Send(to, message) => self.transmit(end, to, &message)?,
             Action::Disconnect(ConnectionId(connection)) => self.network.close(connection, false),
+            Action::Redial(peer) => {
+                let is_late = self.rng.chance(500);
+                node_of(peer).into_iter().for_each(|peer| self.network.hang_up(end, peer, is_late));
+            }
             // Messages leave at once, and all addresses are numbers.
             Action::Flush | Action::Resolve => {}
             Action::Apply(work) => {
@@ -288,6 +292,9 @@ impl World<'_> {
                 return Ok(());
             }
             Report::VoteOutstandingTooLong(_)
+            | Report::VotesStall(_)
+            | Report::ExecutionStalls(_)
+            | Report::NoSuccessorNear
             | Report::NoSuccessor
             | Report::CannotGain(_)
             | Report::CopiesAgain

@@ -270,6 +270,9 @@ impl<'a> World<'a> {
             };
             self.now = at;
             self.happen(*event)?;
+            while let Some((end, node)) = self.network.take_broken() {
+                self.arrive(end, NodeEvent::Reset(member(node)));
+            }
         }
         self.checker.finish()
     }

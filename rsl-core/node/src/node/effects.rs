@@ -56,6 +56,7 @@ impl<C: Consensus> ReplicaNode<C> {
     fn order_effect(&mut self, now: Instant, effect: Effect, rest: &mut Rest, actions: &mut Vec<Action>) {
         match effect {
             Effect::Send { to, message, after } => {
+                self.links.sent(now, to, &message);
                 if let Some((to, message)) = self.appends.outbox.submit(to, message, after) {
                     actions.push(Action::Send(to, message));
                 }
@@ -79,7 +80,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             Effect::Disconnect(connection) => actions.push(Action::Disconnect(connection)),
             Effect::Peers(configuration) => {
-                self.enter(configuration, actions);
+                self.enter(now, configuration, actions);
                 rest.later.push(Action::Resolve);
             }
             Effect::PersistMembers(request) => {
@@ -140,8 +141,13 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    fn enter(&mut self, configuration: Configuration, actions: &mut Vec<Action>) {
-        self.identity.iter_mut().for_each(|identity| identity.machine.enter(&configuration));
+    fn enter(&mut self, now: Instant, configuration: Configuration, actions: &mut Vec<Action>) {
+        // The model of a legacy replica does not watch its connections.
+        if let Some(identity) = &mut self.identity {
+            identity.machine.enter(&configuration);
+            self.links.enter(&configuration, self.settings.engine.member);
+            self.agree_on_limit(now);
+        }
         actions.push(Action::Peers(configuration));
         // The owner of the newest ballot may have become a member, or may have left the set [PROTO-126].
         self.primary = None;

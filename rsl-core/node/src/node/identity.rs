@@ -1,5 +1,7 @@
 //! The identity file, and the agreement on the identity of the set that changes it [V7-25].
 
+use std::num::NonZeroU32;
+
 use super::{Action, Environment};
 use crate::engine::{Consensus, Destination, Origin, SetIdentity, Step, View};
 use crate::format::Identity;
@@ -19,10 +21,12 @@ fn view(core: &impl Consensus) -> View {
 }
 
 impl IdentityState {
-    pub(super) fn new(file: Identity, random: &mut dyn FnMut() -> u64) -> IdentityState {
+    pub(super) fn new(file: Identity, max_vote_len: u64, random: &mut dyn FnMut() -> u64) -> IdentityState {
         let (ip, rsl_port, learn_port) = (file.ip, file.rsl_port, file.learn_port);
         let mut announcement = Announcement::new(random(), file.directory, ip, rsl_port, learn_port);
         announcement.claim = file.claim;
+        announcement.features |= Announcement::RECEIPTS;
+        announcement.max_vote_len = u32::try_from(max_vote_len).ok().and_then(NonZeroU32::new);
         IdentityState { machine: SetIdentity::new(file.member, announcement, random()), file }
     }
 

@@ -25,6 +25,8 @@ pub enum NodeEvent {
     Written(Result<Written, LogWriteError>),
     /// The result of [`Action::StoreIdentity`]: the file, if it is durable.
     IdentityStored(Option<Box<Identity>>),
+    /// The connection to this member has ended. The packets that waited for it are dropped.
+    Reset(MemberId),
     /// The address of this member was resolved, with this packet port.
     Resolved(MemberId, u16),
 }
@@ -64,6 +66,8 @@ pub enum Action {
     Send(Destination, Message),
     /// Close an inbound connection [WIRE-102].
     Disconnect(ConnectionId),
+    /// Close the connection to this member, and answer with [`NodeEvent::Reset`].
+    Redial(MemberId),
     /// Let the queued messages leave. So a vote travels while it is logged here [DEC-11].
     Flush,
     /// Pass this to [`ExecutionOrder::submit`](crate::ExecutionOrder::submit), and wake the execution.

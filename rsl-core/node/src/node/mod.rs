@@ -1,26 +1,31 @@
 //! The half of a node that the loop runs: the engine, and all that decides around it.
 
+mod absences;
 mod appends;
 mod batch_delay;
 mod effects;
 mod identity;
 mod interface;
 mod lag;
+mod links;
 mod marks;
 mod pipelining;
 mod queries;
 mod reports;
 mod sources;
+mod watching;
 
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::absences::Absences;
 use self::appends::Appends;
 use self::batch_delay::BatchDelay;
 use self::identity::IdentityState;
 pub use self::interface::{Action, Environment, NodeEvent, Observation};
 use self::lag::Lag;
+use self::links::Links;
 pub use self::marks::Mark;
 use self::marks::Marks;
 use self::pipelining::PipeliningSwitch;
@@ -29,14 +34,14 @@ use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use crate::batch::Written;
 use crate::engine::{
-    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Output, Parameters,
-    Question, Restart, Role, SaveOutcome, StopReason,
+    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Origin, Output,
+    Parameters, Question, Restart, Role, SaveOutcome, StopReason,
 };
 use crate::files::{Files, Schedule};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
-use crate::wire::Message;
+use crate::wire::{Announcement, Kind, Message};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -89,6 +94,10 @@ pub struct ReplicaNode<C> {
     batch_delay: BatchDelay,
     inviters: Inviters,
     lag: Lag,
+    links: Links,
+    /// The peers with which a long message has advanced since the last turn.
+    moving: Vec<MemberId>,
+    absences: Absences,
     reports: Reports,
     scrub: Option<Schedule>,
     /// Until this time a replica that has given up leadership leaves elections to the other members [HARD-321].
@@ -125,7 +134,8 @@ impl<C: Consensus> ReplicaNode<C> {
         restart.lacks_state = state.progress.lacks_state();
         settings.engine.stores_state = state.stored.is_on();
         let core = open(settings.engine.clone(), restart, random(), now);
-        let identity = started.identity.map(|file| IdentityState::new(file, random));
+        let identity =
+            started.identity.map(|file| IdentityState::new(file, settings.engine.max_vote_len, random));
         actions.extend(identity.as_ref().map(|identity| identity.announce(&core)));
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
         let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
@@ -139,6 +149,9 @@ impl<C: Consensus> ReplicaNode<C> {
             batch_delay: BatchDelay::default(),
             inviters: Inviters::default(),
             lag: Lag::default(),
+            links: Links::new(settings.engine.election_delay),
+            moving: Vec::new(),
+            absences: Absences::new(&settings.engine),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
             abstains_until: match settings.last_stop {
@@ -168,12 +181,14 @@ impl<C: Consensus> ReplicaNode<C> {
                     if let (Message::Join(join), Some(announcement)) = (&message, &announcement) {
                         self.inviters.note(&self.state, &from, join, announcement);
                     }
+                    self.hear(now, &from, &message, announcement.as_deref());
                     self.events.push(Event::Message { from, message });
                 } else {
                     actions.push(Action::Observe(Observation::Stranger(message.header().member)));
                 }
             }
-            NodeEvent::Engine(event) => self.queue(event),
+            NodeEvent::Engine(event) => self.queue(now, event),
+            NodeEvent::Reset(member) => self.links.ended(now, member),
             NodeEvent::Written(Ok(written)) => self.written(written, actions),
             NodeEvent::Written(Err(error)) => {
                 tracing::error!(%error, "the log cannot be written: the replica stops");
@@ -192,7 +207,19 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    fn queue(&mut self, event: Event) {
+    /// Notes what a message shows about its connection and its sender.
+    fn hear(&mut self, now: Instant, from: &Origin, message: &Message, announcement: Option<&Announcement>) {
+        if from.direction == Direction::Outbound {
+            self.absences.hear(now, message);
+            if self.links.answered(message, announcement) {
+                self.agree_on_limit(now);
+            }
+        } else if message.kind() == Kind::Receipt {
+            self.links.moved(now, message.header().member);
+        }
+    }
+
+    fn queue(&mut self, now: Instant, event: Event) {
         match &event {
             // Other replicas may copy the new checkpoint from here on [XFER-27].
             Event::Saved(SaveOutcome::Done { decree, .. })
@@ -200,8 +227,11 @@ impl<C: Consensus> ReplicaNode<C> {
             | Event::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => {
                 self.files.set_checkpoint(*decree);
             }
-            Event::Read(_) | Event::Closed(_) | Event::HandOver(_) | Event::Traffic(_) => {
-                self.wants_links = true
+            Event::Read(_) | Event::Closed(_) | Event::HandOver(_) => self.wants_links = true,
+            Event::Traffic(member) => {
+                self.links.moved(now, *member);
+                self.moving.push(*member);
+                self.wants_links = true;
             }
             _ => {}
         }
@@ -239,7 +269,12 @@ impl<C: Consensus> ReplicaNode<C> {
             return Some(Instant(0));
         }
         let identity = self.identity.as_ref().and_then(|identity| identity.deadline(&self.core));
-        [self.core.deadline(), self.batch_delay.deadline(), identity].into_iter().flatten().min()
+        // A sole member may have no timer, and would never say that its application hangs.
+        let core = self
+            .core
+            .deadline()
+            .or_else(|| self.state.progress.is_pending().then(|| self.absences.check_at()));
+        [core, self.batch_delay.deadline(), self.links.deadline(), identity].into_iter().flatten().min()
     }
 
     /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
@@ -255,6 +290,7 @@ impl<C: Consensus> ReplicaNode<C> {
         arrived.drain(..).for_each(|event| self.handle(now, event, actions));
         self.arrived = arrived;
         self.add_conditions(now, environment);
+        self.watch_links(now, environment, actions);
         self.add_requests(now, actions);
         if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
             self.events.push(Event::Links(environment.links()));
@@ -273,6 +309,9 @@ impl<C: Consensus> ReplicaNode<C> {
             actions.push(Action::Scrub);
         }
         self.order_effects(now, actions);
+        if now >= self.absences.check_at() {
+            self.check_absences(now);
+        }
         if self.state.stored.is_on() {
             *self.state.stored.promised.lock() = (!self.core.must_relearn()).then(|| self.core.promised());
         }

@@ -25,8 +25,7 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
     pub fn unready(&self, now: Instant) -> Option<String> {
-        let (settings, progress) = (&self.settings.engine, &self.state.progress);
-        let lately = settings.election_delay.max(2 * settings.heartbeat_interval);
+        let (lately, progress) = (self.absences.lately(), &self.state.progress);
         self.core.unready(now).map(|why| why.to_string()).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {

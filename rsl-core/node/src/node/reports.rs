@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::absences::News;
 use crate::engine::Report;
 use crate::types::{Instant, LogLimit, MemberId};
 
@@ -34,18 +35,44 @@ impl Reports {
         }
     }
 
+    pub(super) fn tell_silent_connection(&mut self, now: Instant, member: MemberId) {
+        if let Some(left_out) = self.said.allows(now, ("silent connection", member)) {
+            tracing::warn!(%member, left_out, "the connection to this member is open, but nothing is answered on it: it is replaced");
+        }
+    }
+
+    pub(super) fn tell_other_limit(&mut self, now: Instant, member: MemberId, limit: u64, own: u64) {
+        if self.said.allows(now, ("other limit", member)).is_some() {
+            let (its_mib, own_mib) = (limit >> 20, own >> 20);
+            tracing::warn!(%member, its_mib, own_mib, "this member has another max_message_size: the smallest one counts for all");
+        }
+    }
+
+    pub(super) fn tell_absence(own: MemberId, news: &News) {
+        match news {
+            News::Out { member, seconds, why } if *member == own => {
+                tracing::warn!(seconds, "the set cannot count on this replica: {why}");
+            }
+            News::Out { member, seconds, why } => {
+                tracing::warn!(%member, seconds, "the set cannot count on this member: {why}")
+            }
+            News::Back(member) => tracing::info!(%member, "the set can count on this member again"),
+        }
+    }
+
     pub(super) fn tell(&mut self, now: Instant, report: &Report) {
         let (text, from) = report.text();
         let Some(left_out) = self.said.allows(now, (text, from.unwrap_or(MemberId::EMPTY))) else { return };
         let from = from.map(|from| from.to_string());
         match report {
-            Report::NoSuccessor => tracing::warn!("{text}"),
+            Report::NoSuccessor | Report::NoSuccessorNear => tracing::warn!("{text}"),
+            Report::VotesStall(time) => tracing::warn!(seconds = time.as_secs(), left_out, "{text}"),
             Report::CannotGain(_) | Report::CopiesAgain => tracing::warn!(member = from, left_out, "{text}"),
             Report::Contradicted { claim, .. } | Report::Unproved { claim, .. } => {
                 tracing::warn!(from, %claim, left_out, "{text}");
             }
             Report::VoteOutstandingTooLong(decree) => tracing::error!(decree = decree.0, left_out, "{text}"),
-            Report::MajorityLost(time) | Report::LogHangs(time) => {
+            Report::MajorityLost(time) | Report::LogHangs(time) | Report::ExecutionStalls(time) => {
                 tracing::error!(alert = true, seconds = time.as_secs(), left_out, "{text}");
             }
             _ => tracing::error!(from, left_out, "{text}"),

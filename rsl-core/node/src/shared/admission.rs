@@ -67,6 +67,8 @@ struct State {
     draining: bool,
     stopped: bool,
     cookie_len: u64,
+    /// The longest vote that all members take.
+    limit: u64,
     /// Commands in order of submission. The requests after the last other command are in `requests`.
     waiting: Vec<Command>,
     requests: Vec<Request>,
@@ -112,7 +114,7 @@ impl Admission {
     #[must_use]
     pub fn new(queue_limit: u64, max_vote_len: u64) -> Admission {
         Admission {
-            state: Mutex::default(),
+            state: Mutex::new(State { limit: max_vote_len, ..State::default() }),
             is_open: AtomicBool::new(false),
             is_due: AtomicBool::new(false),
             queued: AtomicU64::new(0),
@@ -151,7 +153,12 @@ impl Admission {
 
     /// Whether a vote with `len` bytes of content fits in a message [HARD-558].
     const fn fits(&self, state: &State, len: u64) -> bool {
-        len + ENVELOPE + state.cookie_len <= self.max_vote_len
+        len + ENVELOPE + state.cookie_len <= state.limit
+    }
+
+    /// Sets the longest vote that all members take, and returns the earlier one.
+    pub(crate) fn set_limit(&self, limit: u64) -> u64 {
+        std::mem::replace(&mut self.state.lock().limit, limit)
     }
 
     /// Accepts a request, or returns the reason for refusing it [API-108].

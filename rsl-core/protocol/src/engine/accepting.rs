@@ -1,6 +1,6 @@
 //! The procedures of an acceptor: accept a vote, promise a ballot, log both, and pass what is chosen.
 
-use super::acceptor::PositiveAnswer;
+use super::acceptor::{PositiveAnswer, can_outbid};
 use super::claims::{Claim, Subject};
 use super::context::Role;
 use super::core::Engine;
@@ -60,7 +60,7 @@ impl Engine {
                     }
                     continue;
                 }
-                if self.cx.role == Role::Primary {
+                if self.cx.role == Role::Primary || self.proposer.is_primary() {
                     self.become_secondary();
                     self.propose_or_demote();
                 }
@@ -154,7 +154,16 @@ impl Engine {
         // With several votes in flight a member that refuses may never reach the newest one, yet be needed for a majority.
         let is_in_flight =
             self.proposer.in_flight().next().is_some_and(|first| first.decree <= position.decree);
-        if position.is_lower(&self.cx.accepted.position()) && !is_in_flight {
+        let is_late = position.is_lower(&self.cx.accepted.position()) && !is_in_flight;
+        let is_shut_out = position.ballot > self.cx.promised && can_outbid(&self.cx, position);
+        // As in legacy, a primary gives way at the first refusal of a waiting vote. With a pre-vote nobody might take its place.
+        let gives_way = !is_late
+            && !self.cx.settings.fast_failover
+            && !self.claims.claimed_wrongly(&self.cx, header.member, Subject::Refusal);
+        if self.cx.role == Role::Primary && is_shut_out && !gives_way {
+            return self.on_higher_promise(header.member, claim);
+        }
+        if is_late {
             if self.cx.role == Role::Preparing
                 && position.ballot > self.cx.promised
                 && self.claims.may_act_on(&self.cx, header.member, Subject::Refusal)
@@ -204,6 +213,7 @@ impl Engine {
             if !is_linked {
                 self.pass(self.cx.accepted.clone(), Vec::new(), None);
             }
+            self.leadership.expire_take_over(&self.cx, true);
             self.leadership.set_timer(
                 &self.cx,
                 &self.subscription,

@@ -6,6 +6,7 @@ use super::context::{Context, Role};
 use super::effect::{Question, QuestionId};
 use super::emitter::Emitter;
 use super::input::Origin;
+use super::participation::Unready;
 use super::report::Report;
 use super::vote_cache::{CachedVote, VoteCache};
 use super::window::Newest;
@@ -42,6 +43,8 @@ pub(super) struct Acceptor {
     received_at: Option<Instant>,
     /// When this replica last acknowledged a vote of this configuration.
     acknowledged_at: Option<Instant>,
+    /// When a vote below the promise has last arrived.
+    outranked_at: Option<Instant>,
     /// The highest ballot in any verified message of this configuration. A candidate chooses a higher one.
     highest_seen: Ballot,
     cache: VoteCache,
@@ -58,6 +61,7 @@ impl Acceptor {
         Acceptor {
             received_at: None,
             acknowledged_at: None,
+            outranked_at: None,
             highest_seen: Ballot::EMPTY,
             cache: VoteCache::new(max_cache_len),
             vote_payload: 0,
@@ -127,7 +131,8 @@ impl Acceptor {
         ballot
     }
 
-    pub(super) fn cache_verified(&mut self, vote: CachedVote, waits: bool) {
+    pub(super) fn cache_verified(&mut self, cx: &Context, vote: CachedVote, waits: bool) {
+        self.outranked_at = (vote.vote.ballot() < cx.promised).then_some(cx.now);
         self.cache.push(vote, waits);
     }
 
@@ -234,11 +239,20 @@ impl Acceptor {
         holds
     }
 
-    /// Whether this secondary has acknowledged a vote lately, and its log does not hold that answer back.
-    pub(super) fn is_acknowledging(&self, cx: &Context, now: Instant) -> bool {
+    /// Why this replica has acknowledged no vote lately, or its log holds that answer back. `None` if it has.
+    pub(super) fn silence(&self, cx: &Context, now: Instant) -> Option<Unready> {
         let is_recent = |at: Instant| now.since(at) < cx.lately();
-        self.acknowledged_at.is_some_and(is_recent)
-            && cx.log.first_pending().is_none_or(|(_, since)| is_recent(since))
+        if cx.log.first_pending().is_some_and(|(_, since)| !is_recent(since)) {
+            Some(Unready::LogHangs)
+        } else if self.acknowledged_at.is_some_and(is_recent) {
+            None
+        } else if self.outranked_at.is_some_and(is_recent) {
+            Some(Unready::HigherPromise)
+        } else if !self.accept_messages || !self.questions.is_empty() {
+            Some(Unready::NoConsent)
+        } else {
+            Some(Unready::NoVotes)
+        }
     }
 
     /// This replica has accepted a vote of a primary within the last election delay.
@@ -254,6 +268,11 @@ impl Acceptor {
         self.cache.clear();
         self.questions.clear();
     }
+}
+
+/// Whether a refusal from this position has no other reason than a higher promise. One far above could only use up the ballots.
+pub(super) fn can_outbid(cx: &Context, refusal: Position) -> bool {
+    refusal.decree <= cx.accepted.decree() && refusal.ballot.id <= cx.promised.id.saturating_add(HINT_MARGIN)
 }
 
 /// The newest vote as a promise reports it to a candidate. If both have linked votes, the candidate needs only the

@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::context::{Context, Role, is_due};
-use super::effect::{Apply, FetchId, SaveRequest};
+use super::effect::{Apply, Destination, FetchId, SaveRequest};
 use super::emitter::Emitter;
 use super::input::{FetchOutcome, SaveOutcome};
 use super::membership::Membership;
@@ -352,7 +352,7 @@ impl Checkpointing {
                 // No other source has answered, so the last one may be used again.
                 self.copy_source = None;
             }
-            out.query_status(cx);
+            out.query_status(cx, Destination::AllPeers);
             self.query_at = Some(cx.now + cx.settings.checkpoint_query_interval);
         } else {
             self.copy_at = None;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fmt, mem};
 
+use super::acceptor::can_outbid;
 use super::context::{Context, Role};
 use super::emitter::Emitter;
 use super::report::Report;
@@ -196,7 +197,12 @@ impl Claims {
             Role::Preparing => first,
             Role::Inactive | Role::Secondary | Role::Initializing => None,
         };
-        asked_at.is_some_and(|at| cx.now.since(at) >= OBJECTION_TIMEOUT)
+        let limit = if cx.settings.fast_failover {
+            cx.election_delay.min(OBJECTION_TIMEOUT)
+        } else {
+            OBJECTION_TIMEOUT
+        };
+        asked_at.is_some_and(|at| cx.now.since(at) >= limit)
     }
 
     /// A majority has accepted a vote that was proposed at `at`. This refutes all earlier objections.
@@ -209,8 +215,13 @@ impl Claims {
         self.objections = open;
         let refuted: BTreeMap<MemberId, (Instant, Claim)> = refuted;
         for (member, (_, claim)) in refuted {
-            if !matches!(claim, Claim::Position(_)) {
-                out.report(Report::Contradicted { member, claim });
+            match claim {
+                // A member can have promised a higher ballot all the same.
+                Claim::Position(position) if can_outbid(cx, position) => continue,
+                Claim::Position(_) => {}
+                Claim::Configuration(_) | Claim::Defunct(_) | Claim::Checkpoint(_) => {
+                    out.report(Report::Contradicted { member, claim })
+                }
             }
             self.back_off(cx, out, member, Subject::Refusal, claim);
         }

@@ -15,6 +15,9 @@ use crate::wire::{Header, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The shortest time between two heartbeats.
+pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
+
 /// Members that lose their primary at the same moment stand one after the other, this far apart.
 const STAGGER: Duration = Duration::from_millis(15);
 
@@ -112,6 +115,8 @@ pub(super) struct Context {
     /// The application's state is older than the checkpoint that points to it. What this replica holds could not restore the set,
     /// so its acknowledgements do not count.
     pub(super) lacks_state: bool,
+    /// The longest vote to propose: the smallest limit among the members.
+    pub(super) vote_limit: u64,
     /// The last decree that has passed (is committed) and was handed to the application.
     pub(super) passed: Decree,
     /// The last decree that the application has executed.
@@ -212,10 +217,21 @@ impl Context {
         self.election_delay.max(2 * self.settings.heartbeat_interval)
     }
 
+    /// How long a primary may get nothing done. At least two checks: one lost packet is no reason to give up [HARD-323].
+    pub(super) fn majority_timeout(&self) -> Duration {
+        let limit = self.settings.majority_timeout.unwrap_or(self.election_delay);
+        limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)
+    }
+
+    /// When a long message to or from a voting peer has last advanced.
+    pub(super) fn moved_at(&self) -> Option<Instant> {
+        self.peers.values().filter(|peer| peer.votes).filter_map(|peer| peer.moved_at).max()
+    }
+
     /// The time between two heartbeats. The setting `heartbeat_interval` is that between two empty votes.
     pub(super) fn heartbeat_period(&self) -> Duration {
         let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);
-        self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(Duration::from_millis(1))
+        self.settings.read_lease.map_or(longest, |lease| longest.min(lease / 4)).max(SHORTEST_PERIOD)
     }
 
     /// The wait of this replica when `lost` is gone.

@@ -19,6 +19,7 @@ use super::learner::Learner;
 use super::lease::Lease;
 use super::log_book::LogBook;
 use super::membership::Membership;
+use super::pace::Pace;
 use super::prng::Prng;
 use super::proposer::Proposer;
 use super::reads::ReadIndex;
@@ -56,6 +57,7 @@ pub struct Engine {
     pub(super) handover: Handover,
     pub(super) subscription: Subscription,
     pub(super) heartbeats: Heartbeats,
+    pub(super) pace: Pace,
     pub(super) lease: Lease,
     pub(super) forwarder: Forwarder,
 }
@@ -96,10 +98,12 @@ impl Engine {
             handover: Handover::default(),
             subscription: Subscription::default(),
             heartbeats: Heartbeats::default(),
+            pace: Pace::default(),
             lease: Lease::new(settings.read_lease, now),
             forwarder: Forwarder::default(),
             cx: Context {
                 version: settings.version,
+                vote_limit: settings.max_vote_len,
                 settings,
                 election_delay,
                 run,

@@ -162,6 +162,7 @@ macro_rules! same_variants {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
+                Event::Reset(_) | Event::VoteLimit(_) => {}
             }
             None
         }

@@ -9,6 +9,7 @@ use super::effect::{Destination, QuestionId};
 use super::heartbeats::Heartbeats;
 use super::input::Origin;
 use super::leadership::Reason;
+use super::pace::Pace;
 use super::proposer::Proposal;
 use super::report::Report;
 use crate::types::{Ballot, Decree, MemberId, RareBranch};
@@ -44,7 +45,7 @@ impl Engine {
         }
         self.leadership.start_round_timer(&self.cx);
         if self.asks_others() {
-            self.out.query_status(&self.cx);
+            self.out.query_status(&self.cx, Destination::AllPeers);
         } else {
             self.continue_round();
         }
@@ -144,7 +145,8 @@ impl Engine {
                 RareBranch::StillLed.reached();
             }
             let is_able = self.cx.votes && !self.cx.lacks_state && !self.checkpoints.stops_execution();
-            if is_able && !draining && !is_led && self.lease.bound_until(&self.cx).is_none() {
+            let yields = draining || self.leadership.yields(&self.cx);
+            if is_able && !yields && !is_led && self.lease.bound_until(&self.cx).is_none() {
                 self.checkpoints.cancel_automatic_save();
                 if self.execution_is_ready() {
                     return self.leadership.ask_to_lead(&mut self.out);
@@ -207,7 +209,8 @@ impl Engine {
             self.out.send(&self.cx, Destination::AllPeers, Named::Prepare(prepare.clone()));
         }
         self.log_promise(prepare.clone());
-        self.leadership.begin_candidacy(&self.cx, prepare);
+        let is_in_place = self.proposer.is_primary() && !self.cx.decides_alone();
+        self.leadership.begin_candidacy(&self.cx, prepare, is_in_place);
     }
 
     pub(super) fn check_promises(&mut self) {
@@ -225,7 +228,7 @@ impl Engine {
         );
         self.set_role(Role::Primary);
         self.proposer.begin_term(&self.cx, &mut self.out);
-        self.heartbeats = Heartbeats::default();
+        (self.heartbeats, self.pace) = (Heartbeats::default(), Pace::default());
         match self.proposer.reproposal(&self.cx, &self.window, freshest) {
             Ok(vote) => self.propose(vote, Proposal::default()),
             Err(error) => {
@@ -247,7 +250,22 @@ impl Engine {
         }
     }
 
+    /// A member refuses the votes of this primary, because it has promised a higher ballot. Only a still higher one lets it in again.
+    pub(super) fn on_higher_promise(&mut self, member: MemberId, claim: Claim) {
+        if self.cx.is_voter(member) {
+            self.on_objection(member, claim);
+        }
+        if self.handover.begin_outbidding(&self.cx, &self.proposer) {
+            tracing::info!(%member, %claim, "a member has promised a higher ballot: this primary prepares above it");
+            self.give_up_lease();
+        }
+    }
+
     pub(super) fn run_handover(&mut self) {
+        if self.handover.may_outbid(&self.proposer) && !self.cx.stopped {
+            RareBranch::Outbid.reached();
+            self.prepare();
+        }
         match self.handover.take_named() {
             Some(member) if member == self.cx.settings.member => {
                 self.out.ask_for_leadership(&self.cx, Named::TransferRequest)

@@ -82,13 +82,13 @@ impl Emitter {
         self.answer(cx, from, Named::JoinRequest(header));
     }
 
-    pub(super) fn query_status(&mut self, cx: &Context) {
+    pub(super) fn query_status(&mut self, cx: &Context, to: Destination) {
         if cx.log_hangs() {
             // While the log hangs, the replica can use no answer. The next round asks again.
             return;
         }
         let query = cx.own_header(cx.accepted.ballot());
-        self.send(cx, Destination::AllPeers, Named::StatusQuery(query));
+        self.send(cx, to, Named::StatusQuery(query));
     }
 
     pub(super) fn ask_for_leadership(&mut self, cx: &Context, request: fn(Header) -> Named) {
@@ -116,7 +116,10 @@ impl Emitter {
                 let link = peer.link;
                 let connected = link.is_some_and(|link| link.connected);
                 let interval = if connected { cx.settings.receive_timeout } else { retry };
-                let is_moving = peer.moved_at.is_some_and(|at| !waited(at, interval));
+                // Each repetition of a long message waits as long again as all before it, so that a member which takes it and
+                // never answers does not keep the bytes moving for ever.
+                let is_moving =
+                    peer.moved_at.is_some_and(|at| !waited(at, interval.max(at.since(waits_since))));
                 peer.votes
                     && !is_moving
                     && link.is_none_or(|link| link.unsent == 0)

@@ -153,6 +153,11 @@ impl Forwarder {
         earlier.for_each(|(_, batch)| batch.has_arrived = true);
     }
 
+    /// The connection to the primary has ended, so the batches that it may lack are due again.
+    pub(super) const fn on_reset(&mut self, cx: &Context) {
+        self.resend_at = cx.now;
+    }
+
     pub(super) fn shut_down(&mut self) {
         self.expire(Instant(u64::MAX));
     }
@@ -223,6 +228,9 @@ impl Forwarder {
             return;
         }
         let open: Vec<u64> = self.open().collect();
+        // A batch is not sent again while bytes move between this replica and the primary.
+        let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.moved_at);
+        self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
         if cx.now >= self.resend_at {
             open.iter().rev().for_each(|number| self.send_batch(cx, out, proposer, *number));
         }
@@ -259,7 +267,7 @@ impl Forwarder {
 
     fn make_batch(&mut self, cx: &Context) -> u64 {
         let mut len = 0;
-        let most = BATCH.min(usize::try_from(cx.settings.max_vote_len / 2).unwrap_or(BATCH));
+        let most = BATCH.min(usize::try_from(cx.vote_limit / 2).unwrap_or(BATCH));
         let fits = |write: &&Write| {
             len += 8 + write.payload.len();
             len <= most

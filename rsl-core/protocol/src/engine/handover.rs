@@ -1,5 +1,8 @@
 //! Leadership goes to a named member: the primary proposes no request until that member has every vote, and then tells it to start
 //! an election. The election is an ordinary one, so nothing here can affect what is chosen.
+//!
+//! A primary also hands over to itself, when a member refuses its votes because of a higher promise. It first gets one more vote chosen.
+//! That proves that the owner of the promise has not won, so the new ballot deposes nobody.
 
 use std::time::Duration;
 
@@ -22,6 +25,12 @@ pub(super) struct Handover {
     /// The member that an operator has named since the last turn.
     wanted: Option<MemberId>,
     successor: Option<Successor>,
+    /// This primary prepares again as soon as its votes are chosen.
+    outbids: bool,
+    /// It does that once in an election delay at most, because a member may report wrongly.
+    outbids_after: Instant,
+    /// A vote has to follow, even an empty one.
+    needs_vote: bool,
     /// When this replica next asks for leadership, if its settings prefer it.
     asks_at: Option<Instant>,
 }
@@ -37,7 +46,15 @@ struct Successor {
 impl Handover {
     /// Whether queued requests have to wait.
     pub(super) const fn holds_requests(&self) -> bool {
-        self.successor.is_some()
+        self.successor.is_some() || self.outbids
+    }
+
+    pub(super) const fn needs_vote(&self) -> bool {
+        self.needs_vote
+    }
+
+    pub(super) const fn on_proposal(&mut self) {
+        self.needs_vote = false;
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -45,7 +62,7 @@ impl Handover {
     }
 
     pub(super) const fn role_changed(&mut self) {
-        (self.successor, self.asks_at) = (None, None);
+        (self.successor, self.asks_at, self.outbids, self.needs_vote) = (None, None, false, false);
     }
 
     pub(super) const fn name_successor(&mut self, member: MemberId) {
@@ -63,12 +80,26 @@ impl Handover {
     /// Returns true if this primary begins to transfer its leadership to `member`.
     pub(super) fn begin(&mut self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
         let begins =
-            proposer.leads(cx) && self.successor.is_none() && cx.is_voter(member) && cx.follows(member);
+            proposer.leads(cx) && !self.holds_requests() && cx.is_voter(member) && cx.follows(member);
         if begins {
             tracing::info!(%member, "leadership is handed over");
             self.successor = Some(Successor { member, until: cx.now + TRANSFER_TIMEOUT, told: None });
         }
         begins
+    }
+
+    /// Returns true if this primary begins to outbid a promise.
+    pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
+        let begins = proposer.takes_writes(cx) && !self.holds_requests() && cx.now >= self.outbids_after;
+        if begins {
+            (self.outbids, self.needs_vote, self.outbids_after) = (true, true, cx.now + cx.election_delay);
+        }
+        begins
+    }
+
+    /// Whether the higher ballot is due.
+    pub(super) fn may_outbid(&self, proposer: &Proposer) -> bool {
+        self.outbids && !self.needs_vote && !proposer.has_votes_in_flight()
     }
 
     /// A preferred secondary asks for leadership; a primary tells its successor to take over, or gives up.
@@ -90,7 +121,8 @@ impl Handover {
         let (member, newest) = (successor.member, cx.accepted.position());
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);
         if cx.now >= successor.until {
-            self.successor = None;
+            // The request may still be on its way, and the next vote voids it.
+            (self.successor, self.needs_vote) = (None, true);
             tracing::warn!(%member, "this member has not taken over: it is busy, declines to lead, or runs an earlier release");
         } else if !proposer.has_votes_in_flight()
             && acknowledged == Some(newest.decree)

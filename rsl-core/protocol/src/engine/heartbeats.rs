@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::context::{Context, Role};
+use super::context::{Context, Role, SHORTEST_PERIOD};
 use super::effect::Destination;
 use super::emitter::Emitter;
 use super::proposer::Proposer;
@@ -90,6 +90,10 @@ impl Heartbeats {
         let Some(subscriber) = self.subscribers.get_mut(&member) else { return false };
         (subscriber.heard_at, subscriber.durable_decree) = (cx.now, response.durable_decree);
         subscriber.lease_until = subscriber.lease_until.max(lease_until);
+        // Where the settings differ, the shortest period counts.
+        if let Some(period) = response.period {
+            self.next_at = self.next_at.min(self.last + period.max(SHORTEST_PERIOD));
+        }
         if !response.wants_to_save {
             self.saver.take_if(|saver| *saver == member);
         } else if self.saver.is_none() {
@@ -122,9 +126,8 @@ impl Heartbeats {
         self.next_at = cx.now;
     }
 
-    /// A primary that takes no more requests sends no heartbeats, so that the others notice.
     pub(super) fn due_at(&self, proposer: &Proposer) -> Option<Instant> {
-        (!proposer.is_draining()).then_some(self.next_at)
+        proposer.holds_office().then_some(self.next_at)
     }
 
     pub(super) fn deadline(&self, cx: &Context, proposer: &Proposer) -> Option<Instant> {

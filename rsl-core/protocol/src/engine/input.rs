@@ -132,6 +132,10 @@ pub enum Event {
     Forward(Vec<Write>),
     /// The connection to this member has closed, or was refused.
     Closed(MemberId),
+    /// The connection to this member has ended, and what it had taken may be lost. The next message opens another one.
+    Reset(MemberId),
+    /// No member is known to refuse a vote of this length. It is at most [`Parameters::max_vote_len`](super::Parameters).
+    VoteLimit(u64),
     /// The oldest save continues beside the execution.
     SavesAside,
     /// The application has the state that it lacked.

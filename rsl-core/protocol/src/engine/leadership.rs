@@ -36,6 +36,8 @@ struct Promotion {
     again_at: Instant,
     /// The call expires at this time.
     until: Instant,
+    /// The primary has asked for it. That is void once the primary has continued.
+    is_asked: bool,
 }
 
 /// The timers, the candidacy and the quorum check of this replica.
@@ -48,6 +50,8 @@ pub(super) struct Leadership {
     is_forced: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
+    /// This replica has failed as primary, and stands for election before this time only when it is told to.
+    yields_until: Instant,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
@@ -85,8 +89,34 @@ impl Leadership {
         self.is_forced = true;
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             let again_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
-            self.promotion = Some(Promotion { again_at, until: cx.now + patience });
+            self.promotion = Some(Promotion { again_at, until: cx.now + patience, is_asked: false });
         }
+    }
+
+    /// The primary asks this replica to take over within this time.
+    pub(super) fn take_over(&mut self, cx: &Context, patience: Duration) {
+        if !matches!(cx.role, Role::Preparing | Role::Primary) {
+            self.attempt_promotion(cx, patience);
+            self.promotion.iter_mut().for_each(|promotion| promotion.is_asked = true);
+        }
+    }
+
+    /// Forgets the request to take over when its time is over, or when the primary has sent a further vote.
+    pub(super) fn expire_take_over(&mut self, cx: &Context, has_next_vote: bool) {
+        let is_void =
+            |promotion: &mut Promotion| promotion.is_asked && (has_next_vote || promotion.until <= cx.now);
+        if self.promotion.take_if(is_void).is_some() {
+            self.is_forced = false;
+        }
+    }
+
+    /// This primary gets nothing done. It would win the next election too, because it is ahead and knows first.
+    pub(super) fn yield_to_others(&mut self, cx: &Context) {
+        self.yields_until = cx.now + 2 * cx.majority_timeout();
+    }
+
+    pub(super) fn yields(&self, cx: &Context) -> bool {
+        cx.now < self.yields_until && !self.is_forced && !cx.decides_alone()
     }
 
     /// Starts another status round if AttemptPromotion has not led to a candidacy yet.
@@ -129,7 +159,10 @@ impl Leadership {
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.candidate = None;
         self.suspend_rounds();
-        if matches!(cx.role, Role::Secondary | Role::Primary) {
+        // A candidate that has failed needs a pre-vote for its next attempt, whoever has asked for the first.
+        if matches!(cx.role, Role::Secondary | Role::Primary)
+            || (cx.role == Role::Preparing && cx.settings.fast_failover)
+        {
             self.is_forced = false;
         }
         if matches!(cx.role, Role::Preparing | Role::Primary) {
@@ -177,11 +210,10 @@ impl Leadership {
         self.set_timer(cx, subscription, Reason::Declined);
     }
 
-    /// A sole member remains primary while it changes to another set with itself as the sole member. The
-    /// application notices nothing [PROTO-133] [PROTO-146].
+    /// A primary remains one while it outbids a promise, and a sole member while it changes to another set with itself as the sole
+    /// member. The application notices nothing [PROTO-133] [PROTO-146].
     pub(super) fn remains_primary(&self, cx: &Context, proposer: &Proposer) -> bool {
-        let succeeds = self.question.is_some() || self.candidate.is_some();
-        proposer.is_primary() && cx.decides_alone() && succeeds
+        proposer.is_primary() && (self.candidate.is_some() || (cx.decides_alone() && self.question.is_some()))
     }
 
     pub(super) fn check_invariants(&self, cx: &Context) {

@@ -37,7 +37,7 @@
 //! ```
 //!
 //! A Primary or Preparing replica becomes Secondary when it accepts another member's ballot, and Initializing when it
-//! finds that it is behind or without a majority. A replica that a configuration removes becomes Inactive. A non-voting member is
+//! finds that it is behind or without a majority. A primary is Preparing for a moment when it outbids the promise of a member. A replica that a configuration removes becomes Inactive. A non-voting member is
 //! never Preparing or Primary: it promises nothing, and answers votes with VoteLearned, which nobody counts.
 //!
 //! # Structure
@@ -68,9 +68,10 @@
 //! | `proposer.rs`, `proposer/` | queued votes, votes in flight, their acknowledgements, the calls that wait for them |
 //! | `learner.rs`, `learner/` | the answers of a status round, the choice of a source, the checks of its records |
 //! | `heartbeats.rs`, `subscription.rs` | heartbeats without log records: the primary's side, and the secondary's |
+//! | `pace.rs` | how far the members have executed: a primary that hangs, and writes that no successor keeps up with |
 //! | `reads.rs`, `lease.rs` | read index; read leases |
 //! | `forwarding.rs` | requests on their way to the primary |
-//! | `handover.rs` | leadership transfer to a named or a preferred member |
+//! | `handover.rs` | leadership transfer to a named or a preferred member, or to a higher ballot of the primary itself |
 //! | `checkpointing.rs` | when to save or copy a checkpoint, when to start another log file |
 //! | `lagging.rs` | the log files that lagging members still need |
 //! | `membership.rs`, `bootstrap.rs` | earlier and defunct configurations, invitations; the first configuration |
@@ -103,6 +104,7 @@
 //! | ReadIndexResponse | `on_response` | reads |
 //! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission, lagging |
 //! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
+//! | Receipt | `note_traffic` | leadership/traffic |
 //! | Heartbeat, HeartbeatResponse, Chosen, Forward and its three answers | `on_subscriber_message` | receive |
 //! | ReconfigurationDecision, DefunctConfiguration, Join | `on_decision`, `on_defunct`, `on_join` | reconfiguring |
 //! | JoinRequest | `on_join_request` | membership |
@@ -120,8 +122,8 @@
 //! 5. `on_cached_votes`: the acceptor handles the votes.
 //! 6. `on_messages`: the other messages, in the order of arrival; then the connections that have closed.
 //! 7. `review_admission`: a directory that may have lost something finds out whether it may vote.
-//! 8. `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next vote; a former
-//!    primary tells the application.
+//! 8. `watch_progress`, `Forwarder::run`, `run_handover`, `propose_or_demote`: requests go to the primary, which proposes its next
+//!    vote unless it is stalled; a former primary tells the application.
 //! 9. `run_timers`: the timers of the role.
 //! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to those that catch up.
 //! 11. `request_save`: a checkpoint that is due.
@@ -177,6 +179,7 @@ mod lease;
 mod log_book;
 mod membership;
 mod outbox;
+mod pace;
 mod participation;
 mod prng;
 mod proposer;

@@ -31,6 +31,12 @@ pub enum Unready {
     NothingChosen,
     /// It copies the application's state.
     LacksState,
+    /// A write to its log does not end.
+    LogHangs,
+    /// It refuses the votes of the primary, because it has promised a higher ballot.
+    HigherPromise,
+    /// Its application does not let it answer.
+    NoConsent,
 }
 
 impl fmt::Display for Unready {
@@ -46,8 +52,16 @@ impl fmt::Display for Unready {
             Unready::LacksState => f.write_str("it copies the application's state from another member"),
             Unready::Election => f.write_str("it tries to become primary"),
             Unready::NoVotes => f.write_str(
-                "it has acknowledged no vote lately: the set has no primary, the primary cannot reach its packet port, or its disk hangs",
+                "it has acknowledged no vote lately: the set has no primary, or the primary cannot reach its packet port",
             ),
+            Unready::LogHangs => f.write_str("its disk hangs: a write to its log does not end"),
+            Unready::HigherPromise => f.write_str(
+                "it refuses the votes of the primary, because it has promised a higher ballot; a primary of this release ends that \
+                 by itself",
+            ),
+            Unready::NoConsent => {
+                f.write_str("its application declines the messages of the primary, or does not say whether it accepts them")
+            }
             Unready::NothingChosen => f.write_str("it is primary, but no majority has accepted a vote lately"),
         }
     }

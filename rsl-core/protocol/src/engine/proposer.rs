@@ -73,6 +73,12 @@ pub(super) struct Proposer {
     cookie: PrimaryCookie,
     /// A request with `last_decree` was queued: this primary takes no further request [PROTO-99].
     draining: bool,
+    /// This primary gets nothing done. It proposes nothing and gives no signs of life, so that the others may elect a successor.
+    is_stalled: bool,
+    /// The mean length of the last votes with requests.
+    usual_len: u64,
+    /// The writes are slowed, so votes do not grow beyond that length. Larger ones would undo it.
+    is_slowed: bool,
     /// The decree after that of the first vote of this term.
     fence: Decree,
     /// This replica has won an election, and the application may start no decree before the first vote is chosen
@@ -99,6 +105,36 @@ impl Proposer {
 
     pub(super) const fn is_draining(&self) -> bool {
         self.draining
+    }
+
+    pub(super) const fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
+    /// Whether a primary tells the others that it lives. One that takes no more requests, or gets none done, lets them notice.
+    pub(super) const fn holds_office(&self) -> bool {
+        !self.draining && !self.is_stalled
+    }
+
+    pub(super) const fn set_stalled(&mut self, yes: bool) {
+        self.is_stalled = yes;
+    }
+
+    /// Returns whether the writes were slowed before.
+    pub(super) const fn set_slowed(&mut self, yes: bool) -> bool {
+        mem::replace(&mut self.is_slowed, yes)
+    }
+
+    /// Since when a vote waits while none is chosen and no bytes move.
+    pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
+        self.waits_since()
+            .filter(|_| !cx.decides_alone())
+            .map(|since| self.chosen_at.into_iter().chain(cx.moved_at()).fold(since, Instant::max))
+    }
+
+    /// The largest vote that requests are batched into.
+    fn batch_limit(&self, cx: &Context) -> u64 {
+        MAX_BATCH.min(cx.vote_limit).min(if self.is_slowed { self.usual_len } else { u64::MAX })
     }
 
     pub(super) const fn cookie(&self) -> &PrimaryCookie {
@@ -131,7 +167,8 @@ impl Proposer {
 
     /// The time of the last proposal, if this primary takes requests and has no vote in flight.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        (self.refusal().is_none() && self.outstanding.is_empty()).then_some(self.proposed_at)
+        (self.refusal().is_none() && self.outstanding.is_empty() && !self.is_stalled)
+            .then_some(self.proposed_at)
     }
 
     pub(super) fn has_queued_votes(&self) -> bool {
@@ -154,12 +191,13 @@ impl Proposer {
 
     /// Whether this primary may propose another vote now.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
-        let Some(last) = self.outstanding.back() else { return true };
+        let Some(last) = self.outstanding.back() else { return !self.is_stalled };
         let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
         let window = cx.settings.window;
         let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
-        // The vote after a change of role is alone: the application hears that this replica is primary when it is chosen.
-        self.is_primary
+        // The first vote of a term is alone: the application hears that this replica is primary when it is chosen.
+        self.chosen_at.is_some()
+            && !self.is_stalled
             && cx.accepted.is_linked()
             && !ends
             && self.queue.may_follow()
@@ -174,7 +212,7 @@ impl Proposer {
     /// Drops what belongs to the last role, which may be the same as the present one.
     pub(super) fn enter_role(&mut self, cx: &Context) {
         self.acks.clear();
-        self.resend_at = None;
+        (self.resend_at, self.is_stalled, self.is_slowed) = (None, false, false);
         if cx.role != Role::Primary {
             // A primary that has lost its ballot to another one is an ordinary replica again [HARD-317].
             self.relinquishing = false;
@@ -212,8 +250,7 @@ impl Proposer {
         assert!(!request.payload.is_empty(), "the admission refuses empty requests [HARD-312]");
         self.draining = request.last_decree;
         let envelope = envelope_len(cx.version, &self.cookie);
-        let max_len = MAX_BATCH.min(cx.settings.max_vote_len);
-        self.queue.push(request, envelope, max_len);
+        self.queue.push(request, envelope, self.batch_limit(cx));
     }
 
     /// Queues a vote for another member set [PROTO-101].
@@ -234,7 +271,7 @@ impl Proposer {
     /// Queues a vote that gives up leadership [PROTO-113]. Ignored if no other member can take over [HARD-564],
     /// and below version 5 [PROTO-46].
     pub(super) fn on_relinquish(&mut self, cx: &Context, out: &mut Emitter) {
-        if cx.role != Role::Primary || !cx.version.has_relinquish() {
+        if !(cx.role == Role::Primary || self.is_primary) || !cx.version.has_relinquish() {
             return;
         }
         if cx.decides_alone() {
@@ -303,6 +340,10 @@ impl Proposer {
         assert!(!self.relinquishing, "nothing follows a relinquish vote [PROTO-113]");
         self.relinquishing = vote.relinquish();
         self.proposed_at = cx.now;
+        if vote.request_count() > 0 {
+            let len = vote.encoded().len() as u64;
+            self.usual_len = if self.usual_len == 0 { len } else { (self.usual_len * 7 + len) / 8 };
+        }
     }
 
     /// The vote is sent, and `seq` is the append of its copy here.
@@ -351,6 +392,12 @@ impl Proposer {
         }
     }
 
+    /// The newest vote in flight, unless this member has acknowledged it.
+    pub(super) fn unacknowledged_by(&self, member: MemberId) -> Option<&Vote> {
+        let newest = &self.outstanding.back()?.vote;
+        self.acks.get(&member).is_none_or(|decree| *decree < newest.decree()).then_some(newest)
+    }
+
     /// Resends the newest outstanding vote [PROTO-106]. A member that lacks those before it learns them. Steps down if the
     /// oldest one has waited too long [PROTO-109].
     pub(super) fn run_resend_timer(&mut self, cx: &Context, out: &mut Emitter, claims: &Claims) -> Tenure {
@@ -366,15 +413,13 @@ impl Proposer {
         if claims.objections_are_confirmed(cx, Some(proposed_at)) {
             return Tenure::StepsDown;
         }
-        let is_recent = |at: Instant| cx.now.since(at) < cx.settings.receive_timeout;
-        let is_moving = cx.peers.values().any(|peer| peer.votes && peer.moved_at.is_some_and(is_recent));
+        let is_moving = cx.moved_at().is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
         if cx.now.since(proposed_at) >= cx.settings.vote_max_outstanding_interval && !is_moving {
             // A primary without a majority for this long steps down [DEC-2].
             out.report(Report::VoteOutstandingTooLong(outstanding.vote.decree()));
             return Tenure::StepsDown;
         }
-        let has_answered =
-            |member: &MemberId| self.acks.get(member).is_some_and(|decree| *decree >= newest.vote.decree());
+        let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
         out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);
         self.resend_at = Some(cx.now + RESEND_INTERVAL);
         Tenure::Continues

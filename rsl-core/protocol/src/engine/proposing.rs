@@ -6,10 +6,53 @@ use super::effect::{AbortReason, Apply, Destination, Effect, StopReason};
 use super::leadership::Reason;
 use super::lease::majority_lease;
 use super::proposer::{Outstanding, Proposal, Share, abort_calls};
-use crate::types::{Decree, Instant, MemberId};
+use super::report::Report;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
 
 impl Engine {
+    /// A primary leads while it gets waiting work chosen and executed, or its bytes move. Otherwise it is stalled, whoever answers it.
+    pub(super) fn watch_progress(&mut self) {
+        if self.cx.role != Role::Primary || self.cx.stopped {
+            return;
+        }
+        let votes_stall = is_due(self.votes_stall_at(), self.cx.now);
+        let is_stalled = self.pace.hangs(&self.cx) || votes_stall;
+        if is_stalled {
+            self.leadership.yield_to_others(&self.cx);
+        }
+        if is_stalled && !self.proposer.is_stalled() {
+            let limit = self.cx.majority_timeout();
+            if votes_stall { RareBranch::VotesStalled } else { RareBranch::ExecutionStalled }.reached();
+            self.out.report(if votes_stall {
+                Report::VotesStall(limit)
+            } else {
+                Report::ExecutionStalls(limit)
+            });
+        }
+        self.proposer.set_stalled(is_stalled);
+    }
+
+    fn votes_stall_at(&self) -> Option<Instant> {
+        self.proposer.stuck_since(&self.cx).map(|since| since + self.cx.majority_timeout())
+    }
+
+    /// When a primary looks at its progress again. An execution that continues does not wake it.
+    pub(super) fn progress_check_at(&self) -> Option<Instant> {
+        if self.proposer.is_stalled() {
+            Some(self.cx.now + self.cx.heartbeat_period())
+        } else {
+            self.votes_stall_at()
+        }
+    }
+
+    /// Whether the first queued vote may be proposed when there is room.
+    pub(super) fn takes_queued(&self) -> bool {
+        // A primary that has taken its last request sends no heartbeats, so nobody would report to it.
+        let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
+        self.proposer.has_queued_votes() && !self.handover.holds_requests() && !is_braked
+    }
+
     /// A primary proposes the next vote, if none is outstanding [PROTO-102]. A replica that has lost leadership
     /// tells the application [PROTO-127].
     pub(super) fn propose_or_demote(&mut self) {
@@ -26,11 +69,14 @@ impl Engine {
         if !self.proposer.has_room(&self.cx) || !self.proposer.is_primary() || self.has_log_backlog() {
             return;
         }
-        let takes_queued = self.proposer.has_queued_votes() && !self.handover.holds_requests();
+        let takes_queued = self.takes_queued();
         if (takes_queued || is_due(self.empty_vote_at(), self.cx.now))
             && let Some((vote, proposal, shares)) =
                 self.proposer.next_vote(&self.cx, &mut self.out, &self.window, takes_queued)
         {
+            if takes_queued {
+                self.pace.spend();
+            }
             self.tell_places(vote.decree(), shares);
             self.propose(vote, proposal);
         }
@@ -53,6 +99,7 @@ impl Engine {
     pub(super) fn propose(&mut self, vote: Vote, proposal: Proposal) {
         self.proposer.begin_proposal(&self.cx, &vote);
         self.heartbeats.proposed(self.cx.passed);
+        self.handover.on_proposal();
         if vote.relinquish() {
             self.give_up_lease();
         }
@@ -139,7 +186,7 @@ impl Engine {
     /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
         let since = self.proposer.idle_since()?;
-        if self.lacks_fence() {
+        if self.lacks_fence() || self.handover.needs_vote() {
             return Some(self.cx.now);
         }
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval)
@@ -181,6 +228,19 @@ impl Engine {
     fn send_heartbeats(&mut self) {
         let (is_idle, asks_for_lease) = (self.needs_no_vote(), self.asks_for_lease());
         self.heartbeats.broadcast(&self.cx, &mut self.out, &self.proposer, is_idle, asks_for_lease);
+        self.review_pace();
+    }
+
+    fn review_pace(&mut self) {
+        // Without subscribers no further heartbeat would release the brake.
+        if self.heartbeats.has_subscribers() {
+            self.pace.review(&self.cx)
+        } else {
+            self.pace.release()
+        }
+        if !self.proposer.set_slowed(self.pace.is_braking()) && self.pace.is_braking() {
+            self.out.report(Report::NoSuccessorNear);
+        }
     }
 
     pub(super) fn on_heartbeat_response(&mut self, member: MemberId, response: &HeartbeatResponse) {
@@ -191,6 +251,7 @@ impl Engine {
         if response.durable_decree > Decree::ZERO {
             self.cx.note_peer_vote(member, response.durable_decree, response.payload);
         }
+        self.pace.on_report(&self.cx, member, response.executed);
         self.leadership.note_response(&self.cx, member);
     }
 

@@ -142,6 +142,16 @@ impl ReadIndex {
         }
     }
 
+    /// Repeats the questions that still need an answer of this member.
+    pub(super) fn ask_again(&self, cx: &Context, out: &mut Emitter, member: MemberId) {
+        let is_open = |round: &Round| {
+            round.decree(cx.others_needed()).is_none() && !round.answers.contains_key(&member)
+        };
+        for (number, _) in self.rounds.iter().filter(|(_, round)| is_open(round)) {
+            send_query(cx, out, *number, Destination::Peer(member));
+        }
+    }
+
     /// When [`run`](Self::run) has something to do without an input.
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
         let late =

@@ -59,6 +59,11 @@ impl Engine {
         }
         match message {
             subscriber_message!() => self.on_subscriber_message(&from, message),
+            Named::Receipt(header, ()) => {
+                if self.cx.is_peer(header.member, &from) {
+                    self.leadership.note_traffic(header.member);
+                }
+            }
             Named::Unknown(_) => {
                 let what = "a message was dropped: it is malformed, or of a later release";
                 self.out.warn_about(&self.cx, &from, message.header().member, what);
@@ -151,6 +156,7 @@ impl Engine {
             | Named::Bootstrap(_)
             | Named::ReadIndexQuery(..)
             | Named::Inquiry(..)
+            | Named::Receipt(..)
             | Named::Unknown(_)
             | leadership_signal!()
             | subscriber_message!() => {}
@@ -178,7 +184,7 @@ impl Engine {
         self.leadership.heard_vote(&self.cx, vote.ballot());
         // An acceptor that keeps up takes all votes of this turn, so they need no limit.
         let waits = self.cx.role == Role::Initializing || self.has_log_backlog();
-        self.acceptor.cache_verified(CachedVote { from, at: self.cx.now, vote }, waits);
+        self.acceptor.cache_verified(&self.cx, CachedVote { from, at: self.cx.now, vote }, waits);
     }
 
     /// Whether the message may reach its handler [PROTO-56]. `sets_ballot`: the message asks for a promise or a
@@ -311,7 +317,7 @@ impl Engine {
             }
             Named::TakeOver(_) if is_from_owner && header.decree == self.cx.accepted.decree() => {
                 RareBranch::TookOver.reached();
-                self.leadership.attempt_promotion(&self.cx, TRANSFER_TIMEOUT / 2);
+                self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
             Named::TransferRequest(_) => self.hand_over_to(header.member),
@@ -367,6 +373,9 @@ impl Engine {
             lease: self.lease.grant(&self.cx, heartbeat.asks_for_lease),
             wants_to_save: self.checkpoints.wants_turn(&self.cx),
             payload: self.acceptor.payload(),
+            period: Some(self.cx.heartbeat_period()),
+            executed: (!self.cx.lacks_state && !self.checkpoints.stops_execution())
+                .then_some(self.cx.executed),
         };
         self.out.send(
             &self.cx,

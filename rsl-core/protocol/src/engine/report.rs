@@ -15,6 +15,12 @@ pub enum Report {
     MajorityLost(Duration),
     /// The log of the primary has not become durable for this long, and the primary steps down.
     LogHangs(Duration),
+    /// The primary has got no waiting vote chosen for this long, and lets the others elect a successor.
+    VotesStall(Duration),
+    /// The execution of the primary has stood still for this long, and it lets the others elect a successor.
+    ExecutionStalls(Duration),
+    /// The primary slows its writes, because no secondary could take over soon.
+    NoSuccessorNear,
     /// A vote with a wrong message checksum was dropped [HARD-303].
     BadVoteChecksum(MemberId),
     /// A peer has sent two different values under one decree and ballot [DEC-21].
@@ -60,6 +66,18 @@ impl Report {
             }
             Report::MajorityLost(_) => ("no majority of the members answers: the primary steps down", None),
             Report::LogHangs(_) => ("the disk hangs: the primary steps down", None),
+            Report::VotesStall(_) => {
+                ("no majority accepts the votes of this primary: it lets the others elect a successor", None)
+            }
+            Report::ExecutionStalls(_) => (
+                "the application on this primary has stopped executing, and that of another member has not: it lets the others elect \
+                 a successor",
+                None,
+            ),
+            Report::NoSuccessorNear => (
+                "every secondary executes more slowly than this primary: it slows the writes, so that one of them can take over",
+                None,
+            ),
             Report::BadVoteChecksum(from) => ("a vote with a wrong checksum was dropped", Some(*from)),
             Report::ConflictingVote(from) => (
                 "a vote was dropped: the accepted vote of this decree and ballot has another value",

@@ -159,11 +159,14 @@ impl Engine {
             return Some(Unready::Waits(wait));
         }
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < self.cx.lately());
+        let silence = self.acceptor.silence(&self.cx, now);
         match self.cx.role {
             Role::Inactive => Some(Unready::Inactive),
             _ if self.cx.lacks_state => Some(Unready::LacksState),
+            Role::Initializing | Role::Preparing if silence == Some(Unready::LogHangs) => silence,
             Role::Preparing => Some(Unready::Election),
             Role::Initializing if self.learner.is_busy() => Some(Unready::CatchesUp),
+            Role::Initializing if silence == Some(Unready::HigherPromise) => silence,
             Role::Initializing => {
                 let silent: Vec<MemberId> =
                     self.cx.voters().filter(|id| !self.learner.has_answer(*id)).collect();
@@ -173,7 +176,7 @@ impl Engine {
             Role::Primary => (!is_recent(self.proposer.last_chosen_at().max(self.heartbeats.idle_at()))
                 && !self.is_idle_alone())
             .then_some(Unready::NothingChosen),
-            Role::Secondary => (!self.acceptor.is_acknowledging(&self.cx, now)).then_some(Unready::NoVotes),
+            Role::Secondary => silence,
         }
     }
 

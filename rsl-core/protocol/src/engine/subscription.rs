@@ -59,6 +59,11 @@ impl Subscription {
         self.is_closed = true;
     }
 
+    /// The connection to the primary has ended. The heartbeat that answers the next request shows that the primary lives.
+    pub(super) const fn on_reset(&mut self, cx: &Context) {
+        self.asks_at = cx.now;
+    }
+
     /// How long a secondary waits for a sign of its primary.
     pub(super) fn silence(&self, cx: &Context) -> Duration {
         match self.last_heartbeat(cx) {

@@ -2,11 +2,11 @@
 
 use super::context::Role;
 use super::core::Engine;
-use super::effect::{AbortReason, Effect, Output, QuestionId};
+use super::effect::{AbortReason, Destination, Effect, Output, QuestionId};
 use super::input::{Answer, Command, Event, Origin};
 use super::invariants::Snapshot;
 use super::leadership::{Candidacy, Reason, Tenure};
-use crate::types::{Decree, Instant};
+use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Message, Named};
 
 /// The events that wait for their step of the turn.
@@ -36,6 +36,7 @@ impl Engine {
         self.out.swap(effects);
         let before = Snapshot::of(self);
         let mut deferred = Deferred::default();
+        self.leadership.expire_take_over(&self.cx, false);
         for event in events {
             self.take_event(event, &mut deferred);
         }
@@ -51,6 +52,7 @@ impl Engine {
         self.leadership.on_closed_connections(&self.cx, &mut self.subscription);
         self.review_admission();
         self.pass_chosen();
+        self.watch_progress();
         self.forwarder.run(&self.cx, &mut self.out, &mut self.proposer, &self.subscription);
         self.run_handover();
         self.propose_or_demote();
@@ -96,6 +98,7 @@ impl Engine {
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
             Event::Closed(member) => self.leadership.note_closed(member),
+            Event::VoteLimit(limit) => self.cx.vote_limit = limit.min(self.cx.settings.max_vote_len),
             Event::StateArrived => self.cx.lacks_state = false,
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
@@ -103,6 +106,7 @@ impl Engine {
             _ if self.cx.stopped => {}
             Event::Message { from, message } => self.receive(from, message.into(), &mut deferred.messages),
             Event::Command(command) => deferred.commands.push(command),
+            Event::Reset(member) => self.send_again(member),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
                 // The vote after the state to save may be durable by this append. Save before the next proposal puts
@@ -131,6 +135,29 @@ impl Engine {
                 self.membership.keep_links(links);
                 self.apply_links();
             }
+        }
+    }
+
+    /// Sends on the next connection what this member has not answered. It learns the votes before the newest one.
+    fn send_again(&mut self, member: MemberId) {
+        let Some(peer) = self.cx.peers.get_mut(&member) else { return };
+        peer.moved_at = None;
+        let (cx, to) = (&self.cx, Destination::Peer(member));
+        let vote = self.proposer.unacknowledged_by(member).filter(|_| cx.role == Role::Primary);
+        if let Some(vote) = vote {
+            RareBranch::SentAgain.reached();
+            self.out.send(cx, to, Named::Vote(vote.clone()));
+        }
+        if let Some(prepare) = self.leadership.unanswered_prepare(member) {
+            self.out.send(cx, to, Named::Prepare(prepare.clone()));
+        }
+        if cx.role == Role::Initializing && !self.learner.is_busy() && !self.learner.has_answer(member) {
+            self.out.query_status(cx, to);
+        }
+        self.reads.ask_again(cx, &mut self.out, member);
+        if member == cx.promised.member {
+            self.subscription.on_reset(cx);
+            self.forwarder.on_reset(cx);
         }
     }
 
@@ -269,7 +296,9 @@ impl Engine {
             Role::Preparing => self.leadership.candidacy_deadline(),
             Role::Primary => {
                 let empty_vote = self.empty_vote_at().filter(|_| !self.has_log_backlog());
-                self.leadership.quorum_check_at(&self.cx, &self.proposer).into_iter().chain(empty_vote).min()
+                let checks =
+                    [self.leadership.quorum_check_at(&self.cx, &self.proposer), self.progress_check_at()];
+                checks.into_iter().chain([empty_vote]).flatten().min()
             }
             Role::Inactive | Role::Initializing => None,
         };
@@ -299,14 +328,14 @@ impl Engine {
             && !self.leadership.remains_primary(&self.cx, &self.proposer);
         demotion
             || self.handover.is_requested()
+            || self.handover.may_outbid(&self.proposer)
             || self.forwarder.can_continue(&self.cx, &self.proposer, &self.subscription)
             || match self.cx.role {
                 Role::Primary => {
                     accepts
                         && self.proposer.is_primary()
                         && self.proposer.has_room(&self.cx)
-                        && self.proposer.has_queued_votes()
-                        && !self.handover.holds_requests()
+                        && self.takes_queued()
                 }
                 Role::Secondary if self.acceptor.cache().is_empty() => self.leadership.is_forced(),
                 Role::Secondary | Role::Preparing if !accepts => false,

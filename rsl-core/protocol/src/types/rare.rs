@@ -81,6 +81,18 @@ branches! {
     TookOver,
     /// A directory follows as a non-voting member because a sound majority has answered.
     FollowsWithoutVote,
+    /// A primary gets nothing chosen, and lets the others elect a successor.
+    VotesStalled,
+    /// The same, because its execution stands still.
+    ExecutionStalled,
+    /// A primary slows its writes, because no successor is near.
+    Throttled,
+    /// A primary prepares in place above the promise of a member.
+    Outbid,
+    /// A vote is sent again on a new connection.
+    SentAgain,
+    /// A connection is replaced, because its questions get no answer.
+    Redialed,
 }
 
 thread_local! {

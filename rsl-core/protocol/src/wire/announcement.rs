@@ -2,6 +2,7 @@
 //! process, directory, set and addresses. Legacy replicas ignore it [PROTO-32].
 
 use std::net::Ipv4Addr;
+use std::num::NonZeroU32;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -32,8 +33,10 @@ const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 pub struct Announcement {
     /// The highest protocol version that the sender understands.
     pub highest_version: u16,
-    /// The sender's features, one bit each.
+    /// The sender's features, one bit each, up to bit 31.
     pub features: u64,
+    /// The length of the largest vote that the sender takes. It travels in the upper half of the features; earlier releases send none.
+    pub max_vote_len: Option<NonZeroU32>,
     /// A random number that identifies the process.
     pub incarnation: u64,
     /// Its data directory.
@@ -71,6 +74,8 @@ impl Announcement {
     pub const TRUNKS: u64 = 4;
     /// The feature bit of replicas that know non-voting members, take over when asked, and describe their set on the learn port.
     pub const OPERATIONS: u64 = 8;
+    /// The feature bit of replicas that send and know [receipts](super::Named::Receipt).
+    pub const RECEIPTS: u64 = 16;
 
     /// The announcement of a process that knows nothing about its set yet.
     #[must_use]
@@ -86,6 +91,7 @@ impl Announcement {
         Announcement {
             highest_version,
             features: Announcement::LINKS | Announcement::OPERATIONS,
+            max_vote_len: None,
             incarnation,
             directory,
             claim,
@@ -124,7 +130,7 @@ impl Announcement {
         out.put_slice(MAGIC);
         out.put_u16_le(size);
         out.put_u16_le(self.highest_version);
-        out.put_u64_le(self.features);
+        out.put_u64_le(self.features | u64::from(self.max_vote_len.map_or(0, NonZeroU32::get)) << 32);
         out.put_u64_le(self.incarnation);
         out.put_slice(&self.directory.to_bytes());
         put_claim(&self.claim, &mut out);
@@ -166,7 +172,8 @@ impl Announcement {
         let mut reader = Reader::new(fields);
         reader.skip("magic and length", MAGIC.len() as u64 + 2)?;
         let highest_version = reader.u16("highest version")?;
-        let features = reader.u64("features")?;
+        let features = reader.u32("features")?.into();
+        let max_vote_len = NonZeroU32::new(reader.u32("largest vote")?);
         let incarnation = reader.u64("incarnation")?;
         let directory = DirectoryId::from_bytes(reader.array("directory id")?);
         let claim = read_claim(&mut reader)?;
@@ -177,6 +184,7 @@ impl Announcement {
         Ok(directory.map(|directory| Announcement {
             highest_version,
             features,
+            max_vote_len,
             incarnation,
             directory,
             claim,

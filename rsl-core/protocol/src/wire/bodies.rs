@@ -40,6 +40,10 @@ bodies! {
         pub wants_to_save: bool,
         /// The application's number, as in an acknowledgement.
         pub payload: u64,
+        /// The longest pause between two heartbeats that its own settings allow.
+        pub period: Option<Duration>,
+        /// The last decree that it has executed. `None` while it saves or copies a state.
+        pub executed: Option<Decree>,
     }
 
     /// Names a batch of forwarded requests. It stands inside other bodies, so it cannot grow.

@@ -38,7 +38,7 @@ macro_rules! messages {
     ) => {
         /// A message as what it means.
         ///
-        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`ForwardRefused`](Named::ForwardRefused)), the decree and
+        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`Receipt`](Named::Receipt)), the decree and
         /// the ballot's member do not travel. Its receiver compares `ballot.id`.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
@@ -240,6 +240,8 @@ messages! {
         6 => ForwardRepeated(BatchId): PARCEL,
         /// The primary has no room for this batch, and will never propose it.
         7 => ForwardRefused(BatchId): PARCEL,
+        /// A long message between the two members advances. Its sender cannot see that once the bytes are in buffers on the way.
+        8 => Receipt(()): PARCEL,
     }
     others {
         /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot

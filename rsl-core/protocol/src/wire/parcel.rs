@@ -146,6 +146,19 @@ numbers! {
     Duration: |duration| (Instant(0) + duration).0, Duration::from_micros;
 }
 
+/// The body of a message that says everything by its kind.
+impl Field for () {
+    fn size(&self) -> usize {
+        0
+    }
+
+    fn put(&self, _: &mut BytesMut) {}
+
+    fn read(_: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(())
+    }
+}
+
 /// A length and at least one byte, because no vote can hold an empty request [HARD-312].
 impl Field for Bytes {
     fn size(&self) -> usize {

@@ -117,11 +117,14 @@ impl Plan {
             .fold(own.election_delay, Duration::max)
     }
 
-    /// Whether every member replaces a primary whose execution hangs.
-    pub(crate) fn all_watch_execution(&self) -> bool {
-        let service = self.service;
-        (service.fast_failover, service.watches_execution) == (1000, 1000)
+    pub(crate) fn all_have_fast_failover(&self) -> bool {
+        self.service.fast_failover == 1000
             && self.other_defaults != Some(Defaults::Ported)
             && self.lowest.has_primary_cookie()
+    }
+
+    /// Whether every member replaces a primary whose execution hangs.
+    pub(crate) fn all_watch_execution(&self) -> bool {
+        self.all_have_fast_failover() && self.service.watches_execution == 1000
     }
 }

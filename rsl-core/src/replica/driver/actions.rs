@@ -42,6 +42,7 @@ impl<C: Consensus> Driver<C> {
             }
             Action::Send(to, message) => self.send(now, to, &message),
             Action::Disconnect(connection) => self.net.disconnect(connection),
+            Action::Redial(member) => self.net.redial(now, member, &mut self.events),
             Action::Flush => self.net.flush(now, &mut self.events),
             Action::Apply(work) => {
                 self.notify(self.shared.execution.change(|order, state| order.submit(state, now, work)))

@@ -40,7 +40,8 @@ pub enum Wait {
 
 impl Wait {
     /// Whether the wait is part of every start of a new member.
-    pub(super) const fn ends_by_itself(&self) -> bool {
+    #[must_use]
+    pub const fn ends_by_itself(&self) -> bool {
         matches!(self, Wait::Membership | Wait::Learning)
     }
 }

@@ -53,8 +53,15 @@ pub(in crate::engine) enum Candidacy {
 }
 
 impl Leadership {
-    /// This Prepare is sent, and is the last record of the log.
-    pub(in crate::engine) fn begin_candidacy(&mut self, cx: &Context, mut prepare: Prepare) {
+    /// This Prepare is sent, and is the last record of the log. `is_in_place`: the application takes this replica for the primary
+    /// meanwhile, so it may wait no longer than a primary.
+    pub(in crate::engine) fn begin_candidacy(
+        &mut self,
+        cx: &Context,
+        mut prepare: Prepare,
+        is_in_place: bool,
+    ) {
+        let patience = if is_in_place { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
         self.promotion = None;
         prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
         self.candidate = Some(Candidate {
@@ -62,7 +69,7 @@ impl Leadership {
             promised: cx.log.last(),
             freshest: cx.accepted.clone(),
             sent_at: cx.now,
-            gives_up_at: cx.now + cx.election_delay * CANDIDACY_DELAYS,
+            gives_up_at: cx.now + patience,
             retry_at: None,
             promises: BTreeSet::new(),
             resend_at: cx.now + self.next_pause(cx, RESEND_INTERVAL),
@@ -96,6 +103,12 @@ impl Leadership {
             candidate.freshest = promise.vote;
         }
         candidate.promises.insert(promise.header.member);
+    }
+
+    /// The Prepare of this candidate, unless this member has promised.
+    pub(in crate::engine) fn unanswered_prepare(&self, member: MemberId) -> Option<&Prepare> {
+        let candidate = self.candidate.as_ref()?;
+        (!candidate.promises.contains(&member)).then_some(&candidate.prepare)
     }
 
     /// Ends the candidacy when a majority has promised and the replica's own promise is durable. Returns the vote to propose

@@ -51,7 +51,7 @@ impl Leadership {
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> Duration {
-        if cx.settings.fast_failover && cx.role == Role::Primary && !proposer.is_draining() {
+        if cx.settings.fast_failover && cx.role == Role::Primary && proposer.holds_office() {
             return Duration::ZERO;
         }
         let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at.max(self.traffic.heard_at()));

@@ -1,4 +1,7 @@
 //! When a primary steps down by itself: a majority no longer answers, or its log hangs.
+//!
+//! While members answer, a primary that gets nothing done only stalls (`watch_progress`), and keeps its
+//! requests until another one is elected. If all disks are slow, no successor would do better.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -98,16 +101,15 @@ impl Leadership {
         } else {
             check.majority_answered();
         }
-        // At least two checks: one lost packet is no reason to step down.
         let (unanswered, hanging) = (check.unanswered, check.hanging);
-        let limit = cx.settings.majority_timeout.unwrap_or(cx.election_delay);
-        let limit = limit.min(cx.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL);
-        if unanswered >= limit {
-            out.report(Report::MajorityLost(unanswered));
-            return Tenure::StepsDown;
-        }
-        if hanging >= limit {
-            out.report(Report::LogHangs(hanging));
+        let limit = cx.majority_timeout();
+        if unanswered >= limit || hanging >= limit {
+            out.report(if unanswered >= limit {
+                Report::MajorityLost(unanswered)
+            } else {
+                Report::LogHangs(hanging)
+            });
+            self.yield_to_others(cx);
             return Tenure::StepsDown;
         }
         if !unanswered.is_zero() {

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{MAX_BATCH, Proposer, envelope_len};
+use super::{Proposer, envelope_len};
 use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named};
 
 /// The most runs of members that forward in one term.
 const MAX_RUNS: usize = 1 << 16;
+
+/// A batch of this length is confirmed at once, because its vote may have to wait, and its sender would send it again.
+const LONG_BATCH: u64 = 64 << 10;
 
 /// The number of the last batch that this primary has taken from each run of a member.
 #[derive(Debug, Default)]
@@ -50,11 +53,11 @@ impl Proposer {
         let queued = self.queue.len();
         // Its own are counted where they are admitted.
         let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
-        if is_full || envelope + len > cx.settings.max_vote_len {
+        if is_full || envelope + len > cx.vote_limit {
             return Some(Named::ForwardRefused(cx.term_header(), id));
         }
-        let max_len = MAX_BATCH.min(cx.settings.max_vote_len);
-        self.queue.push_batch((member, id), requests, envelope, max_len);
-        None
+        self.queue.push_batch((member, id), requests, envelope, self.batch_limit(cx));
+        (len >= LONG_BATCH && member != cx.settings.member)
+            .then(|| Named::ForwardRepeated(cx.term_header(), id))
     }
 }

@@ -13,6 +13,11 @@ fn accepted(decree: u64, from: u64) -> Message {
     Message::VoteAccepted(header(at(decree, 4, 1), from))
 }
 
+/// The reports, except those of a stall, which ends no term.
+fn depositions(replica: &TestReplica) -> Vec<&Report> {
+    replica.reports.iter().filter(|report| !matches!(report, Report::VotesStall(_))).collect()
+}
+
 /// Proposes a vote every second, which both other members accept. The primary's own log is not durable
 /// meanwhile.
 fn serve(replica: &mut TestReplica, decrees: std::ops::RangeInclusive<u64>) {
@@ -83,7 +88,7 @@ fn a_primary_that_nobody_answers_steps_down() {
         assert_eq!(replica.engine.role(), Role::Primary, "{limit:?}");
         replica.wait(SECOND * (latest - earliest) + Duration::from_millis(200));
         assert_eq!(replica.engine.role(), Role::Initializing, "{limit:?}");
-        assert!(matches!(replica.reports[..], [Report::MajorityLost(_)]), "{:?}", replica.reports);
+        assert!(matches!(depositions(&replica)[..], [Report::MajorityLost(_)]), "{:?}", replica.reports);
         assert_eq!(replica.ended(), [(1, Some(AbortReason::NotPrimary))]);
         assert!(matches!(replica.applied.last(), Some(Apply::Status { is_primary: false })));
     }
@@ -99,18 +104,18 @@ fn every_term_has_the_whole_time() {
     replica.become_primary();
     replica.replicate(2, "b");
     replica.wait(SECOND * 8);
-    assert_eq!((replica.engine.role(), replica.reports.len()), (Role::Primary, 1));
+    assert_eq!((replica.engine.role(), depositions(&replica).len()), (Role::Primary, 1));
 }
 
 /// One answering member is a majority together with this replica, so the third one does not matter. A member
-/// that is too busy to vote counts too. That happens if its application accepts no messages for a while
+/// that is too busy to vote keeps the primary in office too, though stalled. That happens if its application accepts no messages
 /// [PROTO-48] [PROTO-85].
 #[test]
 fn one_silent_member_deposes_nobody() {
     let mut replica = TestReplica::primary(|_| {});
     for decree in 6..60 {
-        replica.receive(2, accepted(decree, 2));
         replica.wait(SECOND * 2);
+        replica.receive(2, accepted(decree, 2));
     }
     assert_eq!((replica.engine.role(), &replica.reports[..]), (Role::Primary, &[][..]));
     for _ in 0..60 {
@@ -118,7 +123,8 @@ fn one_silent_member_deposes_nobody() {
         let held = replica.engine.status().accepted;
         replica.receive(3, status_response(at(5, 4, 1), held, 3, 0));
     }
-    assert_eq!((replica.engine.role(), &replica.reports[..]), (Role::Primary, &[][..]));
+    assert_eq!(replica.engine.role(), Role::Primary);
+    assert!(matches!(replica.reports[..], [Report::VotesStall(_)]), "{:?}", replica.reports);
 }
 
 /// If the process was suspended, it reads the others' answers late. It does not step down for that.
@@ -133,7 +139,7 @@ fn a_pause_deposes_nobody() {
         replica.receive(2, accepted(decree, 2));
         replica.sync();
     }
-    assert_eq!((replica.engine.role(), &replica.reports[..]), (Role::Primary, &[][..]));
+    assert_eq!((replica.engine.role(), depositions(&replica)), (Role::Primary, vec![]));
 }
 
 /// The disk of the primary hangs. Requests continue with the majority of the others for an election delay. Then

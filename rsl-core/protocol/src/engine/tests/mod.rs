@@ -16,6 +16,7 @@ mod membership;
 mod misreports;
 mod new_service;
 mod operations;
+mod progress;
 mod proposer;
 mod reads;
 mod returning;

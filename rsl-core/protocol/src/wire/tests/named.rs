@@ -31,7 +31,14 @@ fn parcels() -> Vec<(Named, Prepare, Parcel)> {
     let (from, id, at) = (sender(), BatchId { run: 5, number: 6 }, Instant(9));
     let (accepted, chosen, fence, lease) = (Decree(4), Decree(3), Decree(2), Duration::from_millis(1));
     let heartbeat = Heartbeat { at, accepted, chosen, fence, asks_for_lease: true, may_save: false };
-    let response = HeartbeatResponse { at, durable_decree: chosen, lease, wants_to_save: true, payload: 8 };
+    let response = HeartbeatResponse {
+        at,
+        durable_decree: chosen,
+        lease,
+        wants_to_save: true,
+        payload: 8,
+        ..HeartbeatResponse::default()
+    };
     vec![
         (
             Named::Heartbeat(from, heartbeat),
@@ -40,7 +47,7 @@ fn parcels() -> Vec<(Named, Prepare, Parcel)> {
         ),
         (
             Named::HeartbeatResponse(from, response),
-            carrier(2, &[9, 3, 1000, 1, 8], b""),
+            carrier(2, &[9, 3, 1000, 1, 8], b"\0\0"),
             Parcel::Follows(Follows { at, rests_at: chosen, lease, wants_to_save: true, payload: 8 }),
         ),
         (Named::Chosen(from, chosen), carrier(3, &[3], b""), Parcel::Chosen(chosen)),
@@ -94,6 +101,7 @@ fn own_messages() -> Vec<(Named, Message)> {
         (holds(None), response(inquiry, 0, 4)),
         (holds(Some(Doubt { run: 9, has_history: false })), response(inquiry, 9, 16)),
         (holds(Some(Doubt { run: 9, has_history: true })), response(inquiry, 9, 17)),
+        (Named::Receipt(sender(), ()), Message::Prepare(carrier(8, &[], b""))),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
     all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));
@@ -109,7 +117,11 @@ fn every_kind_has_its_name_and_keeps_its_bytes() {
         all.push((message.clone().into(), message));
     }
     for (named, envelope) in &all {
-        assert_eq!(Message::from(named.clone()).encode_announcing(None), envelope.encode(), "{named:?}");
+        assert_eq!(
+            Message::from(named.clone()).encode_announcing(None),
+            envelope.encode_announcing(None),
+            "{named:?}"
+        );
         assert_eq!(&Named::from(envelope.clone()), named);
         assert_eq!(envelope.kind(), named.kind());
         // Earlier releases judge a connection by the envelope.
@@ -135,12 +147,16 @@ fn a_learner_never_sends_a_ballot() {
 #[test]
 fn a_parcel_arrives_whole_or_not_at_all() {
     let mut malformed = vec![carrier(4, &[5, 6, 1, 0], b""), carrier(5, &[3, u64::MAX], b"")];
-    for (_, whole, earlier) in parcels() {
+    for (named, whole, earlier) in parcels() {
         assert!(Parcel::is_in(&whole));
         assert_eq!(Parcel::decode(&whole.cookie), Ok((7, earlier)));
-        malformed.extend(
-            (4..whole.cookie.len()).map(|end| Prepare { cookie: whole.cookie.slice(..end), ..whole }),
+        // The answer to a heartbeat ends with two fields that earlier releases do not send.
+        let least = whole.cookie.len() - if matches!(named, Named::HeartbeatResponse(..)) { 2 } else { 0 };
+        assert_eq!(
+            Named::from(Message::Prepare(Prepare { cookie: whole.cookie.slice(..least), ..whole })),
+            named
         );
+        malformed.extend((4..least).map(|end| Prepare { cookie: whole.cookie.slice(..end), ..whole }));
     }
     for carrier in malformed {
         assert!(Parcel::decode(&carrier.cookie).is_err());

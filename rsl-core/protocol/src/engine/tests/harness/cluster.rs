@@ -7,6 +7,8 @@ use super::*;
 pub(in crate::engine::tests) struct Cluster {
     pub(in crate::engine::tests) replicas: BTreeMap<u64, TestReplica>,
     pub(in crate::engine::tests) cut: Vec<u64>,
+    /// Pairs of members that cannot reach each other.
+    pub(in crate::engine::tests) apart: Vec<(u64, u64)>,
     /// Duplicates and swaps messages.
     pub(in crate::engine::tests) unruly: Option<Prng>,
     /// A member whose messages are changed on their way.
@@ -37,7 +39,13 @@ impl Cluster {
     }
 
     pub(in crate::engine::tests) fn of(replicas: impl IntoIterator<Item = (u64, TestReplica)>) -> Cluster {
-        Cluster { replicas: replicas.into_iter().collect(), cut: Vec::new(), unruly: None, liar: None }
+        Cluster {
+            replicas: replicas.into_iter().collect(),
+            cut: Vec::new(),
+            apart: Vec::new(),
+            unruly: None,
+            liar: None,
+        }
     }
 
     /// Asks member `on` to change to another set.
@@ -112,6 +120,9 @@ impl Cluster {
             mail.iter_mut().filter(|(from, ..)| from == liar).for_each(|(.., message)| lie(message));
         }
         mail.retain(|(from, to, _)| !self.cut.contains(from) && !self.cut.contains(to));
+        mail.retain(|(from, to, _)| {
+            !self.apart.contains(&(*from, *to)) && !self.apart.contains(&(*to, *from))
+        });
         let mut inbox: BTreeMap<u64, Vec<(u64, Message)>> = BTreeMap::new();
         mail.retain(|(_, to, _)| self.replicas.contains_key(to));
         if let Some(chance) = &mut self.unruly {

@@ -1,0 +1,124 @@
+//! Members that do not count. Each says so after a few election delays, with the cause, and so does the primary.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::engine::{Parameters, Role, Status};
+use crate::types::{Ballot, Instant, MemberId};
+use crate::wire::Message;
+
+/// The time between two checks, and between two warnings about one member.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// So many election delays pass before the first warning.
+const DELAYS: u32 = 3;
+
+/// A member that does not count.
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    since: Instant,
+    warned_at: Option<Instant>,
+}
+
+/// What a peer has last said in place of an acknowledgement.
+#[derive(Clone, Copy, Debug)]
+struct Excuse {
+    at: Instant,
+    promised: Ballot,
+    follows: bool,
+}
+
+/// A line for the operator.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum News {
+    Out { member: MemberId, seconds: u64, why: String },
+    Back(MemberId),
+}
+
+#[derive(Debug)]
+pub(super) struct Absences {
+    own: MemberId,
+    patience: Duration,
+    /// How old the last acknowledgement of a member may be that counts.
+    lately: Duration,
+    check_at: Instant,
+    absent: BTreeMap<MemberId, Absence>,
+    excuses: BTreeMap<MemberId, Excuse>,
+}
+
+impl Absences {
+    pub(super) fn new(settings: &Parameters) -> Absences {
+        Absences {
+            own: settings.member,
+            patience: settings.election_delay.max(CHECK_INTERVAL) * DELAYS,
+            lately: settings.election_delay.max(2 * settings.heartbeat_interval),
+            check_at: Instant(0),
+            absent: BTreeMap::new(),
+            excuses: BTreeMap::new(),
+        }
+    }
+
+    pub(super) const fn lately(&self) -> Duration {
+        self.lately
+    }
+
+    pub(super) const fn check_at(&self) -> Instant {
+        self.check_at
+    }
+
+    /// Notes an answer of a member that acknowledges no vote.
+    pub(super) fn hear(&mut self, now: Instant, message: &Message) {
+        let (promised, follows) = match message {
+            Message::NotAccepted(header) => (header.ballot, true),
+            Message::StatusResponse(status) => (status.max_ballot, status.state == Role::Secondary as u32),
+            _ => return,
+        };
+        if self.absent.contains_key(&message.header().member) {
+            self.excuses.insert(message.header().member, Excuse { at: now, promised, follows });
+        }
+    }
+
+    /// Looks at this replica, of which `unready` says why it does not count, and as primary at the others too.
+    pub(super) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
+        self.check_at = now + CHECK_INTERVAL;
+        let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();
+        let peers =
+            status.state_members.nodes.iter().map(|node| node.id).filter(|member| *member != self.own);
+        for member in peers.filter(|_| status.role == Role::Primary) {
+            let counts =
+                status.votes.iter().any(|(voter, vote)| *voter == member && now.since(vote.at) < self.lately);
+            causes.insert(member, (!counts).then(|| self.cause(now, member, status.promised).to_owned()));
+        }
+        self.absent.retain(|member, _| causes.contains_key(member));
+        self.excuses.retain(|member, _| self.absent.contains_key(member));
+        causes.into_iter().filter_map(|(member, why)| self.note(now, member, why)).collect()
+    }
+
+    fn cause(&self, now: Instant, member: MemberId, ballot: Ballot) -> &'static str {
+        match self.excuses.get(&member).filter(|excuse| now.since(excuse.at) < self.patience) {
+            None => "it does not answer: it is down, stands still, or cannot be reached",
+            Some(excuse) if excuse.promised > ballot => "it has promised a higher ballot",
+            Some(Excuse { follows: false, .. }) => {
+                "it catches up, or waits for the right to vote; its own log says which"
+            }
+            Some(_) => {
+                "it answers, but acknowledges no vote: its disk hangs, or its application does not let it"
+            }
+        }
+    }
+
+    fn note(&mut self, now: Instant, member: MemberId, why: Option<String>) -> Option<News> {
+        let Some(why) = why else {
+            return self.absent.remove(&member)?.warned_at.map(|_| News::Back(member));
+        };
+        let absence = self.absent.entry(member).or_insert(Absence { since: now, warned_at: None });
+        let due = absence.warned_at.map_or(absence.since + self.patience, |at| at + REPEAT_INTERVAL);
+        (now >= due).then(|| {
+            absence.warned_at = Some(now);
+            News::Out { member, seconds: now.since(absence.since).as_secs(), why }
+        })
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

@@ -1,0 +1,188 @@
+//! Whether the connections to the peers deliver. That TCP takes bytes does not show it: a proxy may have lost its other half.
+//!
+//! Only an answer on the same connection does. A question that gets none is followed by a status query, which every member answers at
+//! once. If that gets none either and no bytes move, the connection is replaced. After each connection that has ended, the engine sends
+//! again what is not answered.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::engine::{Destination, PeerLink};
+use crate::types::{Configuration, Instant, MemberId, RareBranch};
+use crate::wire::{Announcement, Kind, Message};
+
+/// The shortest time for which a connection may be silent. One or two lost packets are no reason to replace it.
+const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
+/// The pause before the second repetition to a peer that answers nothing. Each further one is twice as long.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+/// The time between two receipts for a long message.
+const RECEIPT_INTERVAL: Duration = Duration::from_millis(100);
+/// A peer that sends no receipts may be this slow, in microseconds for a byte: 1 Mbit/s.
+const SLOWEST_BYTE: u64 = 8;
+
+/// What has to be done about one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    Probe,
+    Redial,
+    SendAgain,
+}
+
+/// Questions without an answer.
+#[derive(Clone, Copy, Debug)]
+struct Silence {
+    until: Instant,
+    is_probed: bool,
+}
+
+#[derive(Debug, Default)]
+struct Link {
+    /// What the peer has announced in its last answer.
+    announcement: Option<Announcement>,
+    silence: Option<Silence>,
+    /// When the engine is told that the connection has ended, and the pause before it is told the next time.
+    reset_at: Option<Instant>,
+    pause: Duration,
+    receipt_at: Instant,
+}
+
+impl Link {
+    fn has_receipts(&self) -> bool {
+        self.announcement.is_some_and(|peer| peer.features & Announcement::RECEIPTS != 0)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.silence.map(|silence| silence.until).into_iter().chain(self.reset_at).min()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Links {
+    links: BTreeMap<MemberId, Link>,
+    /// The time for a question, and again for the probe.
+    patience: Duration,
+    /// No link is due before.
+    due_at: Option<Instant>,
+}
+
+impl Links {
+    pub(super) fn new(election_delay: Duration) -> Links {
+        Links { links: BTreeMap::new(), patience: election_delay.max(SHORTEST_SILENCE) / 2, due_at: None }
+    }
+
+    pub(super) const fn deadline(&self) -> Option<Instant> {
+        self.due_at
+    }
+
+    /// The members of this configuration, except `own`, are the peers from here on.
+    pub(super) fn enter(&mut self, configuration: &Configuration, own: MemberId) {
+        let mut earlier = std::mem::take(&mut self.links);
+        let peers = configuration.members.nodes.iter().map(|node| node.id).filter(|member| *member != own);
+        self.links = peers.map(|member| (member, earlier.remove(&member).unwrap_or_default())).collect();
+    }
+
+    /// The longest vote that each peer takes, as far as it has said that.
+    pub(super) fn limits(&self) -> impl Iterator<Item = (u64, MemberId)> {
+        self.links
+            .iter()
+            .filter_map(|(member, link)| Some((link.announcement?.max_vote_len?.get().into(), *member)))
+    }
+
+    /// A message leaves on the connections that this replica has opened.
+    pub(super) fn sent(&mut self, now: Instant, to: Destination, message: &Message) {
+        let peers = match to {
+            Destination::Connection(_) => return,
+            _ if !is_question(message.kind()) => return,
+            Destination::AllPeers => self.links.range_mut(..),
+            Destination::Peer(member) => self.links.range_mut(member..=member),
+        };
+        let until = now + self.patience;
+        for (_, link) in peers {
+            let has_receipts = link.has_receipts();
+            let silence = link.silence.get_or_insert(Silence { until, is_probed: false });
+            if !has_receipts && !silence.is_probed {
+                let takes = Duration::from_micros(message.encoded_len() * SLOWEST_BYTE);
+                silence.until = silence.until.max(now + takes);
+            }
+        }
+        self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
+    }
+
+    /// An answer has arrived on the connection to this member. Returns whether it announces another limit than before.
+    pub(super) fn answered(&mut self, message: &Message, announcement: Option<&Announcement>) -> bool {
+        let Some(link) = self.links.get_mut(&message.header().member) else { return false };
+        (link.silence, link.pause) = (None, Duration::ZERO);
+        let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
+        let before = limit(link);
+        if Announcement::fits(message) {
+            link.announcement = announcement.copied();
+        }
+        limit(link) != before
+    }
+
+    /// A long message to or from this member has advanced, and an answer may wait behind it.
+    pub(super) fn moved(&mut self, now: Instant, member: MemberId) {
+        if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
+            *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
+        }
+    }
+
+    /// Whether a receipt for a long message is due. Behind packets that wait it would come too late.
+    pub(super) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
+        let link =
+            self.links.get_mut(&peer.member).filter(|link| link.has_receipts() && link.receipt_at <= now);
+        link.filter(|_| peer.unsent == 0).map(|link| link.receipt_at = now + RECEIPT_INTERVAL).is_some()
+    }
+
+    /// The connection to this member has ended. A peer that closes each new one must not get a long message over and over.
+    pub(super) fn ended(&mut self, now: Instant, member: MemberId) {
+        let Some(link) = self.links.get_mut(&member) else { return };
+        link.silence = None;
+        if link.reset_at.is_none() {
+            link.reset_at = Some(now + link.pause);
+            link.pause = (link.pause * 2).clamp(FIRST_PAUSE, self.patience);
+        }
+        self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
+    }
+
+    /// What is due. A peer without a connection is left to the attempts to connect.
+    pub(super) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
+        let mut due = Vec::new();
+        for (member, link) in &mut self.links {
+            if link.reset_at.take_if(|at| *at <= now).is_some() {
+                due.push((*member, Remedy::SendAgain));
+            }
+            let silence = link.silence.take_if(|silence| silence.until <= now);
+            match silence.filter(|_| peers.iter().any(|peer| peer.member == *member && peer.connected)) {
+                None => {}
+                Some(Silence { is_probed: false, .. }) => {
+                    link.silence = Some(Silence { until: now + self.patience, is_probed: true });
+                    due.push((*member, Remedy::Probe));
+                }
+                Some(Silence { is_probed: true, .. }) => {
+                    RareBranch::Redialed.reached();
+                    due.push((*member, Remedy::Redial));
+                }
+            }
+        }
+        self.due_at = self.links.values().filter_map(Link::deadline).min();
+        due
+    }
+}
+
+/// Whether the sender waits for something in return. The others would make an idle set probe all the time.
+const fn is_question(kind: Kind) -> bool {
+    !matches!(
+        kind,
+        Kind::Heartbeat
+            | Kind::HeartbeatResponse
+            | Kind::Chosen
+            | Kind::ForwardPlaced
+            | Kind::ForwardRepeated
+            | Kind::ForwardRefused
+            | Kind::Busy
+    )
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

@@ -1,0 +1,126 @@
+//! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
+//!
+//! So a primary whose own execution stands still makes way for a member that is further. And while every secondary is more than an
+//! election delay behind, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
+//! again, the primary proposes two for each, until that no longer holds a request back.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::context::Context;
+use crate::types::{Decree, Instant, MemberId, RareBranch};
+
+/// The credit that a vote costs while the writes are slowed, and what an executed decree earns at a member that is far or near.
+const VOTE: u64 = 2;
+const FAR: u64 = 1;
+const NEAR: u64 = 4;
+
+/// The member that sets the pace, and the credit that it has earned.
+#[derive(Clone, Copy, Debug)]
+struct Brake {
+    member: MemberId,
+    is_near: bool,
+    credit: u64,
+}
+
+/// The execution of one member.
+#[derive(Clone, Copy, Debug, Default)]
+struct Execution {
+    executed: Decree,
+    /// When it has last advanced, or had nothing to do.
+    worked_at: Instant,
+}
+
+/// What a primary knows in one term.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    own: Execution,
+    /// Decrees waited for the own execution after the last turn.
+    was_busy: bool,
+    /// The voting members that have said how far they are.
+    members: BTreeMap<MemberId, Execution>,
+    /// What had passed at each heartbeat since one election delay ago, and at the last one before.
+    passed: VecDeque<(Instant, Decree)>,
+    /// Set while the writes are slowed.
+    brake: Option<Brake>,
+}
+
+impl Pace {
+    /// Whether the own execution has stood still for too long, while another member has got further.
+    pub(super) fn hangs(&mut self, cx: &Context) -> bool {
+        if !self.was_busy || cx.executed != self.own.executed {
+            self.own = Execution { executed: cx.executed, worked_at: cx.now };
+        }
+        self.was_busy = !cx.execution_is_idle();
+        cx.settings.watches_execution
+            && cx.now.since(self.own.worked_at) >= cx.majority_timeout()
+            && self.members.values().any(|member| member.executed > cx.executed)
+    }
+
+    /// Takes what a member says in the answer to a heartbeat.
+    pub(super) fn on_report(&mut self, cx: &Context, member: MemberId, executed: Option<Decree>) {
+        let Some(executed) = executed.filter(|_| cx.settings.watches_execution && cx.is_voter(member)) else {
+            self.members.remove(&member);
+            return;
+        };
+        let known = self.members.entry(member).or_insert(Execution { executed, worked_at: Instant(0) });
+        if executed > known.executed {
+            if let Some(brake) = self.brake.as_mut().filter(|brake| brake.member == member) {
+                let earned =
+                    (executed.0 - known.executed.0).saturating_mul(if brake.is_near { NEAR } else { FAR });
+                brake.credit = brake.credit.saturating_add(earned);
+            }
+            *known = Execution { executed, worked_at: cx.now };
+        }
+    }
+
+    /// Decides at each heartbeat whether the writes are slowed. A member that says nothing may be near. One that stands still is not
+    /// waited for, because that would stop the set.
+    pub(super) fn review(&mut self, cx: &Context) {
+        self.passed.push_back((cx.now, cx.passed));
+        let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
+        while self.passed.get(1).is_some_and(is_old) {
+            self.passed.pop_front();
+        }
+        let due = self.passed.front().filter(|mark| is_old(mark)).map_or(Decree::ZERO, |(_, decree)| *decree);
+        let reports: Option<Vec<(MemberId, Execution)>> = cx
+            .voters()
+            .filter(|member| cx.follows(*member))
+            .map(|member| Some((member, *self.members.get(&member)?)))
+            .collect();
+        let works = |known: &Execution| {
+            known.executed >= due || cx.now.since(known.worked_at) < cx.majority_timeout()
+        };
+        let nearest = reports
+            .into_iter()
+            .flatten()
+            .filter(|(_, known)| works(known))
+            .max_by_key(|(_, known)| known.executed);
+        let (credit, was_holding) = (self.brake.map_or(0, |brake| brake.credit), self.holds_requests());
+        self.brake = nearest.and_then(|(member, known)| {
+            let is_near = known.executed >= due;
+            // Released at once, the waiting requests would put it far behind again.
+            (!is_near || was_holding).then(|| {
+                RareBranch::Throttled.reached();
+                Brake { member, is_near, credit: if is_near { VOTE } else { credit.min(VOTE) } }
+            })
+        });
+    }
+
+    pub(super) const fn release(&mut self) {
+        self.brake = None;
+    }
+
+    pub(super) const fn is_braking(&self) -> bool {
+        self.brake.is_some()
+    }
+
+    /// Whether queued requests have to wait.
+    pub(super) fn holds_requests(&self) -> bool {
+        self.brake.is_some_and(|brake| brake.credit < VOTE)
+    }
+
+    /// A queued vote is proposed.
+    pub(super) fn spend(&mut self) {
+        self.brake.iter_mut().for_each(|brake| brake.credit = brake.credit.saturating_sub(VOTE));
+    }
+}
