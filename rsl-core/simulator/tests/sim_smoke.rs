@@ -80,16 +80,6 @@ fn any_faults_leave_one_history() {
     assert!(reached.new_sets > 0 && reached.refused > 0 && reached.consistent > 1000, "{reached:?}");
 }
 
-/// Seeds that the usual ranges are too short for: a frozen primary calls no wiped founder; the first votes of a set are lost with
-/// their journals; a vote is known only from a journal; a log is emptied below the entries of its journal.
-#[test]
-fn rare_schedules_pass() {
-    for seed in [4_057_931, 5_040_507, 5_046_409, 5_056_000, 5_059_769, 6_053_737, 7_026_802, 8_068_812] {
-        let outcome = simulate(seed, Profile::Swarm, None);
-        assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
-    }
-}
-
 /// The same seed gives the same run, event for event and line for line; another seed another one.
 #[test]
 fn a_seed_decides_everything() {

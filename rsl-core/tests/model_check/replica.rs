@@ -444,6 +444,7 @@ impl Replica {
             | Action::ReadIndex(..)
             | Action::BootstrapEnded(..)
             | Action::Scrub
+            | Action::Redial(_)
             | Action::Observe(_) => {}
         }
     }

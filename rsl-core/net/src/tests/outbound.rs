@@ -60,6 +60,26 @@ fn an_interrupted_packet_is_sent_again_from_its_first_byte() {
     assert_eq!(host.unreachable, [member(2)]);
 }
 
+/// A replica of ours is told that its connection has ended, and decides itself what to send again [V7-43].
+#[test]
+fn a_replaced_connection_begins_with_an_empty_queue() {
+    let mut host = Host::start(ip(241));
+    let (peer, address) = listener(ip(242));
+    host.net.set_peers(1, &[node(2, address)]);
+    let directory = crate::types::DirectoryId::from_bytes([7; 16]).unwrap();
+    host.net.announce(crate::wire::Announcement::new(1, directory, ip(241), 1, 0), &query(0)).unwrap();
+    let (big, small) = (vote(2, BIG), vote(3, 10));
+    host.send(Destination::AllPeers, &big);
+    let mut old = accept(&mut host, &peer);
+    receive(&mut host, &mut old, 1000);
+    assert!(host.net.take_reset().is_empty());
+    host.net.redial(host.now(), member(2), &mut Vec::new());
+    assert_eq!((host.net.take_reset(), host.net.links()[0].unsent), ([member(2)].into(), 0));
+    host.send(Destination::AllPeers, &small);
+    let mut new = accept(&mut host, &peer);
+    assert!(receive(&mut host, &mut new, packet(&small).len()) == packet(&small));
+}
+
 /// If there is something to send, the service tries to connect every 20 ms until it succeeds. Otherwise it never
 /// tries [WIRE-26].
 #[test]

@@ -1,0 +1,27 @@
+//! The simulator runs the defaults that ship.
+
+#![cfg(all(feature = "sim", feature = "replica"))]
+
+use std::net::Ipv4Addr;
+
+use rsl_core::settings::{Config, ConfigBuilder, Setting};
+use rsl_core::sim::Defaults;
+use rsl_core::types::{Node, ProtocolVersion};
+
+#[test]
+fn the_simulator_has_the_defaults_of_the_table() {
+    let builders = [
+        (Defaults::Ported, ConfigBuilder::new("data")),
+        (Defaults::New, ConfigBuilder::for_new_service("data")),
+    ];
+    for (defaults, builder) in builders {
+        let (simulated, config): (_, Config) = (defaults.settings(), builder.build().unwrap());
+        let (id, learn_port, ip) = (simulated.member, simulated.learn_port, Ipv4Addr::LOCALHOST);
+        let node = Node { id, ip, rsl_port: 1, learn_port, app_port: 0, host_name: "".into() };
+        assert_eq!(format!("{:#?}", config.settings(&node, ProtocolVersion::V6)), format!("{simulated:#?}"));
+    }
+    for name in Defaults::SWITCHES {
+        let setting = Setting::find(name).unwrap();
+        assert_eq!((setting.default, setting.for_new_services), ("off", Some("on")), "{name}");
+    }
+}
