@@ -32,14 +32,12 @@ enum Task {
 impl World<'_> {
     pub(super) fn begin_examination(&mut self) {
         // One that reports wrongly need not work, and can keep others from working.
-        self.set_task(if self.plan.liar.is_some() { self.nodes.len() } else { 0 }, Task::BeReady);
+        if self.plan.liar.is_some() { self.phase = Phase::Done } else { self.set_task(0, Task::BeReady) }
     }
 
     fn set_task(&mut self, node: usize, task: Task) {
-        self.phase = match node < self.nodes.len() {
-            true => Phase::Examination(Examination { node, task, since: self.now, given_at: None, token: 0 }),
-            false => Phase::Done,
-        };
+        self.phase =
+            Phase::Examination(Examination { node, task, since: self.now, given_at: None, token: 0 });
     }
 
     /// Whether the task applies to this node under the present primary. `None` while there is none.
@@ -91,11 +89,13 @@ impl World<'_> {
     pub(super) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
         if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
+            // All do one task before the next, because an election would cure a member that is shut out.
             match task {
-                Task::BeReady => self.set_task(node, Task::Read),
-                Task::Read => self.set_task(node, Task::Forward),
-                Task::Forward => self.set_task(node, Task::TakeOver),
-                Task::TakeOver => self.set_task(node + 1, Task::BeReady),
+                _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
+                Task::BeReady => self.set_task(0, Task::Read),
+                Task::Read => self.set_task(0, Task::Forward),
+                Task::Forward => self.set_task(0, Task::TakeOver),
+                Task::TakeOver => self.phase = Phase::Done,
             }
             return Ok(());
         } else if self.now.since(since) > self.plan.patience() {

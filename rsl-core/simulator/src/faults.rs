@@ -6,7 +6,7 @@ use super::app::{PAD, SAVE};
 use super::clients::Way;
 use super::disk::{Crash, Harm};
 use super::network::End;
-use super::plan::{Fault, LONG_PACKET, member};
+use super::plan::{Fault, LONG_PACKET, Stop, member};
 use super::world::{Check, Event, World};
 use super::written::Written;
 use rsl_core_node::{Grouping, NodeEvent};
@@ -177,6 +177,20 @@ impl World<'_> {
             Fault::Misreport { node, says } => self.misreport = Some((node, says)),
         }
         Ok(())
+    }
+
+    /// May cut a node off before the first messages of its new role have left. Faults at random times seldom meet that moment.
+    pub(super) fn interrupt(&mut self, node: usize) {
+        if self.is_healed() || !self.rng.chance(self.plan.interruptions) {
+            return;
+        }
+        let delay = self.plan.settings.election_delay;
+        let (stop, lasts) =
+            (self.rng.pick(&[Stop::Lose, Stop::Hold]), self.rng.between(Duration::ZERO, delay * 2));
+        self.trace.note(self.now, &[33, node as u64], || format!("node {node} is not heard for {lasts:?}"));
+        for other in (0..self.nodes.len()).filter(|other| *other != node) {
+            self.network.block(node, other, stop, self.now + lasts);
+        }
     }
 
     pub(super) fn freeze(&mut self, node: usize, lasts: Duration) {

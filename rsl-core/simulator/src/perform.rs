@@ -89,6 +89,9 @@ impl World<'_> {
         let actions = self.run_node(end)?;
         let after = self.process(end).map_or(before, |process| process.core().role());
         self.check_leases()?;
+        if before != after {
+            self.interrupt(node);
+        }
         lesson.map_or(Ok(()), |lesson| self.check_learned(end, &lesson, &actions))?;
         self.counts.turns += 1;
         self.trace.note(now, &[3, node as u64, count as u64, after as u64, actions.len() as u64], || {

@@ -150,6 +150,8 @@ pub(super) struct Plan {
     pub(super) long_packet_takes: Duration,
     /// The share of the ends of a process that another fault of the plan follows at the same node, in 1000.
     pub(super) follow_ups: u64,
+    /// The share of the changes of a role at which the node is cut off for a moment, in 1000.
+    pub(super) interruptions: u64,
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -265,6 +267,7 @@ impl Plan {
             copy_takes: Duration::ZERO,
             long_packet_takes: Duration::ZERO,
             follow_ups: 0,
+            interruptions: 0,
             faults,
         }
         .with_node();

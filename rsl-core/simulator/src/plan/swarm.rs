@@ -185,6 +185,7 @@ impl Plan {
             long_packet_takes: Duration::ZERO,
             faults: faults(rng, &kinds, nodes, delay, safety),
             follow_ups: rng.pick(&[0, 0, 200, 500]),
+            interruptions: rng.pick(&[0, 0, 100, 400]),
         }
         .with_operations()
         .with_service()
