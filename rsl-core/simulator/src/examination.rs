@@ -98,8 +98,11 @@ impl World<'_> {
                 Task::TakeOver => self.phase = Phase::Done,
             }
             return Ok(());
-        } else if self.now.since(since) > self.plan.patience() {
-            return Err(self.stuck(&format!("node {node} fails at {task:?}"), self.plan.patience()));
+        }
+        // With enough time, some race lets almost any member in.
+        let bound = if self.plan.models.contains(&true) { self.plan.patience() } else { self.time_bound(0) };
+        if self.now.since(since) > bound {
+            return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
         // A caller tries again, because a member that saves cannot lead, and a write can meet an election.
         let is_due = given_at.is_none_or(|at| self.now.since(at) > self.plan.slowest_delay() * 2);

@@ -136,7 +136,7 @@ impl World<'_> {
     }
 
     /// The bound of GUARANTEES, after so many copies.
-    fn outage_bound(&self, copies: u64) -> Duration {
+    pub(super) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
         let bytes =
             plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * u32::try_from(copies.min(4)).unwrap_or(0);
@@ -153,7 +153,7 @@ impl World<'_> {
             return Ok(());
         }
         let before = *outage.before.get_or_insert(now);
-        let bound = self.outage_bound(now.copied - before.copied);
+        let bound = self.time_bound(now.copied - before.copied);
         if now.acknowledged > before.acknowledged && now.chosen > before.chosen {
             if outage.round == ROUNDS || self.outside.is_empty() {
                 self.end_outage();
