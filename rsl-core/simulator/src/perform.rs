@@ -297,6 +297,7 @@ impl World<'_> {
             Report::VoteOutstandingTooLong(_)
             | Report::VotesStall(_)
             | Report::ExecutionStalls(_)
+            | Report::SaveStalls(_)
             | Report::NoSuccessorNear
             | Report::NoSuccessor
             | Report::CannotGain(_)

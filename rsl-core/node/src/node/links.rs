@@ -145,7 +145,8 @@ impl Links {
         self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
     }
 
-    /// What is due. A peer without a connection is left to the attempts to connect.
+    /// What is due. A connection that is not open, or takes no more bytes, is left to the timeouts of sending: a probe would
+    /// only wait behind the others.
     pub(super) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {
@@ -153,7 +154,9 @@ impl Links {
                 due.push((*member, Remedy::SendAgain));
             }
             let silence = link.silence.take_if(|silence| silence.until <= now);
-            match silence.filter(|_| peers.iter().any(|peer| peer.member == *member && peer.connected)) {
+            match silence.filter(|_| {
+                peers.iter().any(|peer| peer.member == *member && peer.connected && peer.unsent == 0)
+            }) {
                 None => {}
                 Some(Silence { is_probed: false, .. }) => {
                     link.silence = Some(Silence { until: now + self.patience, is_probed: true });

@@ -296,12 +296,11 @@ impl<C: Consensus> ReplicaNode<C> {
             self.events.push(Event::Links(environment.links()));
         }
 
-        let was_primary = self.core.role() == Role::Primary;
         self.core.handle(now, mem::take(&mut self.events), &mut self.output);
         if self.settings.accept_all_messages {
             self.accept_messages(now);
         }
-        self.publish(now, was_primary, actions);
+        self.publish(now, actions);
         self.marks.update(&self.core, self.files.directory(), actions);
         actions
             .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
@@ -369,8 +368,15 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Lets other threads see the result of a turn. The end of a lease counts before any message of the turn leaves.
-    fn publish(&mut self, now: Instant, was_primary: bool, actions: &mut Vec<Action>) {
-        let (progress, role) = (&self.state.progress, self.core.role());
+    fn publish(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let (progress, was_primary) = (&self.state.progress, self.state.progress.is_leading());
+        let role = match self.core.role() {
+            // It outbids a promise, which the application does not notice [V7-42].
+            Role::Preparing if was_primary && self.core.is_primary() && self.identity.is_some() => {
+                Role::Primary
+            }
+            role => role,
+        };
         let lease = self.output.lease.take();
         if lease.is_some() {
             // A reader that sees the lease has to see all that was chosen before it.

@@ -66,7 +66,9 @@ impl Reports {
         let from = from.map(|from| from.to_string());
         match report {
             Report::NoSuccessor | Report::NoSuccessorNear => tracing::warn!("{text}"),
-            Report::VotesStall(time) => tracing::warn!(seconds = time.as_secs(), left_out, "{text}"),
+            Report::VotesStall(time) | Report::SaveStalls(time) => {
+                tracing::warn!(seconds = time.as_secs(), left_out, "{text}")
+            }
             Report::CannotGain(_) | Report::CopiesAgain => tracing::warn!(member = from, left_out, "{text}"),
             Report::Contradicted { claim, .. } | Report::Unproved { claim, .. } => {
                 tracing::warn!(from, %claim, left_out, "{text}");

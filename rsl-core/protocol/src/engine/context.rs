@@ -223,11 +223,6 @@ impl Context {
         limit.min(self.settings.vote_max_outstanding_interval).max(2 * RESEND_INTERVAL)
     }
 
-    /// When a long message to or from a voting peer has last advanced.
-    pub(super) fn moved_at(&self) -> Option<Instant> {
-        self.peers.values().filter(|peer| peer.votes).filter_map(|peer| peer.moved_at).max()
-    }
-
     /// The time between two heartbeats. The setting `heartbeat_interval` is that between two empty votes.
     pub(super) fn heartbeat_period(&self) -> Duration {
         let longest = (self.settings.heartbeat_interval / 2).min(self.election_delay / 4);

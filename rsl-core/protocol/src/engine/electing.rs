@@ -1,5 +1,7 @@
 //! The procedures that change the role: status round, admission, election and transfer of leadership.
 
+use std::net::Ipv4Addr;
+
 use super::acceptor::MAX_BALLOT_ID;
 use super::admission::Circumstances;
 use super::claims::Claim;
@@ -256,7 +258,10 @@ impl Engine {
             self.on_objection(member, claim);
         }
         if self.handover.begin_outbidding(&self.cx, &self.proposer) {
-            tracing::info!(%member, %claim, "a member has promised a higher ballot: this primary prepares above it");
+            let what = "a member has promised a higher ballot: this primary prepares above it";
+            if let Some(left_out) = self.out.may_warn(&self.cx, what, Ipv4Addr::UNSPECIFIED) {
+                tracing::warn!(%member, %claim, left_out, "{what}");
+            }
             self.give_up_lease();
         }
     }

@@ -382,8 +382,11 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
     })
 }
 
-/// Whether there is a primary to send to. One whose connection has closed may be dead, and the outcome would stay open for long.
+/// Whether there is a primary to send to. One whose connection has closed, or whose heartbeats have ended, may be dead or stalled.
+/// The outcome would stay open for long, and long batches would pass for its signs of life.
 fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
-    let follows = cx.role == Role::Secondary && !subscription.is_closed() && !cx.lacks_state;
+    let is_heard =
+        subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay);
+    let follows = cx.role == Role::Secondary && is_heard && !subscription.is_closed() && !cx.lacks_state;
     fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
 }

@@ -16,6 +16,8 @@ use crate::wire::Named;
 
 /// The longest time for which requests wait for a successor.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest pause between two higher ballots, in election delays.
+const LONGEST_PAUSE: u32 = 8;
 /// A preferred member asks for leadership when it has followed one primary for this long, and again after each further minute.
 const STEADY: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(60);
@@ -27,8 +29,9 @@ pub(super) struct Handover {
     successor: Option<Successor>,
     /// This primary prepares again as soon as its votes are chosen.
     outbids: bool,
-    /// It does that once in an election delay at most, because a member may report wrongly.
+    /// A member may report wrongly, so each new term first serves for a pause. That doubles while the refusals continue.
     outbids_after: Instant,
+    pause: Duration,
     /// A vote has to follow, even an empty one.
     needs_vote: bool,
     /// When this replica next asks for leadership, if its settings prefer it.
@@ -90,11 +93,20 @@ impl Handover {
 
     /// Returns true if this primary begins to outbid a promise.
     pub(super) fn begin_outbidding(&mut self, cx: &Context, proposer: &Proposer) -> bool {
-        let begins = proposer.takes_writes(cx) && !self.holds_requests() && cx.now >= self.outbids_after;
+        let serves = proposer.takes_writes(cx) && proposer.is_established(cx) && !self.holds_requests();
+        let begins = serves && cx.now >= self.outbids_after;
         if begins {
-            (self.outbids, self.needs_vote, self.outbids_after) = (true, true, cx.now + cx.election_delay);
+            let longest = cx.election_delay * LONGEST_PAUSE;
+            let last = if cx.now.since(self.outbids_after) < longest { self.pause } else { Duration::ZERO };
+            (self.outbids, self.needs_vote, self.pause) =
+                (true, true, (last * 2).clamp(cx.election_delay, longest));
         }
         begins
+    }
+
+    /// The first vote of a term is chosen.
+    pub(super) fn on_established(&mut self, cx: &Context) {
+        self.outbids_after = cx.now + self.pause;
     }
 
     /// Whether the higher ballot is due.
@@ -117,6 +129,8 @@ impl Handover {
                 out.ask_for_leadership(cx, Named::PreferredTransferRequest);
             }
         }
+        // No empty vote follows the last request, so the queue would wait for ever.
+        self.outbids &= !proposer.is_draining();
         let Some(successor) = &mut self.successor else { return };
         let (member, newest) = (successor.member, cx.accepted.position());
         let acknowledged = cx.peers.get(&member).and_then(|peer| peer.vote).map(|vote| vote.decree);

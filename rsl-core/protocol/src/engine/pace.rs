@@ -1,7 +1,7 @@
 //! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
 //!
 //! So a primary whose own execution stands still makes way for a member that is further. And while every secondary is more than an
-//! election delay behind, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
+//! election delay behind it, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
 //! again, the primary proposes two for each, until that no longer holds a request back.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,8 +38,8 @@ pub(super) struct Pace {
     was_busy: bool,
     /// The voting members that have said how far they are.
     members: BTreeMap<MemberId, Execution>,
-    /// What had passed at each heartbeat since one election delay ago, and at the last one before.
-    passed: VecDeque<(Instant, Decree)>,
+    /// What the primary had executed at each heartbeat since one election delay ago, and at the last one before.
+    marks: VecDeque<(Instant, Decree)>,
     /// Set while the writes are slowed.
     brake: Option<Brake>,
 }
@@ -76,12 +76,12 @@ impl Pace {
     /// Decides at each heartbeat whether the writes are slowed. A member that says nothing may be near. One that stands still is not
     /// waited for, because that would stop the set.
     pub(super) fn review(&mut self, cx: &Context) {
-        self.passed.push_back((cx.now, cx.passed));
+        self.marks.push_back((cx.now, cx.executed));
         let is_old = |(at, _): &(Instant, Decree)| cx.now.since(*at) >= cx.election_delay;
-        while self.passed.get(1).is_some_and(is_old) {
-            self.passed.pop_front();
+        while self.marks.get(1).is_some_and(is_old) {
+            self.marks.pop_front();
         }
-        let due = self.passed.front().filter(|mark| is_old(mark)).map_or(Decree::ZERO, |(_, decree)| *decree);
+        let due = self.marks.front().filter(|mark| is_old(mark)).map_or(Decree::ZERO, |(_, decree)| *decree);
         let reports: Option<Vec<(MemberId, Execution)>> = cx
             .voters()
             .filter(|member| cx.follows(*member))

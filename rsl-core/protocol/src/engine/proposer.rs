@@ -127,9 +127,19 @@ impl Proposer {
 
     /// Since when a vote waits while none is chosen and no bytes move.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
-        self.waits_since()
-            .filter(|_| !cx.decides_alone())
-            .map(|since| self.chosen_at.into_iter().chain(cx.moved_at()).fold(since, Instant::max))
+        let since = self.waits_since().filter(|_| !cx.decides_alone())?;
+        Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
+    }
+
+    /// When a long message has last advanced with a voter that the oldest vote waits for. The others may only forward requests.
+    fn moved_at(&self, cx: &Context) -> Option<Instant> {
+        let decree = self.outstanding.front()?.vote.decree();
+        let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
+        let moving = cx
+            .peers
+            .iter()
+            .filter(|(member, peer)| peer.moved_at.is_some() && peer.votes && is_awaited(*member));
+        moving.filter_map(|(_, peer)| peer.moved_at).max()
     }
 
     /// The largest vote that requests are batched into.
@@ -413,7 +423,7 @@ impl Proposer {
         if claims.objections_are_confirmed(cx, Some(proposed_at)) {
             return Tenure::StepsDown;
         }
-        let is_moving = cx.moved_at().is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
+        let is_moving = self.moved_at(cx).is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
         if cx.now.since(proposed_at) >= cx.settings.vote_max_outstanding_interval && !is_moving {
             // A primary without a majority for this long steps down [DEC-2].
             out.report(Report::VoteOutstandingTooLong(outstanding.vote.decree()));

@@ -22,13 +22,13 @@ impl Engine {
             self.leadership.yield_to_others(&self.cx);
         }
         if is_stalled && !self.proposer.is_stalled() {
-            let limit = self.cx.majority_timeout();
-            if votes_stall { RareBranch::VotesStalled } else { RareBranch::ExecutionStalled }.reached();
-            self.out.report(if votes_stall {
-                Report::VotesStall(limit)
-            } else {
-                Report::ExecutionStalls(limit)
-            });
+            let (branch, report): (_, fn(_) -> _) = match (votes_stall, self.checkpoints.stops_execution()) {
+                (true, _) => (RareBranch::VotesStalled, Report::VotesStall),
+                (false, true) => (RareBranch::ExecutionStalled, Report::SaveStalls),
+                (false, false) => (RareBranch::ExecutionStalled, Report::ExecutionStalls),
+            };
+            branch.reached();
+            self.out.report(report(self.cx.majority_timeout()));
         }
         self.proposer.set_stalled(is_stalled);
     }
@@ -155,6 +155,7 @@ impl Engine {
         );
         if !self.proposer.is_established(&self.cx) {
             self.heartbeats.hasten(&self.cx);
+            self.handover.on_established(&self.cx);
         }
         self.proposer.note_majority(&self.cx);
         self.claims.refute_objections(&self.cx, &mut self.out, chosen.proposed_at);

@@ -19,6 +19,8 @@ pub enum Report {
     VotesStall(Duration),
     /// The execution of the primary has stood still for this long, and it lets the others elect a successor.
     ExecutionStalls(Duration),
+    /// The same, because the application saves a checkpoint without a snapshot.
+    SaveStalls(Duration),
     /// The primary slows its writes, because no secondary could take over soon.
     NoSuccessorNear,
     /// A vote with a wrong message checksum was dropped [HARD-303].
@@ -72,6 +74,10 @@ impl Report {
             Report::ExecutionStalls(_) => (
                 "the application on this primary has stopped executing, and that of another member has not: it lets the others elect \
                  a successor",
+                None,
+            ),
+            Report::SaveStalls(_) => (
+                "this primary executes nothing while it saves a checkpoint: it lets the others elect a successor",
                 None,
             ),
             Report::NoSuccessorNear => (

@@ -227,7 +227,13 @@ impl Engine {
             let Some(peer) = self.cx.peers.get_mut(&member) else { continue };
             peer.moved_at = Some(self.cx.now);
             if peer.votes {
-                self.leadership.on_long_message(&self.cx, &mut self.out, &self.subscription, member);
+                self.leadership.on_long_message(
+                    &self.cx,
+                    &mut self.out,
+                    &self.subscription,
+                    &self.proposer,
+                    member,
+                );
             }
         }
     }

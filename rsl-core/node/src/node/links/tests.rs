@@ -75,8 +75,10 @@ fn a_connection_without_answers_is_probed_and_then_replaced() {
     links.sent(at(11_500), Destination::Peer(peer()), &Named::Chosen(header(), Decree(1)).into());
     assert_eq!(run(&mut links, 20_000), []);
 
-    links.sent(at(20_000), Destination::AllPeers, &vote(1));
-    assert_eq!(links.take_due(at(30_000), &[link(false, 1)]), []);
+    for peer in [link(false, 0), link(true, 10)] {
+        links.sent(at(20_000), Destination::AllPeers, &vote(1));
+        assert_eq!(links.take_due(at(30_000), &[peer]), []);
+    }
 }
 
 /// [V7-43]

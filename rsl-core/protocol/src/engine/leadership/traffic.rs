@@ -7,6 +7,7 @@ use super::timer::Reason;
 use crate::engine::context::{Context, RESEND_INTERVAL, Role};
 use crate::engine::effect::Destination;
 use crate::engine::emitter::Emitter;
+use crate::engine::proposer::Proposer;
 use crate::engine::subscription::Subscription;
 use crate::types::{Instant, MemberId, RareBranch};
 use crate::wire::Named;
@@ -43,13 +44,15 @@ impl Leadership {
         cx: &Context,
         out: &mut Emitter,
         subscription: &Subscription,
+        proposer: &Proposer,
         member: MemberId,
     ) {
         RareBranch::LongMessage.reached();
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
         // A member that has got or sent its message already hears nothing else meanwhile.
-        if matches!(cx.role, Role::Primary | Role::Preparing) && cx.now >= self.traffic.signal_at {
+        let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
+        if is_awaited && cx.now >= self.traffic.signal_at {
             self.traffic.signal_at = cx.now + RESEND_INTERVAL.min(cx.election_delay / 4);
             out.send(cx, Destination::AllPeers, Named::Busy(cx.term_header()));
         }

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::harness::*;
-use crate::engine::{Command, Destination, Event, Report, Request, RequestToken, Role, Unready};
-use crate::types::{Decree, Position};
-use crate::wire::{Kind, Message, Named};
+use crate::engine::{
+    Apply, Command, Destination, Event, ReadToken, Report, Request, RequestToken, Role, Unready, Write,
+};
+use crate::types::{Ballot, Decree, Position};
+use crate::wire::{Header, Heartbeat, Kind, Message, Named};
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(10);
@@ -141,6 +143,33 @@ fn writes_slow_down_while_no_successor_is_near() {
     }
 }
 
+/// [V7-40]
+#[test]
+fn long_forwarded_requests_keep_no_stalled_primary_in_office() {
+    let (mut cluster, primary, others) = new_service(3, true);
+    member(&mut cluster, primary).hold_execution = true;
+    member(&mut cluster, primary).replicate(1, "request");
+    for _ in 0..40 {
+        member(&mut cluster, primary).queued.push(Event::Traffic(id(others[0])));
+        cluster.run(SECOND / 10);
+    }
+    assert!(cluster.primary_among(&others).is_some());
+}
+
+#[test]
+fn a_request_that_is_slow_everywhere_slows_no_writes() {
+    let (mut cluster, primary, _) = new_service(3, true);
+    cluster.replicas.values_mut().for_each(|replica| replica.hold_execution = true);
+    for token in 1..=15 {
+        member(&mut cluster, primary).replicate(token, "request");
+        cluster.run(SECOND / 10);
+    }
+    assert_eq!(
+        (cluster.replicas[&primary].ended().len(), &cluster.replicas[&primary].reports[..]),
+        (15, &[][..])
+    );
+}
+
 #[test]
 fn a_secondary_that_executes_nothing_stops_no_writes() {
     let (mut cluster, primary, others) = new_service(3, true);
@@ -184,17 +213,47 @@ fn a_primary_outbids_the_promise_of_a_failed_candidate() {
             cluster.roles()
         );
         assert_eq!(leader.engine.promised(), cluster.replicas[&candidate].engine.promised());
-        assert!(
-            !leader.applied[applied..]
-                .iter()
-                .any(|apply| matches!(apply, crate::engine::Apply::Status { .. }))
-        );
+        assert!(!leader.applied[applied..].iter().any(|apply| matches!(apply, Apply::Status { .. })));
         assert_eq!(
             leader.ended().iter().filter(|(_, abort)| abort.is_none()).count(),
             if is_loaded { 300 } else { 1 }
         );
         cluster.check_agreement();
     }
+}
+
+/// Whatever a member claims, each term serves for a while, and a last request is not held for ever [V7-42] [HARD-391].
+#[test]
+fn a_member_that_always_refuses_stops_no_writes() {
+    let (mut cluster, primary, others) = new_service(3, true);
+    let refuse = |message: &mut Message| {
+        if let Message::VoteAccepted(header) = *message {
+            let ballot = Ballot::new(header.ballot.id + 1, header.member);
+            *message = Message::NotAccepted(Header { ballot, ..header });
+        }
+    };
+    cluster.liar = Some((others[0], Box::new(refuse)));
+    let before = cluster.replicas[&primary].engine.promised().id;
+    for token in 1..=300 {
+        member(&mut cluster, primary).replicate(token, "request");
+        cluster.run(SECOND / 10);
+    }
+    cluster.run(SECOND / 5);
+    let leader = &cluster.replicas[&primary];
+    assert_eq!(leader.ended().iter().filter(|(_, abort)| abort.is_none()).count(), 300);
+    assert!(leader.engine.promised().id - before <= 2 * 9, "{}", leader.engine.promised());
+}
+
+/// [V7-42] [PROTO-99]
+#[test]
+fn a_last_request_goes_before_a_higher_ballot() {
+    let mut replica = TestReplica::primary(|settings| settings.fast_failover = true);
+    replica.replicate(1, "a");
+    replica.receive(3, Message::NotAccepted(header(at(5, 5, 3), 3)));
+    let last = Request { payload: "b".into(), token: RequestToken(2), exclusive: true, last_decree: true };
+    replica.command(Command::Replicate(vec![last]));
+    (6..=7).for_each(|decree| replica.receive(2, Message::VoteAccepted(header(at(decree, 4, 1), 2))));
+    assert_eq!(replica.ended(), [(1, None), (2, None)]);
 }
 
 /// Nothing proves that it still has a majority [V7-42].
@@ -231,7 +290,7 @@ fn a_new_connection_gets_what_is_not_answered() {
     replica.hold_disk = true;
     replica.replicate(1, "a");
     replica.receive(2, Message::VoteAccepted(header(Position::new(Decree(6), ballot(4, 1)), 2)));
-    replica.give(vec![Event::Read(crate::engine::ReadToken(1))]);
+    replica.give(vec![Event::Read(ReadToken(1))]);
     for (to, expected) in [(2, vec![Kind::ReadIndexQuery]), (3, vec![Kind::Vote, Kind::ReadIndexQuery])] {
         replica.sent.clear();
         replica.give(vec![Event::Reset(id(to))]);
@@ -244,17 +303,19 @@ fn a_new_connection_gets_what_is_not_answered() {
 fn a_forwarded_request_is_repeated_on_a_new_connection_and_never_on_one_that_moves() {
     let (mut cluster, primary, others) = new_service(3, true);
     let replica = member(&mut cluster, others[0]);
-    let write = crate::engine::Write {
-        payload: "long".into(),
-        token: RequestToken(1),
-        until: replica.now + 60 * SECOND,
-    };
+    let write = Write { payload: "long".into(), token: RequestToken(1), until: replica.now + 60 * SECOND };
     replica.give(vec![Event::Forward(vec![write])]);
     let forwards = |replica: &mut TestReplica| {
         kinds_to(replica, primary).iter().filter(|kind| **kind == Kind::Forward).count()
     };
+    let beat = |replica: &mut TestReplica| {
+        let (last, _) = replica.engine.subscription.last_heartbeat(&replica.engine.cx).unwrap();
+        let from = Header { member: id(primary), ..replica.engine.cx.term_header() };
+        replica.receive(primary, Named::Heartbeat(from, Heartbeat { at: replica.now, ..last }).into());
+    };
     assert_eq!(forwards(replica), 1);
     for _ in 0..50 {
+        beat(replica);
         replica.receive(primary, Named::Receipt(header(at(0, 0, primary), primary), ()).into());
         replica.wait(SECOND / 10);
     }
