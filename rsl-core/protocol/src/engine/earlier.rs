@@ -101,6 +101,7 @@ pub enum Notice<'a> {
     Closed(MemberId),
     SavesAside,
     StateArrived,
+    FastFailoverOff,
 }
 
 /// Converts the settings in both directions, field by field.
@@ -174,7 +175,7 @@ same_variants! {
         Fetched { fetch, records }, FetchEnded { fetch, outcome }, Links(links);
     Notice: Read(read), ReadInterval(interval), CopyCheckpoint(decree), FilesDamaged, MayPipeline(yes), Vouched,
         Traffic(member), HandOver(member), SaveCheckpoint(decree), DiskFull, Forward(writes), Closed(member),
-        SavesAside, StateArrived
+        SavesAside, StateArrived, FastFailoverOff
 }
 
 impl Engine {

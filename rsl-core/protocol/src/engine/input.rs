@@ -136,6 +136,8 @@ pub enum Event {
     SavesAside,
     /// The application has the state that it lacked.
     StateArrived,
+    /// The application relies on its election delay from now on, so fast fail-over ends.
+    FastFailoverOff,
 }
 
 /// What the application or the host requests.

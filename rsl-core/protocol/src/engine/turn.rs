@@ -97,6 +97,7 @@ impl Engine {
             Event::Forward(writes) => self.forwarder.add(writes),
             Event::Closed(member) => self.leadership.note_closed(member),
             Event::StateArrived => self.cx.lacks_state = false,
+            Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.
