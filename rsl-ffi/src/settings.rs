@@ -80,21 +80,10 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     })
 }
 
-/// Replaces the legacy defaults. rsl_config does not say which values were chosen, so those that differ from them count as chosen.
-fn for_new_service(mut setup: Setup) -> Result<Setup, ConfigError> {
-    for setting in rsl_core::settings::ALL {
-        if let Some(value) = setting.for_new_services
-            && setup.clone().set(setting.name, setting.default)?.config() == setup.config()
-        {
-            setup = setup.set(setting.name, value)?;
-        }
-    }
-    Ok(setup)
-}
-
 /// Adds the settings of the machine and of the environment, and opens the hardware that they name.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
-    let setup = if machine.is_new_service.load(Ordering::SeqCst) { for_new_service(setup)? } else { setup };
+    // rsl_config does not say which values were chosen, so those that differ from the legacy defaults count as chosen.
+    let setup = if machine.is_new_service.load(Ordering::SeqCst) { setup.with_new_service_defaults() } else { setup };
     let settings = machine.settings.lock().clone();
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
@@ -123,6 +112,6 @@ mod tests {
         let setup = Setup::new(convert::config(&given, "d").unwrap(), ProtocolVersion::V6, node.clone());
         let expected = ConfigBuilder::for_new_service("d").heartbeat_interval(Duration::from_secs(7));
         let expected = Setup::for_new_service(expected.build().unwrap(), node);
-        assert_eq!(for_new_service(setup).unwrap().config(), expected.config());
+        assert_eq!(setup.with_new_service_defaults().config(), expected.config());
     }
 }

@@ -29,12 +29,13 @@ const FOR_TESTS: [(&str, &str); 13] = [
 pub(super) struct SettingArgs(Vec<(String, OsString)>);
 
 impl SettingArgs {
-    /// Applies the defaults for tests, then those of new services, and then the flags.
+    /// Applies the defaults of new services, those for tests where there are no such, and then the flags.
     pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
-        let tests = FOR_TESTS.into_iter().filter(|_| for_tests);
-        let new = ALL.iter().filter_map(|setting| Some((setting.name, setting.for_new_services?)));
-        let mut defaults = tests.chain(new.filter(|_| is_new));
-        let setup = defaults.try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
+        let setup = if is_new { setup.with_new_service_defaults() } else { setup };
+        let has_new_default =
+            |name| is_new && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some());
+        let mut tests = FOR_TESTS.into_iter().filter(|(name, _)| for_tests && !has_new_default(*name));
+        let setup = tests.try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
         self.0.iter().try_fold(setup, |setup, (flag, value)| setup.set(flag, value))
     }
 }
@@ -173,6 +174,14 @@ mod tests {
         {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn an_own_election_delay_has_fast_failover_only_on_request() {
+        let is_fast = |flags: &str| config(flags, true, true) != config(&format!("{flags} --fast-failover off"), true, true);
+        assert!(is_fast("") && !is_fast("--election-delay 9s") && !is_fast("--electionDelaySec 10"));
+        let asked = |value| config(&format!("--fast-failover {value} --election-delay 9s"), true, true);
+        assert_ne!(asked("on"), asked("off"));
     }
 
     #[test]

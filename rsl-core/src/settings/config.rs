@@ -73,7 +73,7 @@ impl ConfigBuilder {
     /// application about no message. All other parameters have their legacy defaults.
     pub fn for_new_service(working_dir: impl Into<PathBuf>) -> ConfigBuilder {
         let mut builder = ConfigBuilder::new(working_dir);
-        builder.0.for_new_service(true);
+        builder.0.for_new_service(|setting| setting.is_parameter);
         builder
     }
 
@@ -138,7 +138,7 @@ impl Config {
             learn_port: node.effective_learn_port(),
             version,
             new_leader_grace_period: self.new_leader_grace_period,
-            heartbeat_interval: self.heartbeat_interval,
+            heartbeat_interval: self.heartbeat_interval_in_use(),
             election_delay: self.election_delay,
             election_randomize_percent: self.election_randomize_percent,
             max_election_randomize: self.max_election_randomize,

@@ -18,6 +18,7 @@ macro_rules! setter {
         #[must_use]
         pub fn $name(mut self, value: $argument) -> Self {
             self.config.$name = value.into();
+            self.config.note_choice(Row::$name as usize);
             self
         }
     };
@@ -36,6 +37,7 @@ macro_rules! settings {
         )* }
     ) => {
         use super::declare::{optional, setter};
+        use super::new_service::NewDefaults;
         use super::value::{Value, declared, within};
         use super::{ConfigBuilder, ConfigError, Setting, Setup};
 
@@ -45,13 +47,20 @@ macro_rules! settings {
             $(pub(crate) $name: $type,)*
             pub(super) working_dir: PathBuf,
             $(pub(crate) $o_name: $o_type,)*
+            pub(super) new_defaults: NewDefaults,
         }
+
+        /// The place of each setting in [`ALL`].
+        #[allow(non_camel_case_types, dead_code, reason = "the table gives the names, also to settings without a method")]
+        #[derive(Clone, Copy)]
+        pub(super) enum Row { $($name,)* $($o_name,)* }
 
         impl Config {
             $($(#[doc = $about])+ #[must_use] pub const fn $name(&self) -> $type { self.$name })*
 
             pub(super) fn defaults(working_dir: PathBuf) -> Config {
-                Config { $($name: declared($default),)* working_dir, $($o_name: declared($o_default),)* }
+                let new_defaults = NewDefaults::default();
+                Config { $($name: declared($default),)* working_dir, new_defaults, $($o_name: declared($o_default),)* }
             }
 
             /// Names the first parameter that is out of range.
@@ -70,6 +79,7 @@ macro_rules! settings {
             #[must_use]
             pub const fn $name(mut self, value: $type) -> Self {
                 self.0.$name = value;
+                self.0.note_choice(Row::$name as usize);
                 self
             }
         )*}

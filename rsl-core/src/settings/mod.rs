@@ -4,6 +4,7 @@
 mod addresses;
 mod config;
 mod declare;
+mod new_service;
 mod setup;
 mod table;
 mod value;
@@ -64,8 +65,12 @@ impl Setting {
     }
 
     fn find(name: &str) -> Option<&'static Setting> {
+        Setting::row(name).map(|row| &ALL[row])
+    }
+
+    fn row(name: &str) -> Option<usize> {
         let wanted = letters(name);
-        ALL.iter().find(|setting| {
+        ALL.iter().position(|setting| {
             std::iter::once(setting.name).chain(setting.other_name).any(|name| letters(name) == wanted)
         })
     }
@@ -82,7 +87,8 @@ pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
 impl Config {
     /// Sets the setting `name`. Errors call it `spelled`.
     fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
-        let setting = Setting::find(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
+        let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
+        let setting = &ALL[row];
         let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
         let unit = units.into_iter().find(|(end, _)| letters(name).ends_with(end)).map(|(_, unit)| unit);
         let mut text = value.to_owned();
@@ -100,16 +106,9 @@ impl Config {
                 }
                 Bad::Range(allowed) => ConfigError::NotAllowed { name, value, allowed },
             }
-        })
-    }
-
-    /// Takes the defaults of new services for the parameters, or for the options.
-    fn for_new_service(&mut self, parameters: bool) {
-        for setting in ALL.iter().filter(|setting| setting.is_parameter == parameters) {
-            if let Some(value) = setting.for_new_services {
-                assert!((setting.store)(self, value.as_ref(), None).is_ok(), "the table has valid defaults");
-            }
-        }
+        })?;
+        self.note_choice(row);
+        Ok(())
     }
 }
 

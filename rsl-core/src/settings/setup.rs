@@ -71,10 +71,20 @@ impl Setup {
 
     /// The options for a new service, whose members all use this library: the replica restarts in place when it has copied a
     /// checkpoint, asks the application about no message, writes its log over preallocated zeroes, and repairs it.
+    /// It has [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
+    /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
-        config.for_new_service(false);
+        config.for_new_service(|setting| !setting.is_parameter);
         Setup::new(config, ProtocolVersion::V6, node)
+    }
+
+    /// For the C ABI and `rsl`: takes the default of new services for every setting that has that of ported ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_new_service_defaults(mut self) -> Setup {
+        self.config.for_new_service(|_| true);
+        self
     }
 
     /// Full queues leave half of a limited address space free [DEC-16].

@@ -17,7 +17,8 @@ settings! {
     parameters {
         /// The replica starts no election for this time after it accepted a new ballot of another member.
         new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
-        /// The longest pause between the decrees of an idle primary, and the delay after a declined promotion.
+        /// The longest pause between the decrees of an idle primary, and the delay after a declined promotion. Without
+        /// `fast_failover`, the default of new services is at most a third of `election_delay`.
         heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
         /// A secondary starts an election when it has heard nothing from the primary for this time.
         election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec";
@@ -103,7 +104,8 @@ settings! {
         preferred_primary: Option<MemberId> = "", by MemberId;
         /// Elections take milliseconds: a closed connection to the primary begins one, the primary gives signs of life that need no
         /// disk, and a member stands only if a majority has lost the primary too. Secondaries execute a request as soon as it is
-        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay**.
+        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay**, so a new service that
+        /// chooses its `election_delay` has it only if it asks for it.
         fast_failover: bool = "off", new "on", by bool;
         /// With `fast_failover`, a primary steps down when its execution stands still for `majority_timeout` while another member's
         /// continues, and it slows the writes when no secondary executes fast enough to take over. Leave it off if a callback may

@@ -106,3 +106,43 @@ fn the_environment_sets_what_it_can() {
     assert_eq!((config.rdma.as_deref(), config.heartbeat_interval), (Some("mlx5_0"), Duration::from_secs(7)));
     assert_eq!((config.max_logs, config.pipelining), (10, true));
 }
+
+fn new_service(change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Setup {
+    Setup::for_new_service(change(ConfigBuilder::for_new_service("data")).build().unwrap(), setup().node)
+}
+
+#[test]
+fn an_own_election_delay_has_fast_failover_only_on_request() {
+    let (plain, delay) = (|| new_service(|config| config), Duration::from_secs(10));
+    assert!(plain().config.fast_failover && setup().with_new_service_defaults().config.fast_failover);
+    let own = [
+        new_service(|config| config.election_delay(delay)),
+        new_service(|config| config.election_delay(plain().config.election_delay)),
+        Setup::for_new_service(setup().config, setup().node),
+        plain().set("electionDelaySec", "10").unwrap(),
+        plain().variables(|name| (name == "RSL_ELECTION_DELAY").then(|| "10 s".into())),
+        setup().set("election_delay", "9 s").unwrap().with_new_service_defaults(),
+        setup().with_new_service_defaults().set("election_delay", "10 s").unwrap(),
+    ];
+    for (way, setup) in own.into_iter().enumerate() {
+        assert!(!setup.config.fast_failover, "{way}");
+        assert!(setup.fast_failover(true).config.fast_failover, "{way}");
+    }
+    for asked in [plain().fast_failover(true), plain().set("fast_failover", "on").unwrap()] {
+        assert!(asked.set("election_delay", "10 s").unwrap().config.fast_failover);
+    }
+    let ignored = plain().variables(|name| (name == "RSL_ELECTION_DELAY").then(|| "soon".into()));
+    assert!(ignored.config.fast_failover);
+}
+
+#[test]
+fn defaults_of_new_services_give_way_to_choices() {
+    let limited = setup().queue_limit(ByteSize::mib(3)).config;
+    assert_eq!(Setup::for_new_service(limited, setup().node).config.queue_limit, ByteSize::mib(3));
+    let heartbeat = |setup: Setup| setup.config.settings(&setup.node, setup.version).heartbeat_interval.as_millis();
+    let short = || new_service(|config| config.election_delay(Duration::from_millis(600)));
+    assert_eq!(heartbeat(short()), 200);
+    assert_eq!(heartbeat(short().fast_failover(true)), 1000);
+    assert_eq!(heartbeat(short().set("heartbeat_interval", "1 s").unwrap()), 1000);
+    assert_eq!(heartbeat(setup().set("election_delay", "1 s").unwrap()), 2000);
+}

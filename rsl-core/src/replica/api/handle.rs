@@ -239,11 +239,11 @@ impl Replica {
     }
 
     /// Sets another election delay, which applies from the next deadline on [API-87]. Less than 100 ms counts as 100 ms
-    /// [HARD-566].
+    /// [HARD-566]. It ends a [`fast_failover`](crate::replica::Setup::fast_failover) that the program has not asked for.
     pub fn change_election_delay(&self, delay: Duration) {
         // An election needs time, and a multiple of the delay limits it. The upper limit is the legacy parameter's.
         let delay = delay.clamp(Duration::from_millis(100), Duration::from_secs(u32::MAX.into()));
-        self.command(Command::ChangeElectionDelay(delay));
+        self.shared().change_election_delay(delay);
     }
 
     /// Sets the payload of this replica's answers to votes, from the next answer on [API-84].

@@ -13,7 +13,7 @@ use super::execution_queue::ExecutionQueue;
 use super::mailbox::{Ending, LoopMessage, Mailbox};
 use super::reads::FastReads;
 use super::stats::Counters;
-use crate::engine::{Status, StopReason};
+use crate::engine::{Command, Event, Status, StopReason};
 use crate::net::learn::{LearnCanceller, LearnTimeouts};
 use crate::net::tls::Tls;
 use crate::node::{Admission, CallbackLock, NodeState, Refused, Stopwatch};
@@ -74,6 +74,8 @@ pub(crate) struct Shared {
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<std::net::Ipv4Addr>>>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
+    /// The election delay that the application has set in place of the configured one. All runs have the same.
+    changed_delay: Arc<Mutex<Option<Duration>>>,
     /// Whether the application is being told that it is primary.
     pub(crate) is_promoting: AtomicBool,
     /// The node named in the newest accepted ballot [PROTO-126].
@@ -141,7 +143,27 @@ impl Shared {
 
     /// The state for the run after this one [PROTO-169].
     pub(crate) fn next_run(&self, setup: &Setup) -> Shared {
-        Shared { is_reload: true, ..Shared::with_lock(setup, self.callbacks.for_next_run()) }
+        let changed_delay = Arc::clone(&self.changed_delay);
+        Shared { is_reload: true, changed_delay, ..Shared::with_lock(setup, self.callbacks.for_next_run()) }
+    }
+
+    pub(crate) fn change_election_delay(&self, delay: Duration) {
+        *self.changed_delay.lock() = Some(delay);
+        self.tell_election_delay();
+    }
+
+    /// Gives the engine of this run the election delay that the application has set, if any.
+    pub(crate) fn tell_election_delay(&self) {
+        let Some(delay) = *self.changed_delay.lock() else { return };
+        self.mailbox.event(Event::Command(Command::ChangeElectionDelay(delay)));
+        if self.config.is_fast_failover_a_default() {
+            self.mailbox.event(Event::FastFailoverOff);
+        }
+    }
+
+    /// The election delay in force, without its random part.
+    pub(crate) fn election_delay(&self) -> Duration {
+        self.changed_delay.lock().unwrap_or(self.config.election_delay)
     }
 
     fn with_lock(setup: &Setup, callbacks: CallbackLock) -> Shared {
@@ -170,6 +192,7 @@ impl Shared {
             counters: Counters::default(),
             cut_off: setup.cut_off.clone(),
             vote_payload: AtomicU64::new(0),
+            changed_delay: Arc::default(),
             is_promoting: AtomicBool::new(false),
             current_primary: Mutex::new(None),
             is_reload: false,

@@ -104,6 +104,7 @@ impl Reload for Launcher {
         next.mailbox.event(Event::Command(Command::SetVotePayload(payload)));
         tracing::info!(?reason, "the replica restarts in place");
         self.replica.continue_as(Arc::clone(&next));
+        next.tell_election_delay();
         if let Err(error) = (self.launch)(self, &next) {
             tracing::error!(%error, "in-place restart failed");
             self.abort_reads(&next);

@@ -3,6 +3,7 @@
 mod anywhere;
 mod changes;
 mod checkpoints;
+mod election_delay;
 mod late;
 mod many;
 mod on_disk;

@@ -1,0 +1,73 @@
+//! The defaults of new services, and how they give way to what a program has chosen.
+
+use std::time::Duration;
+
+use super::table::Row;
+use super::{ALL, Config, Setting};
+
+/// The settings that hold a default for new services, one bit for each row of the table. Nobody has chosen these.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub(super) struct NewDefaults(u128);
+
+const _: () = assert!(ALL.len() <= u128::BITS as usize);
+
+/// Two configurations are equal if their values are, wherever those came from.
+impl PartialEq for NewDefaults {
+    fn eq(&self, _: &NewDefaults) -> bool {
+        true
+    }
+}
+
+impl NewDefaults {
+    const fn contains(self, row: Row) -> bool {
+        self.0 & (1 << row as usize) != 0
+    }
+}
+
+impl Config {
+    /// Takes the defaults of new services for the wanted settings. A value that differs from the default of ported services was
+    /// chosen, and stays.
+    pub(super) fn for_new_service(&mut self, is_wanted: impl Fn(&Setting) -> bool) {
+        for (row, setting) in ALL.iter().enumerate().filter(|(_, setting)| is_wanted(setting)) {
+            let Some(value) = setting.for_new_services else { continue };
+            let with = |value: &str| {
+                let mut config = self.clone();
+                assert!((setting.store)(&mut config, value.as_ref(), None).is_ok(), "the table has valid defaults");
+                config
+            };
+            if with(setting.default) == *self {
+                *self = with(value);
+                self.new_defaults.0 |= 1 << row;
+            }
+        }
+        self.keep_own_election_delay();
+    }
+
+    /// Notes that the program has set the setting in this row of the table.
+    pub(super) const fn note_choice(&mut self, row: usize) {
+        self.new_defaults.0 &= !(1 << row);
+        self.keep_own_election_delay();
+    }
+
+    /// Fast fail-over does not wait for the election delay, and a program with a delay of its own may build leases on that.
+    const fn keep_own_election_delay(&mut self) {
+        if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
+            self.fast_failover = false;
+        }
+    }
+
+    /// Whether `fast_failover` comes from the defaults of new services.
+    pub(crate) const fn is_fast_failover_a_default(&self) -> bool {
+        self.new_defaults.contains(Row::fast_failover)
+    }
+
+    /// The longest pause between two votes. Without fast fail-over they may be the only signs of a primary, so the default of new
+    /// services must not outlast a short election delay.
+    pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
+        let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
+        match self.election_delay.checked_div(3) {
+            Some(third) if gives_way && third.as_nanos() < self.heartbeat_interval.as_nanos() => third,
+            Some(_) | None => self.heartbeat_interval,
+        }
+    }
+}
