@@ -2,6 +2,7 @@
 //!
 //! The query is a StatusQuery in version 1, which every replica can read. It changes nothing.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::net::{SocketAddr, SocketAddrV4, ToSocketAddrs as _};
 use std::sync::mpsc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use rsl_core::format::{CheckpointHeader, PAGE};
 use rsl_core::net::address::{real, stand_in};
 use rsl_core::net::admin::{self, Way};
+use rsl_core::net::hosts::HEAD_START;
 use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
@@ -56,14 +58,35 @@ pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answe
     let mut addresses: Vec<SocketAddr> =
         name.to_socket_addrs().map_err(|error| format!("{name}: {error}"))?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
-    let mut first_error = None;
-    for address in addresses {
-        match find_at(SocketAddrV4::new(stand_in(address.ip()), address.port()), timeout) {
-            Ok(found) => return Ok(found),
-            Err(error) => drop(first_error.get_or_insert(error)),
+    let addresses = addresses.iter().map(|address| SocketAddrV4::new(stand_in(address.ip()), address.port()));
+    find_among(addresses, timeout).unwrap_or_else(|| Err(format!("{name} has no address")))
+}
+
+/// Takes the first answer at any of these addresses, or else the error of the first address. One that is silent delays the next one
+/// only a little.
+fn find_among(
+    addresses: impl Iterator<Item = SocketAddrV4>,
+    timeout: Duration,
+) -> Option<Result<(SocketAddrV4, Answer), String>> {
+    let ((sender, results), mut errors) = (mpsc::channel(), BTreeMap::new());
+    let mut note = |(place, result): (usize, Result<_, String>)| {
+        result.map_err(|error| errors.insert(place, error)).ok()
+    };
+    for (place, address) in addresses.enumerate() {
+        let sender = sender.clone();
+        // Nobody waits for it when another address has answered.
+        let asking =
+            std::thread::Builder::new().spawn(move || drop(sender.send((place, find_at(address, timeout)))));
+        if let Err(error) = asking {
+            return Some(Err(format!("no thread to ask it: {error}")));
+        }
+        if let Some(found) = results.recv_timeout(HEAD_START).ok().and_then(&mut note) {
+            return Some(Ok(found));
         }
     }
-    Err(first_error.unwrap_or_else(|| format!("{name} has no address")))
+    drop(sender);
+    let found = results.iter().find_map(note);
+    found.map(Ok).or_else(|| errors.into_values().next().map(Err))
 }
 
 fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {

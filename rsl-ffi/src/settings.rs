@@ -83,7 +83,8 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
 /// Adds the settings of the machine and of the environment, and opens the hardware that they name.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
     // rsl_config does not say which values were chosen, so those that differ from the legacy defaults count as chosen.
-    let setup = if machine.is_new_service.load(Ordering::SeqCst) { setup.with_new_service_defaults() } else { setup };
+    let setup =
+        if machine.is_new_service.load(Ordering::SeqCst) { setup.with_new_service_defaults() } else { setup };
     let settings = machine.settings.lock().clone();
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());

@@ -32,8 +32,9 @@ impl SettingArgs {
     /// Applies the defaults of new services, those for tests where there are no such, and then the flags.
     pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
         let setup = if is_new { setup.with_new_service_defaults() } else { setup };
-        let has_new_default =
-            |name| is_new && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some());
+        let has_new_default = |name| {
+            is_new && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some())
+        };
         let mut tests = FOR_TESTS.into_iter().filter(|(name, _)| for_tests && !has_new_default(*name));
         let setup = tests.try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
         self.0.iter().try_fold(setup, |setup, (flag, value)| setup.set(flag, value))
@@ -178,7 +179,9 @@ mod tests {
 
     #[test]
     fn an_own_election_delay_has_fast_failover_only_on_request() {
-        let is_fast = |flags: &str| config(flags, true, true) != config(&format!("{flags} --fast-failover off"), true, true);
+        let is_fast = |flags: &str| {
+            config(flags, true, true) != config(&format!("{flags} --fast-failover off"), true, true)
+        };
         assert!(is_fast("") && !is_fast("--election-delay 9s") && !is_fast("--electionDelaySec 10"));
         let asked = |value| config(&format!("--fast-failover {value} --election-delay 9s"), true, true);
         assert_ne!(asked("on"), asked("off"));

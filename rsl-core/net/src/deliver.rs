@@ -21,7 +21,7 @@ use crate::wire::{Announcement, LaneAddress, Message, PACKET_HEADER_SIZE};
 pub enum NetEvent {
     /// A decoded message from a packet with a correct checksum.
     Message {
-        /// The connection it came from.
+        /// The connection it came from. A member that is recognized at another address has the one in use here.
         from: Origin,
         /// The message.
         message: Message,
@@ -47,6 +47,8 @@ pub(super) struct Reception {
 struct Notes {
     configuration: u32,
     alert_size: Option<u64>,
+    /// Whether a caller with an accepted certificate counts from any address.
+    known_by_certificate: bool,
     /// One entry for each message of this turn that can carry an announcement.
     announcements: Vec<Option<Announcement>>,
     /// The features of peers whose answers carry an announcement, by address.
@@ -62,7 +64,7 @@ struct Notes {
 pub(super) struct Arrived {
     pub(super) has_bytes: bool,
     pub(super) has_packet: bool,
-    /// Whether a packet came from a member, by id and address.
+    /// Whether a packet came from a member, by its id and its address or certificate.
     pub(super) is_member: bool,
     member: Option<MemberId>,
 }
@@ -79,6 +81,10 @@ impl Reception {
     /// Only messages of this configuration show that a peer is well.
     pub(super) const fn enter(&mut self, configuration: u32) {
         self.notes.configuration = configuration;
+    }
+
+    pub(super) const fn set_known_by_certificate(&mut self, yes: bool) {
+        self.notes.known_by_certificate = yes;
     }
 
     pub(super) fn begin_turn(&mut self) {
@@ -173,19 +179,15 @@ impl Sink<'_> {
             return Ok(());
         }
         stats.messages_received += 1;
-        if let Some(peer) = self.peers.member(member) {
-            if peer.ip() == *from.address.ip() {
-                (self.arrived.is_member, self.arrived.member) = (true, Some(member));
-                if kind.traits().is_from_member && message.header().configuration == self.notes.configuration
-                {
-                    peer.heard();
-                }
-            } else if from.direction == Direction::Inbound {
-                self.notes.elsewhere.insert(member, *from.address.ip());
-            }
-        }
+        let announcement = Announcement::find(&message, payload);
+        let is_certified =
+            self.notes.known_by_certificate && tls.is_some() && from.direction == Direction::Inbound;
+        let known_at = match self.peers.place(member) {
+            Some(place) => self.recognize(place, &message, is_certified),
+            None if is_certified => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
+            None => None,
+        };
         if Announcement::fits(&message) {
-            let announcement = Announcement::find(&message, payload);
             if from.direction == Direction::Outbound {
                 match announcement {
                     Some(announcement) => self.notes.features.insert(from.address, announcement.features),
@@ -196,9 +198,48 @@ impl Sink<'_> {
             self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
             self.notes.announcements.push(announcement);
         }
-        self.events.push(NetEvent::Message { from, message });
+        // The engine knows one address of each member, and finds the learn port by it.
+        let address = known_at.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
+        self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())
     }
+
+    /// Returns the address in use of the peer at `place`, if the message with its id is from that peer [HARD-104].
+    fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
+        let (header, source, in_use) = (message.header(), *self.origin.address.ip(), self.peers[place].ip());
+        let host = self.peers.host(place);
+        if source == in_use {
+            host.has_answered |= self.origin.direction == Direction::Outbound;
+        } else if !host.addresses.contains(&source) {
+            if !is_certified || in_use.is_unspecified() {
+                if self.origin.direction == Direction::Inbound {
+                    self.notes.elsewhere.insert(header.member, source);
+                }
+                return None;
+            }
+            host.calls_from = Some(source);
+        }
+        (self.arrived.is_member, self.arrived.member) = (true, Some(header.member));
+        if message.traits().is_from_member && header.configuration == self.notes.configuration {
+            self.peers.at(place).heard();
+        }
+        Some(in_use)
+    }
+}
+
+/// The address that a sender gives for itself while it is no peer yet: in an invitation, or among the members that it proposes.
+fn claimed_address(
+    message: &Message,
+    announcement: Option<&Announcement>,
+    source: Ipv4Addr,
+) -> Option<Ipv4Addr> {
+    let claimed = if let Message::Bootstrap(bootstrap) = message {
+        bootstrap.members.get(bootstrap.header.member)?.ip
+    } else {
+        announcement?.ip
+    };
+    // A stand-in, or the loopback address of another host, would lead elsewhere from here.
+    (claimed.octets()[0] != 0 && (source.is_loopback() || !claimed.is_loopback())).then_some(claimed)
 }
 
 /// The error when a member speaks with the certificate of another one.

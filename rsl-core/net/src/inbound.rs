@@ -36,7 +36,7 @@ pub(super) struct Inbound {
     since: Instant,
     /// Whether a complete packet has arrived.
     has_spoken: bool,
-    /// Whether a member has sent a packet, by id and address.
+    /// Whether a member has sent a packet.
     pub(super) is_member: bool,
 }
 

@@ -13,6 +13,7 @@
 //! | `deliver.rs` | turns payloads into events |
 //! | `queue.rs` | outgoing packets |
 //! | `peer.rs`, `peers.rs` | health and outstanding packets of a peer |
+//! | [`hosts`] | hosts with several addresses, and members that call from other addresses |
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
 //! | [`address`] | IPv6 addresses in the place of IPv4 ones |
@@ -32,6 +33,7 @@ pub mod admin;
 mod connection;
 mod connection_limits;
 mod deliver;
+pub mod hosts;
 mod inbound;
 pub mod lane;
 pub mod learn;

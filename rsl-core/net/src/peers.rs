@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Deref;
+use std::sync::Arc;
 
 use super::peer::{Peer, PeerKey};
 use crate::types::{MemberId, Node};
@@ -11,10 +12,25 @@ use crate::types::{MemberId, Node};
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     list: Vec<Peer>,
+    /// One for each of the list.
+    hosts: Vec<Host>,
     by_member: BTreeMap<MemberId, usize>,
     by_key: BTreeMap<PeerKey, usize>,
     by_address: BTreeSet<(Ipv4Addr, u16, usize)>,
     last_key: u64,
+}
+
+/// Where a peer is, beside the address in use.
+#[derive(Debug, Default)]
+pub(super) struct Host {
+    /// Those of its entry and its name.
+    pub(super) addresses: Vec<Ipv4Addr>,
+    /// Lets transfers try these addresses too.
+    pub(super) learn_ports: Option<Arc<[SocketAddrV4]>>,
+    /// The address from which it has last called with its certificate alone, such as that of a proxy.
+    pub(super) calls_from: Option<Ipv4Addr>,
+    /// Whether it has answered at the address in use.
+    pub(super) has_answered: bool,
 }
 
 impl Deref for Peers {
@@ -29,15 +45,17 @@ impl Peers {
     /// Sets the peers. One whose entry is unchanged keeps its record.
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         let old = std::mem::replace(self, Peers { last_key: self.last_key, ..Peers::default() });
-        let mut old: BTreeMap<MemberId, Peer> =
-            old.list.into_iter().map(|peer| (peer.node.id, peer)).collect();
+        let mut old: BTreeMap<MemberId, (Peer, Host)> =
+            old.list.into_iter().zip(old.hosts).map(|known| (known.0.node.id, known)).collect();
         for (place, node) in nodes.iter().enumerate() {
-            let known = old.remove(&node.id).filter(|peer| peer.node == *node);
-            let peer = known.unwrap_or_else(|| Peer::new(self.new_key(), node.clone()));
+            let known = old.remove(&node.id).filter(|(peer, _)| peer.node == *node);
+            let (peer, host) =
+                known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
             self.by_member.entry(peer.node.id).or_insert(place);
             self.by_key.insert(peer.key, place);
             self.by_address.insert((peer.ip(), peer.port(), place));
             self.list.push(peer);
+            self.hosts.push(host);
         }
     }
 
@@ -55,8 +73,8 @@ impl Peers {
         &mut self.list[place]
     }
 
-    pub(super) fn member(&mut self, member: MemberId) -> Option<&mut Peer> {
-        self.place(member).map(|place| self.at(place))
+    pub(super) fn host(&mut self, place: usize) -> &mut Host {
+        &mut self.hosts[place]
     }
 
     /// The peer that counts a packet as outstanding, if its record still exists.
@@ -65,9 +83,11 @@ impl Peers {
         Some(self.at(place))
     }
 
-    /// The place of a peer with this IP address.
+    /// The place of a peer that has this IP address, or calls from it.
     pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
-        self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next().map(|(_, _, place)| *place)
+        let in_use = self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next();
+        let is_there = |host: &Host| host.addresses.contains(&ip) || host.calls_from == Some(ip);
+        in_use.map(|(_, _, place)| *place).or_else(|| self.hosts.iter().position(is_there))
     }
 
     /// The places of the peers whose packets go to this address.
@@ -85,6 +105,7 @@ impl Peers {
         let changed = peer.resolved(key, address, learn_port);
         self.by_key.insert(peer.key, place);
         self.by_address.insert((peer.ip(), peer.port(), place));
+        self.hosts[place].has_answered &= !changed;
         changed
     }
 }

@@ -32,7 +32,10 @@ impl Config {
             let Some(value) = setting.for_new_services else { continue };
             let with = |value: &str| {
                 let mut config = self.clone();
-                assert!((setting.store)(&mut config, value.as_ref(), None).is_ok(), "the table has valid defaults");
+                assert!(
+                    (setting.store)(&mut config, value.as_ref(), None).is_ok(),
+                    "the table has valid defaults"
+                );
                 config
             };
             if with(setting.default) == *self {

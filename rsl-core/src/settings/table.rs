@@ -95,6 +95,9 @@ settings! {
         /// The address to listen on, where it is not the one that the others use; `::` takes IPv4 and IPv6. With a port, the learn
         /// port keeps its distance from it.
         listen: Option<Listen> = "";
+        /// With TLS, a member is known by its certificate from whatever address it calls, as behind source NAT or a sidecar. **A copy
+        /// of a member that runs elsewhere with that certificate is heard too**.
+        known_by_certificate: bool = "off", by bool;
         /// How `rsl member`, `transfer`, `checkpoint` and `backup` may reach the replica: through a local socket (`socket` is
         /// `admin.sock` in the data directory), or with `tls` and a certificate that has the alternative name `URI:rsl:admin`.
         admin: Option<Admin> = "";

@@ -83,7 +83,10 @@ impl<A: Sums> Members<A> {
             options(if FOUNDERS.contains(&id) { setup.members(first.clone()) } else { setup })
         };
         let own = Member::new(&id.to_string(), &format!("{}:{}", own_address(id), self.port)).unwrap();
-        let settings = Settings::joining(&self.directory, own).config(config).setup(|setup| setup.fast_failover(true)).setup(setup);
+        let settings = Settings::joining(&self.directory, own)
+            .config(config)
+            .setup(|setup| setup.fast_failover(true))
+            .setup(setup);
         let handle = A::start(settings.read_timeout(Duration::from_secs(20)), self.store_file(id)).await;
         self.change(|running| running.push((id, handle)));
     }

@@ -3,6 +3,7 @@
 
 mod bounds;
 pub(crate) mod forwarding;
+mod hosts;
 mod inbound;
 #[cfg(unix)]
 pub(crate) mod lanes;

@@ -8,6 +8,7 @@ use super::handle::Replica;
 use super::names::{addresses, reaches};
 use crate::engine::{Engine, Probe};
 use crate::net::address::real_ip;
+use crate::net::hosts::try_each;
 use crate::net::learn::{LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
@@ -156,15 +157,15 @@ pub(crate) fn ask_one(
 
 fn ask_at(
     member: MemberId,
-    mut servers: impl Iterator<Item = SocketAddrV4>,
+    servers: impl Iterator<Item = SocketAddrV4>,
     version: ProtocolVersion,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
-    let timeouts = LearnTimeouts { connect: PATIENCE, send: PATIENCE, receive: PATIENCE };
-    servers.find_map(|server| {
-        let asked = status_with(server, &Engine::question_for_newcomers(version), timeouts, tls);
-        asked.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
-    })
+    let asked = try_each(&servers.collect::<Vec<_>>(), PATIENCE, |server, limit| {
+        let timeouts = LearnTimeouts { connect: limit, send: limit, receive: limit };
+        status_with(server, &Engine::question_for_newcomers(version), timeouts, tls)
+    });
+    asked?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
 }
 
 /// What a node with [`Announcement::OPERATIONS`] says of itself.
@@ -173,10 +174,11 @@ pub(crate) fn describe(node: &Node, tls: &Tls) -> Option<crate::wire::admin::Des
     use crate::net::admin::{Way, ask};
     use crate::wire::admin::{Answer, Request};
 
-    learn_addresses(node).find_map(|server| match ask(Way::Port(server, tls), &Request::Describe, PATIENCE) {
-        Ok((Answer::Description(description), _)) => Some(*description),
-        _ => None,
-    })
+    let describe = |server, limit| match ask(Way::Port(server, tls), &Request::Describe, limit) {
+        Ok((Answer::Description(description), _)) => Ok(*description),
+        _ => Err(()),
+    };
+    try_each(&learn_addresses(node).collect::<Vec<_>>(), PATIENCE, describe)?.ok()
 }
 
 fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {

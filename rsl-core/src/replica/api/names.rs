@@ -33,13 +33,32 @@ pub(crate) struct LookUps {
     /// The address that the replica listens on. Peers know it by its address, so it calls them in the same family.
     own: IpAddr,
     running: BTreeMap<String, Receiver<(Found, Instant)>>,
+    #[cfg(test)]
+    pretended: BTreeMap<String, Vec<IpAddr>>,
+    /// The addresses that the last one has found.
+    last: Vec<Ipv4Addr>,
     /// Why the last one has no address.
     pub(crate) failure: Option<String>,
 }
 
 impl LookUps {
     pub(crate) fn new(threads: &Arc<Threads>, own: IpAddr) -> Box<LookUps> {
-        Box::new(LookUps { threads: Arc::clone(threads), own, running: BTreeMap::new(), failure: None })
+        let (threads, running) = (Arc::clone(threads), BTreeMap::new());
+        Box::new(LookUps {
+            threads,
+            own,
+            running,
+            #[cfg(test)]
+            pretended: BTreeMap::new(),
+            last: Vec::new(),
+            failure: None,
+        })
+    }
+
+    /// Gives a name these addresses.
+    #[cfg(test)]
+    pub(crate) fn pretend(&mut self, host: &str, addresses: &[Ipv4Addr]) {
+        self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
     /// Runs `call`, whose look-ups are those in `place`.
@@ -55,7 +74,13 @@ impl LookUps {
         call()
     }
 
-    fn addresses(&mut self, host: &str) -> Vec<IpAddr> {
+    /// The addresses that the last look-up of this thread has found. `resolve_node` returns only one of them.
+    pub(crate) fn take_last() -> Vec<Ipv4Addr> {
+        let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last);
+        CURRENT.with_borrow_mut(|current| current.as_mut().map(take)).unwrap_or_default()
+    }
+
+    fn addresses(&mut self, host: &str) -> Vec<Ipv4Addr> {
         let own = self.own;
         let usable = self.find(host).and_then(|all| {
             let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| reaches(own, *ip)).collect();
@@ -67,12 +92,17 @@ impl LookUps {
             }
         });
         self.failure = usable.as_ref().err().cloned();
-        usable.unwrap_or_default()
+        self.last = internal(usable.unwrap_or_default());
+        self.last.clone()
     }
 
     fn find(&mut self, host: &str) -> Found {
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
+        }
+        #[cfg(test)]
+        if let Some(pretended) = self.pretended.get(host) {
+            return Ok(pretended.clone());
         }
         let earlier = self.running.get(host).map(|running| running.recv_timeout(Duration::ZERO));
         let result = match earlier {
@@ -115,6 +145,9 @@ fn look_up(host: &str) -> Found {
 pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
     let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
     let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));
-    let found = found.unwrap_or_else(|| look_up(host).unwrap_or_default());
+    found.unwrap_or_else(|| internal(look_up(host).unwrap_or_default()))
+}
+
+fn internal(found: Vec<IpAddr>) -> Vec<Ipv4Addr> {
     found.into_iter().filter(|ip| !ip.is_unspecified()).map(stand_in).collect()
 }

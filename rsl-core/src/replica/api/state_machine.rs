@@ -284,7 +284,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
 /// The built-in resolver. It keeps a known address; otherwise it takes the first address of the host name
 /// [API-94] [HARD-569]. For an IPv6 address it sets a stand-in, which only this process understands. Inside `resolve_node` it waits
-/// a quarter of a second at most, and a later call has the result.
+/// a quarter of a second at most, and a later call has the result. The replica tries the other addresses of the name by itself.
 #[must_use]
 pub fn default_resolve(node: &mut Node) -> bool {
     if node.rsl_port == 0 {

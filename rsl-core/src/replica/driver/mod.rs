@@ -100,7 +100,7 @@ impl<C: Consensus> Driver<C> {
             transfers,
             copier: Arc::clone(copier),
             callback_tasks,
-            members: Members::new(shared.node.clone(), configuration, Arc::clone(resolver)),
+            members: Members::new(shared, configuration, Arc::clone(resolver)),
             callers: Callers::default(),
             announcement: None,
             actions,
@@ -200,15 +200,17 @@ impl<C: Consensus> Driver<C> {
                 })));
             }
             LoopMessage::Resolved(node) => {
-                let (member, address) = (node.id, SocketAddrV4::new(node.ip, node.rsl_port));
-                self.net.set_address(member, address, node.effective_learn_port());
+                if !self.members.resolved(self.shared.clock.now(), &node, &mut self.net) {
+                    return None;
+                }
+                let (member, port) = (node.id, node.rsl_port);
                 self.shared.resolved.lock().insert(member, node);
                 let mut primary = self.shared.current_primary.lock();
                 if primary.as_ref().is_some_and(|primary| primary.id == member) {
                     *primary = self.members.node(member);
                 }
                 drop(primary);
-                return self.give(NodeEvent::Resolved(member, address.port()));
+                return self.give(NodeEvent::Resolved(member, port));
             }
             // The caller may have given up.
             LoopMessage::Status(asker) => drop(asker.send(self.node.core().status())),

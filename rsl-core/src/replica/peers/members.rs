@@ -1,15 +1,21 @@
 //! The voting configuration as the loop knows it, with the addresses in use.
 
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use super::address_check::AddressCheck;
 use super::resolver::Resolver;
 use crate::net::PacketService;
+use crate::net::address::real_ip;
+use crate::replica::shared::Shared;
 use crate::types::{Configuration, Instant, MemberId, Node};
 
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
+    /// Whether this replica is known by its name alone, and has to tell the members that it invites where that leads.
+    resolves_itself: bool,
+    own_ip: Option<Ipv4Addr>,
     /// The one that the engine reported last.
     configuration: Configuration,
     resolver: Arc<Resolver>,
@@ -17,8 +23,18 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    pub(crate) fn new(own: Node, configuration: Configuration, resolver: Arc<Resolver>) -> Members {
-        Members { own, configuration, resolver, address_check: AddressCheck::default() }
+    pub(crate) fn new(shared: &Shared, configuration: Configuration, resolver: Arc<Resolver>) -> Members {
+        let own = shared.node.clone();
+        let resolves_itself =
+            shared.config.known_by_certificate && own.ip.is_unspecified() && !own.host().is_empty();
+        Members {
+            own,
+            resolves_itself,
+            own_ip: None,
+            configuration,
+            resolver,
+            address_check: AddressCheck::default(),
+        }
     }
 
     /// The number of members beside this replica.
@@ -42,16 +58,33 @@ impl Members {
             self.resolver.hold_back();
         }
         self.resolver.set_peers(&peers);
+        if self.resolves_itself {
+            self.resolver.confirm(self.own.clone());
+        }
         self.configuration = configuration;
     }
 
+    /// Gives the network what the resolver has found. Returns whether the node is a peer.
+    pub(crate) fn resolved(&mut self, now: Instant, node: &Node, net: &mut PacketService) -> bool {
+        if node.id == self.own.id {
+            // The stand-in of an IPv6 address means nothing to others.
+            self.own_ip = Some(node.ip).filter(|ip| real_ip(*ip).is_ipv4());
+            return false;
+        }
+        net.set_address(node.id, SocketAddrV4::new(node.ip, node.rsl_port), node.effective_learn_port());
+        net.set_addresses(now, node.id, self.resolver.addresses(node.id));
+        true
+    }
+
     /// Has a peer resolved again that does not answer.
-    pub(crate) fn unreachable(&self, member: MemberId, net: &PacketService) {
-        net.node(member).into_iter().for_each(|node| self.resolver.want(node.clone()));
+    pub(crate) fn unreachable(&self, member: MemberId, net: &mut PacketService) {
+        let Some(node) = net.node(member).cloned() else { return };
+        if net.take_answered(member) { self.resolver.confirm(node) } else { self.resolver.want(node) }
     }
 
     /// Reports members that connect from another address than the configured one, and has their names resolved.
     pub(crate) fn check_addresses(&mut self, now: Instant, net: &mut PacketService) {
+        self.own_ip.into_iter().for_each(|ip| net.announce_address(ip));
         self.address_check.heard(now, &self.configuration, net.take_elsewhere(), &self.resolver);
         self.address_check.check_self(now, &self.configuration, &self.own, net.lacks_inbound_peers());
     }

@@ -2,7 +2,7 @@
 //!
 //! If a peer has both an address and a host name, the address is tried first. If nothing answers there, or the peer
 //! connects from another address, the address that the name resolves to is used instead. This needs no configuration
-//! change [HARD-104].
+//! change [HARD-104]. The addresses of a name are tried in turn, and one that works stays in use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -21,6 +21,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two look-ups of the name of a peer that also has an address. The peer's messages and
 /// failures both cause look-ups.
 const NAME_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest time for which an address is tried. A peer that is down refuses each one at once.
+const SHORTEST_USE: Duration = Duration::from_millis(500);
 
 /// The peers whose address is needed.
 #[derive(Debug, Default)]
@@ -62,6 +64,8 @@ struct Wanted {
 enum Cause {
     /// A configuration begins. That is no reason to give up the address in use.
     Configured,
+    /// A connection has ended on which the peer had answered. That is no reason either.
+    Closed,
     /// The address in use does not answer.
     Unreachable,
     /// A message with the peer's id came from this address.
@@ -69,13 +73,19 @@ enum Cause {
 }
 
 /// The result of resolving a peer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct Found {
     /// The address in the peer's entry at that time.
     configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
-    /// When the name of a peer with a configured address was last looked up.
+    /// Whether no other address counts.
+    is_decided: bool,
+    /// When it has replaced another one.
+    changed_at: Option<Instant>,
+    /// The addresses of its name, as far as they are known.
+    named: Vec<Ipv4Addr>,
+    /// When the name was last looked up beside the application's answer.
     named_at: Option<Instant>,
 }
 
@@ -83,7 +93,23 @@ impl Resolver {
     /// Requests the address of `node`, a configured entry that does not answer. The resolver tries at once, and then
     /// every second until it succeeds.
     pub(crate) fn want(&self, node: Node) {
-        self.put(node, Cause::Unreachable);
+        let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
+        // The network reports it again a second later, if the new address has not begun to work by then.
+        if changed_at.is_none_or(|at| at.elapsed() >= SHORTEST_USE) {
+            self.put(node, Cause::Unreachable);
+        }
+    }
+
+    /// Like [`want`](Self::want), but the address in use stays if the peer still has it.
+    pub(crate) fn confirm(&self, node: Node) {
+        self.put(node, Cause::Closed);
+    }
+
+    /// All addresses that are known of a peer.
+    pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
+        let state = self.state.lock();
+        let found = state.found.get(&member).filter(|found| !found.is_decided);
+        found.map(|found| all_of(found.configured, &found.named)).unwrap_or_default()
     }
 
     /// Reports that a message with the id of `node`, a configured entry, came from another address. The resolver
@@ -96,8 +122,8 @@ impl Resolver {
 
     /// Whether the name was looked up recently.
     fn is_recent(&self, member: MemberId) -> bool {
-        let found = self.state.lock().found.get(&member).copied();
-        found.and_then(|found| found.named_at).is_some_and(|at| at.elapsed() < NAME_PAUSE)
+        let named_at = self.state.lock().found.get(&member).and_then(|found| found.named_at);
+        named_at.is_some_and(|at| at.elapsed() < NAME_PAUSE)
     }
 
     fn put(&self, node: Node, cause: Cause) {
@@ -178,7 +204,7 @@ impl Resolver {
         let mut turn = self.turn.lock();
         let found = LookUps::during(&mut turn, || self.resolve(machine, node, cause));
         let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
-        let Some((mut resolved, named_at)) = found else { return self.warn(node, failure) };
+        let Some((mut resolved, found)) = found else { return self.warn(node, failure) };
         let mut state = self.state.lock();
         // The wish is removed even if the address has not changed [HARD-571]. It stays if the configured entry of
         // the peer has changed or the peer was removed.
@@ -186,7 +212,7 @@ impl Resolver {
             return;
         }
         state.wanted.remove(&node.id);
-        state.found.insert(node.id, Found { configured: node.ip, ip: resolved.ip, named_at });
+        state.found.insert(node.id, found);
         resolved.id = node.id;
         state.nodes.insert(node.id, resolved.clone());
         drop(state);
@@ -205,32 +231,52 @@ impl Resolver {
         tracing::warn!(member = %node.id, ?host, reason, left_out, "cannot resolve the host name of a member; trying again");
     }
 
-    /// Finds the address of a peer. Also returns when its name was looked up in addition to its configured address.
-    fn resolve(
-        &self,
-        machine: &dyn StateMachine,
-        node: &Node,
-        cause: Cause,
-    ) -> Option<(Node, Option<Instant>)> {
-        let seen = if let Cause::Seen(seen) = cause { Some(seen) } else { None };
+    /// Finds the addresses of a peer, and chooses one.
+    fn resolve(&self, machine: &dyn StateMachine, node: &Node, cause: Cause) -> Option<(Node, Found)> {
+        LookUps::take_last();
         let resolved = ask(machine, node)?;
-        let found = self.state.lock().found.get(&node.id).copied();
-        let (used, named_at) = found.map_or((resolved.ip, None), |found| (found.ip, found.named_at));
-        let is_by_name = node.ip.is_unspecified();
-        let used = if is_by_name { resolved.ip } else { used };
+        let looked_up = LookUps::take_last();
+        let last = self.state.lock().found.get(&node.id).cloned();
+        let (is_known, is_by_name) = (last.is_some(), node.ip.is_unspecified());
+        let first = || Found {
+            configured: node.ip,
+            ip: resolved.ip,
+            is_decided: false,
+            changed_at: None,
+            named: Vec::new(),
+            named_at: None,
+        };
         // The application returned another address, or there is only one address to choose from.
-        let is_decided = !is_by_name && resolved.ip != node.ip || node.host().is_empty();
-        let is_asked_for = seen.is_some() || found.is_some() && !is_by_name;
-        if is_decided || !is_asked_for {
-            return Some((resolved, named_at));
+        if !is_by_name && resolved.ip != node.ip || node.host().is_empty() {
+            let found = Found { is_decided: true, ..first() };
+            return Some((resolved, found));
         }
-        if cause == Cause::Configured || self.is_recent(node.id) {
-            return Some((Node { ip: used, ..resolved }, named_at));
+        let mut found = last.filter(|last| !last.is_decided).unwrap_or_else(first);
+        let has_whole_name = is_by_name && looked_up.contains(&resolved.ip);
+        if is_by_name {
+            // An application with a directory of its own names one address.
+            found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
         }
-        let mut named = addresses(node);
-        named.extend(ask(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() }).map(|found| found.ip));
-        let ip = choose(resolved.ip, &named, used, seen);
-        Some((Node { ip, ..resolved }, Some(Instant::now())))
+        let needs_name = match cause {
+            Cause::Configured => false,
+            Cause::Closed | Cause::Unreachable => is_known && !is_by_name,
+            Cause::Seen(_) => true,
+        };
+        let asks_name = needs_name && !self.is_recent(node.id);
+        found.named_at = asks_name.then(Instant::now).or(found.named_at);
+        if asks_name && !has_whole_name {
+            let by_name =
+                ask(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() }).map(|node| node.ip);
+            let looked_up = Some(LookUps::take_last()).filter(|all| !all.is_empty());
+            found.named = looked_up.unwrap_or_else(|| addresses(node));
+            found.named.extend(by_name.or(is_by_name.then_some(resolved.ip)));
+        }
+        let cause = if is_known && is_by_name || asks_name { cause } else { Cause::Configured };
+        let ip = choose(&all_of(node.ip, &found.named), found.ip, cause);
+        if std::mem::replace(&mut found.ip, ip) != ip {
+            found.changed_at = Some(Instant::now());
+        }
+        Some((Node { ip, ..resolved }, found))
     }
 
     /// Waits until a peer is due, and schedules its next attempt.
@@ -256,8 +302,7 @@ impl Resolver {
                 attempts.pop_first();
                 attempts.insert((now + RETRY, member));
                 wanted.at = now + RETRY;
-                let cause = std::mem::replace(&mut wanted.cause, Cause::Unreachable);
-                return Next::Work((wanted.node.clone(), cause));
+                return Next::Work((wanted.node.clone(), wanted.cause));
             }
             if !self.changed.wait_until(&mut state, at) {
                 return Next::Nothing;
@@ -266,19 +311,23 @@ impl Resolver {
     }
 }
 
-/// Chooses the address of a peer whose host name resolves to the addresses `named`. The peer has the address
-/// `configured`, and the replica last `used` an address that does not answer, or the peer was `seen` at another one.
-fn choose(configured: Ipv4Addr, named: &[Ipv4Addr], used: Ipv4Addr, seen: Option<Ipv4Addr>) -> Ipv4Addr {
-    match seen {
-        Some(seen) if seen == configured || named.contains(&seen) => seen,
-        // Neither the configuration nor the name confirms the address.
-        Some(_) => used,
-        // If an address does not answer, the replica tries the others in turn.
-        None if used == configured || !named.contains(&used) => {
-            named.iter().copied().find(|ip| *ip != used).unwrap_or(configured)
-        }
-        None => configured,
-    }
+/// The addresses of a name, and then the configured one if there is one, each once.
+fn all_of(configured: Ipv4Addr, named: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+    let mut seen = BTreeSet::from([Ipv4Addr::UNSPECIFIED]);
+    named.iter().copied().chain([configured]).filter(|ip| seen.insert(*ip)).collect()
+}
+
+/// Chooses among `all` addresses of a peer, after the replica has `used` one.
+fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
+    let chosen = match cause {
+        Cause::Seen(seen) if all.contains(&seen) => Some(seen),
+        _ if !all.contains(&used) => all.first().copied(),
+        // By their numbers, because a name server may give them in another order each time.
+        Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
+        // An address that neither the configuration nor the name confirms is never used.
+        Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
+    };
+    chosen.unwrap_or(used)
 }
 
 /// Asks the application, or the built-in resolver.
@@ -290,182 +339,4 @@ fn ask(machine: &dyn StateMachine, node: &Node) -> Option<Node> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::replica::api::{CookieSink, Execution, StateReader};
-    use std::io::Write;
-    use std::net::Ipv4Addr;
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU32, Ordering};
-
-    /// A test application that knows the addresses of "known" and "old" and counts calls. While "old" is looked up,
-    /// its peer moves to "known".
-    #[derive(Debug, Default)]
-    struct Book(AtomicU32, Arc<Resolver>);
-
-    impl StateMachine for Book {
-        fn load_state(&self, _: Option<&mut dyn StateReader>) -> bool {
-            true
-        }
-        fn execute(&self, _: &[u8], _: &mut Execution) {}
-        fn try_save_state(&self, _: &mut dyn Write) -> bool {
-            true
-        }
-        fn can_become_primary(&self, _: &mut CookieSink) -> bool {
-            true
-        }
-        fn resolve_node(&self, node: &mut Node) -> bool {
-            self.0.fetch_add(1, Ordering::SeqCst);
-            if !node.ip.is_unspecified() {
-                return true;
-            }
-            node.ip = Ipv4Addr::new(10, 0, 0, 7);
-            if node.host_name == "old" {
-                node.ip = Ipv4Addr::new(10, 0, 0, 6);
-                self.1.want(Node { ip: Ipv4Addr::UNSPECIFIED, host_name: "known".into(), ..node.clone() });
-            }
-            node.host_name != "unknown"
-        }
-    }
-
-    fn node(id: &str, host: &'static str) -> Node {
-        let host_name = host.into();
-        Node {
-            id: id.parse().unwrap(),
-            ip: Ipv4Addr::UNSPECIFIED,
-            rsl_port: 5,
-            learn_port: 0,
-            app_port: 0,
-            host_name,
-        }
-    }
-
-    /// The address of the host name is used if the configured address does not answer or the peer is heard from
-    /// elsewhere. An address that neither the configuration nor the name confirms is never used [HARD-104].
-    #[test]
-    fn the_name_leads() {
-        let ip = |last| Ipv4Addr::new(10, 0, 0, last);
-        let (configured, new, newer, stranger) = (ip(1), ip(2), ip(3), ip(9));
-        let cases: [(&[Ipv4Addr], Ipv4Addr, Option<Ipv4Addr>, Ipv4Addr); 10] = [
-            (&[new], configured, Some(new), new),
-            (&[newer, new], configured, Some(new), new),
-            (&[new], new, Some(configured), configured),
-            (&[new], configured, Some(stranger), configured),
-            (&[new], new, Some(stranger), new),
-            (&[], configured, Some(stranger), configured),
-            (&[], configured, None, configured),
-            (&[new], configured, None, new),
-            (&[newer], new, None, newer),
-            (&[new], new, None, configured),
-        ];
-        for (named, used, seen, expected) in cases {
-            assert_eq!(choose(configured, named, used, seen), expected, "{named:?} {used} {seen:?}");
-        }
-    }
-
-    /// Runs the resolver until nothing is wanted. Returns the address that it found last.
-    fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4Addr> {
-        let found = resolver.state.lock().wanted.len();
-        resolver.state.lock().stopped = false;
-        if found == 0 {
-            return None;
-        }
-        std::thread::scope(|scope| {
-            let thread = scope.spawn(|| resolver.run(book, mailbox));
-            while !resolver.state.lock().wanted.is_empty() {
-                std::thread::yield_now();
-            }
-            resolver.stop();
-            thread.join().unwrap();
-        });
-        match mailbox.take().pop() {
-            Some(LoopMessage::Resolved(node)) => Some(node.ip),
-            other => panic!("{other:?}"),
-        }
-    }
-
-    /// For a peer with an address and a name, the address is tried first, then the address of the name. A message
-    /// from another address causes a look-up of the name, but not every such message does [HARD-104].
-    #[test]
-    fn a_peer_that_moved_is_found_by_its_name() {
-        let (mailbox, book) = (Mailbox::default(), Book::default());
-        let resolver = Resolver::default();
-        let old = Ipv4Addr::new(10, 0, 0, 1);
-        let moved = Node { ip: old, ..node("1", "elsewhere.invalid") };
-        let next = |seen: Option<Ipv4Addr>| {
-            match seen {
-                Some(seen) => resolver.heard_from(moved.clone(), seen),
-                None => resolver.want(moved.clone()),
-            }
-            resolved(&resolver, &book, &mailbox)
-        };
-        assert_eq!(next(None), Some(old));
-        assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 7))), Some(Ipv4Addr::new(10, 0, 0, 7)));
-        assert_eq!(next(Some(Ipv4Addr::new(10, 0, 0, 8))), None, "looked up a moment ago");
-    }
-
-    /// A host may have several addresses, and its name may resolve to one where no replica listens. A configuration change
-    /// keeps the address in use, unless the entry names a new one [HARD-104].
-    #[test]
-    fn a_configuration_change_keeps_an_address_that_works() {
-        let (mailbox, book, resolver) = (Mailbox::default(), Book::default(), Resolver::default());
-        let ip = |last| Ipv4Addr::new(10, 0, 0, last);
-        let entry = |last| Node { ip: ip(last), ..node("1", "localhost") };
-        let change = |last| {
-            resolver.set_peers(&[entry(last)]);
-            resolved(&resolver, &book, &mailbox)
-        };
-        assert_eq!([change(1), change(1)], [Some(ip(1)); 2]);
-        resolver.heard_from(entry(1), ip(7));
-        assert_eq!(resolved(&resolver, &book, &mailbox), Some(ip(7)));
-        assert_eq!([change(1), change(2)], [Some(ip(7)), Some(ip(2))]);
-    }
-
-    /// Peers are resolved on a separate thread. A resolved peer is not resolved again until it is requested again,
-    /// even if its address has not changed. An unresolved peer is tried again later [PROTO-158] [WIRE-4] [HARD-342]
-    /// [HARD-553] [HARD-570] [HARD-571].
-    #[test]
-    fn peers_are_resolved_when_wanted() {
-        let mailbox = Arc::new(Mailbox::default());
-        let book = Arc::new(Book::default());
-        let resolver = Arc::clone(&book.1);
-        let thread = {
-            let (resolver, mailbox, book) = (Arc::clone(&resolver), Arc::clone(&mailbox), Arc::clone(&book));
-            std::thread::spawn(move || resolver.run(&*book, &mailbox))
-        };
-        let until = |condition: &dyn Fn() -> bool| {
-            let deadline = Instant::now() + Duration::from_secs(60);
-            while !condition() {
-                assert!(Instant::now() < deadline);
-                std::thread::yield_now();
-            }
-        };
-        let calls = |count| until(&|| book.0.load(Ordering::SeqCst) >= count);
-        resolver.want(node("1", "known"));
-        calls(1);
-        resolver.want(node("2", "unknown"));
-        calls(2);
-        // For instance after a broken connection, the peer is resolved again although its address is the same.
-        resolver.want(node("1", "known"));
-        calls(3);
-        until(&|| resolver.state.lock().wanted.len() == 1);
-        std::thread::sleep(Duration::from_millis(50));
-        assert_eq!(book.0.load(Ordering::SeqCst), 3, "nobody is asked for without need");
-        assert_eq!(resolver.state.lock().wanted.keys().copied().collect::<Vec<_>>(), ["2".parse().unwrap()]);
-        resolver.set_peers(&[]);
-        assert!(resolver.state.lock().wanted.is_empty());
-        resolver.want(node("3", "old"));
-        calls(5);
-        until(&|| resolver.state.lock().wanted.is_empty());
-        resolver.stop();
-        thread.join().unwrap();
-        let found = mailbox.take();
-        assert_eq!(found.len(), 3, "an address that is out of date when it comes is no news");
-        for note in found {
-            assert!(
-                matches!(&note, LoopMessage::Resolved(node) if node.ip == Ipv4Addr::new(10, 0, 0, 7) && node.rsl_port == 5),
-                "{note:?}"
-            );
-        }
-    }
-}
+mod tests;

@@ -252,6 +252,12 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
         );
     }
     net.set_tls(setup.tls.clone());
+    net.set_known_by_certificate(config.known_by_certificate);
+    if config.known_by_certificate && !setup.tls.is_enabled() {
+        tracing::warn!(
+            "known_by_certificate has no effect without TLS: members are known by their addresses"
+        );
+    }
     // One or two lost packets are no reason to replace a connection.
     net.set_stall_timeout(config.election_delay.min(config.send_timeout).max(Duration::from_secs(2)));
     let trunks = setup.trunks.as_ref().or(setup.runtime.0.trunks.as_ref());

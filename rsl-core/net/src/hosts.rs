@@ -1,0 +1,128 @@
+//! Hosts with several addresses, and members that call from other addresses than they are called at.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::address::real;
+use super::service::PacketService;
+use crate::engine::Destination;
+use crate::types::{Instant, MemberId};
+
+/// How long an address may be silent before the next one is tried, as in RFC 8305.
+pub const HEAD_START: Duration = Duration::from_millis(250);
+
+/// The learn ports of peers with several addresses. It is one list for the process, because a transfer gets only one address.
+static SERVERS: Mutex<Vec<Weak<[SocketAddrV4]>>> = Mutex::new(Vec::new());
+
+/// Notes that these addresses lead to one learn port, for as long as the result is kept.
+pub(super) fn same_server(addresses: Arc<[SocketAddrV4]>) -> Arc<[SocketAddrV4]> {
+    let mut servers = SERVERS.lock();
+    servers.retain(|server| server.strong_count() > 0);
+    servers.push(Arc::downgrade(&addresses));
+    addresses
+}
+
+/// Connects to a learn port, at this address or at another one of its host.
+pub(super) fn connect(server: SocketAddrV4, timeout: Duration) -> io::Result<TcpStream> {
+    let known = SERVERS.lock().iter().filter_map(Weak::upgrade).find(|all| all.contains(&server));
+    let others = known.iter().flat_map(|all| all.iter().copied()).filter(|other| *other != server);
+    let addresses: Vec<_> = std::iter::once(server).chain(others).collect();
+    let connected =
+        try_each(&addresses, timeout, |address, limit| TcpStream::connect_timeout(&real(address), limit));
+    connected.expect("there is an address")
+}
+
+/// Makes an attempt at each address until one succeeds: first with a short time limit, so that a silent address delays the others
+/// little, and then with `timeout`. The error is that of the first address. `None` without any address.
+pub fn try_each<T, E>(
+    addresses: &[SocketAddrV4],
+    timeout: Duration,
+    mut attempt: impl FnMut(SocketAddrV4, Duration) -> Result<T, E>,
+) -> Option<Result<T, E>> {
+    if addresses.len() > 1
+        && timeout > HEAD_START
+        && let Some(found) = addresses.iter().find_map(|address| attempt(*address, HEAD_START).ok())
+    {
+        return Some(Ok(found));
+    }
+    let (first, others) = addresses.split_first()?;
+    let result = attempt(*first, timeout);
+    Some(
+        result
+            .or_else(|error| others.iter().find_map(|address| attempt(*address, timeout).ok()).ok_or(error)),
+    )
+}
+
+impl PacketService {
+    /// Sets all addresses of a peer. Its messages count from any of them.
+    ///
+    /// A peer that is known by a name with several addresses is also called, unless it is connected. Each failure makes the
+    /// resolver take the next address, so one that works is in use before an election needs it.
+    pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
+        let Some(place) = self.peers.place(member) else { return };
+        let peer = &self.peers[place];
+        let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
+        let learn_ports = || addresses.iter().map(|ip| SocketAddrV4::new(*ip, peer.learn_port())).collect();
+        let learn_ports = has_several.then(|| same_server(learn_ports()));
+        let greeting = self.greeting.as_ref().filter(|_| has_several && !peer.connected && peer.unsent == 0);
+        if let Some(message) = greeting.map(|greeting| greeting.message.clone()) {
+            // The greeting was encoded before.
+            let _ = self.send(now, Destination::Peer(member), &message);
+        }
+        let host = self.peers.host(place);
+        (host.addresses, host.learn_ports) = (addresses, learn_ports);
+    }
+
+    /// Whether a peer has answered at its present address since the last call.
+    pub fn take_answered(&mut self, member: MemberId) -> bool {
+        self.peers.place(member).is_some_and(|place| std::mem::take(&mut self.peers.host(place).has_answered))
+    }
+
+    /// Sets whether a caller with an accepted certificate is the member that it claims to be, whatever its address is.
+    pub const fn set_known_by_certificate(&mut self, yes: bool) {
+        self.reception.set_known_by_certificate(yes);
+    }
+
+    /// Announces this address in place of the configured one, until the next [`announce`](Self::announce). A member that is added
+    /// behind address translation has no other way to find the learn port of its inviter.
+    pub const fn announce_address(&mut self, ip: Ipv4Addr) {
+        if let Some(greeting) = &mut self.greeting {
+            greeting.announcement.ip = ip;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_address_gets_the_whole_time_only_after_the_others_were_tried() {
+        let addresses = [1, 2, 3].map(|port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port));
+        let long = Duration::from_secs(5);
+        let attempts = |addresses: &[SocketAddrV4], works: (u16, Duration)| {
+            let mut made = Vec::new();
+            let result = try_each(addresses, long, |address, limit| {
+                made.push((address.port(), limit == long));
+                if address.port() == works.0 && limit >= works.1 {
+                    Ok(address.port())
+                } else {
+                    Err(address.port())
+                }
+            });
+            (result, made)
+        };
+        let short = vec![(1, false), (2, false), (3, false)];
+        assert_eq!(attempts(&addresses, (3, HEAD_START)), (Some(Ok(3)), short.clone()));
+        assert_eq!(
+            attempts(&addresses, (2, long)),
+            (Some(Ok(2)), [short, vec![(1, true), (2, true)]].concat())
+        );
+        assert_eq!(attempts(&addresses, (9, long)).0, Some(Err(1)));
+        assert_eq!(attempts(&addresses[..1], (9, long)), (Some(Err(1)), vec![(1, true)]));
+    }
+}

@@ -1,0 +1,80 @@
+//! Peers with several addresses, and peers behind address translation.
+
+use super::*;
+use crate::tls::Tls;
+use crate::tls::fixture::{Authority, pinned};
+use crate::types::DirectoryId;
+use crate::wire::Announcement;
+
+/// An address that no other file of tests has.
+fn own_ip(last: u8) -> Ipv4Addr {
+    Ipv4Addr::new(127, 0, 7, last)
+}
+
+/// Has `caller` send a message as member 1. Returns the address with which `host` reports it.
+fn reported(caller: &mut Host, host: &mut Host) -> Ipv4Addr {
+    host.messages.clear();
+    caller.net.set_peers(1, &[node(2, host.address())]);
+    caller.send(Destination::AllPeers, &query(1));
+    host.until("the message", |host| {
+        caller.turn();
+        !host.messages.is_empty()
+    });
+    *host.messages[0].0.address.ip()
+}
+
+fn announce(host: &mut Host, ip: Ipv4Addr) {
+    let announcement = Announcement::new(1, DirectoryId::from_bytes([1; 16]).unwrap(), ip, 7, 8);
+    host.net.announce(announcement, &query(9)).unwrap();
+}
+
+/// [HARD-104]
+#[test]
+fn a_message_counts_from_any_address_of_its_member() {
+    let (mut host, mut caller) = (Host::start(own_ip(1)), Host::start(own_ip(2)));
+    let in_use = own_ip(3);
+    host.net.set_peers(1, &[node(1, SocketAddrV4::new(in_use, 7))]);
+    assert_eq!(reported(&mut caller, &mut host), own_ip(2));
+    assert_eq!(host.net.take_elsewhere().len(), 1);
+    host.net.set_addresses(host.now(), member(1), vec![in_use, own_ip(2)]);
+    assert_eq!(reported(&mut caller, &mut host), in_use);
+    assert!(host.net.take_elsewhere().is_empty() && host.net.is_peer(own_ip(2)));
+}
+
+/// Nothing else is to be sent, and the learn port listens at the other address only.
+#[test]
+fn a_name_with_several_addresses_is_called_and_transfers_try_them_all() {
+    let mut host = Host::start(own_ip(10));
+    announce(&mut host, own_ip(10));
+    let ((_closed, refuses), (_learn, learn)) = (reserved(own_ip(11)), listener(own_ip(12)));
+    let first = SocketAddrV4::new(own_ip(11), learn.port());
+    host.net.set_peers(1, &[Node { ip: Ipv4Addr::UNSPECIFIED, ..node(2, refuses) }]);
+    host.net.set_address(member(2), refuses, learn.port());
+    host.net.set_addresses(host.now(), member(2), vec![own_ip(11), own_ip(12)]);
+    host.until("the failure", |host| !host.unreachable.is_empty());
+    assert!(!host.net.take_answered(member(2)));
+    assert_eq!(v4(crate::hosts::connect(first, PATIENCE).unwrap().peer_addr().unwrap()), learn);
+    host.net.set_peers(2, &[]);
+    crate::hosts::connect(first, PATIENCE).unwrap_err();
+}
+
+/// Only TLS and the setting together do that. The proxy's address then has the connection limits of a member's [HARD-104].
+#[test]
+fn a_certificate_can_replace_the_address() {
+    let own = Authority::new("root").issue("own");
+    let ((tls, _kept), proxy, listed) = (pinned(&own, &own), own_ip(21), own_ip(22));
+    for (tls, setting, expected) in [(&tls, true, listed), (&tls, false, proxy), (&Tls::plain(), true, proxy)]
+    {
+        let (mut host, mut caller) = (Host::start(own_ip(20)), Host::start(proxy));
+        [&mut host, &mut caller].into_iter().for_each(|host| host.net.set_tls(tls.clone()));
+        host.net.set_known_by_certificate(setting);
+        announce(&mut caller, listed);
+        assert_eq!(reported(&mut caller, &mut host), expected, "before it is a peer");
+        assert!(!host.net.is_peer(proxy));
+        announce(&mut caller, Ipv4Addr::UNSPECIFIED);
+        assert_eq!(reported(&mut caller, &mut host), proxy, "nothing says where it is");
+        host.net.set_peers(1, &[node(1, SocketAddrV4::new(listed, 7))]);
+        assert_eq!(reported(&mut caller, &mut host), expected);
+        assert_eq!(host.net.is_peer(proxy), expected == listed);
+    }
+}
