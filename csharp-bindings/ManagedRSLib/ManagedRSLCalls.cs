@@ -103,6 +103,9 @@ namespace ManagedRSLib
     /// <summary>Requests and reads that can be awaited.</summary>
     public static class ManagedRSLCalls
     {
+        // Only the machine can tell that no primary has taken a request. After the timeout it gets this long to say so.
+        private const long VerdictMilliseconds = 250;
+
         /// <summary>
         /// Replicates a request. ExecuteReplicatedRequest gets a <see cref="ManagedRSLReply{T}"/> as its cookie on this machine and
         /// sets the result; AbortRequest is not called for it. Cancelling ends the wait, not the request.
@@ -128,7 +131,8 @@ namespace ManagedRSLib
                 throw new ArgumentOutOfRangeException("timeoutMilliseconds");
             }
             var reply = new ManagedRSLReply<T>();
-            return Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, (uint)timeoutMilliseconds), cancellation);
+            var task = Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, (uint)timeoutMilliseconds), cancellation);
+            return Limited(task, reply, RSLResponse.RSLNotPrimary, timeoutMilliseconds);
         }
 
         /// <summary>
@@ -148,7 +152,18 @@ namespace ManagedRSLib
             }
             var call = new AwaitedRead<T>(read);
             var response = machine.ConsistentRead(call, (uint)timeoutMilliseconds);
-            return Awaited(call.Source, response, cancellation);
+            return Limited(Awaited(call.Source, response, cancellation), call, RSLResponse.RSLFastReadStale, timeoutMilliseconds);
+        }
+
+        // The machine ends a call in a callback, which waits while the service executes slowly or loads its state.
+        private static Task<T> Limited<T>(Task<T> task, IAwaitedCall call, RSLResponse late, int timeoutMilliseconds)
+        {
+            if (!task.IsCompleted)
+            {
+                var timer = new Timer(state => ((IAwaitedCall)state).Aborted(late), call, timeoutMilliseconds + VerdictMilliseconds, Timeout.Infinite);
+                task.ContinueWith(ended => timer.Dispose(), TaskContinuationOptions.ExecuteSynchronously);
+            }
+            return task;
         }
 
         private static Task<T> Awaited<T>(TaskCompletionSource<T> source, RSLResponse response, CancellationToken cancellation)

@@ -82,7 +82,7 @@ pub use api::{
     default_resolve,
 };
 #[cfg(feature = "replicated")]
-pub(crate) use api::{MachineHost, ask_one, describe};
+pub(crate) use api::{MachineHost, ask_one, describe, timer};
 pub use files::{BackupError, restore_directory, write_backup};
 #[doc(hidden)]
 pub use files::{receive_state, write_state_backup};

@@ -2,20 +2,27 @@
 
 use std::time::{Duration, Instant};
 
+use super::calls::before;
 use super::handle::answer_of;
 use super::machine::cookie_of;
 use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
-use crate::replica::Refused;
+use crate::replica::{Refused, timer};
+
+/// Only the replica can tell that no leader has taken a write. After the timeout it gets this long to say so.
+const VERDICT: Duration = Duration::from_millis(250);
+/// The pause between two looks at a replica that restores its state.
+const LOOK: Duration = Duration::from_millis(50);
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), at any member. The command goes to the leader over the set's own connections, and waits through
-    /// elections for up to `timeout`. It is applied once at most, and the answer comes when this member has applied it: even
-    /// [`read_local`](Self::read_local) sees it then. All members must run this release or a later one.
+    /// elections. It is applied once at most, and the answer comes when this member has applied it: even
+    /// [`read_local`](Self::read_local) sees it then. All members must run this release or a later one. The call ends a quarter of
+    /// a second after `timeout` at the latest, whatever it waits for.
     ///
     /// # Errors
     /// [`WriteError::NotTaken`] and [`WriteError::Busy`]: it is never applied. [`WriteError::Unknown`]: the time was over while a
-    /// leader had it, or that leader has failed after proposing it.
+    /// leader had it or before this member had applied it, or that leader has failed after proposing it.
     pub async fn write_anywhere(
         &self,
         command: &A::Command,
@@ -44,14 +51,25 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let machine = &self.0.machine;
-        let (request, begun) = (self.request(Kind::forwarded(id), command)?, Instant::now());
+        let (machine, begun, until) = (&self.0.machine, Instant::now(), timer::deadline(timeout));
+        let request = self.request(Kind::forwarded(id), command)?;
         let mut retries = machine.core.begin_forwarding(id, timeout).map_err(WriteError::unanswered)?;
         loop {
-            let (call, run) = (machine.calls.begin(), machine.progress.borrow().run);
+            let (call, run) = (machine.calls.begin_until(until + VERDICT), machine.progress.borrow().run);
             let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
-            let (failure, error) = match self.0.replica.forward(request.clone(), cookie, left) {
-                Ok(()) => match answer_of(call.await) {
+            // A replica that restores its state would hold the request for that long, and nobody could say that it was not taken.
+            let is_restoring = self.0.replica.shared().is_starting();
+            let submitted = if is_restoring {
+                Err(Refused::ShuttingDown)
+            } else {
+                self.0.replica.forward(request.clone(), cookie, left)
+            };
+            let (failure, error) = match submitted {
+                Ok(()) => match call
+                    .in_time()
+                    .await
+                    .map_or_else(|| Err(WriteError::Unknown(self.leader())), answer_of)
+                {
                     Err(error @ WriteError::NotTaken) => (Failure::NotTaken, error),
                     Err(error @ WriteError::Unknown(_)) => (Failure::Unknown, error),
                     Err(error) if error.is_not_executed() => (Failure::Refused, error),
@@ -60,8 +78,11 @@ impl<A: Replicable> Replicated<A> {
                 // The replica restarts in place.
                 Err(Refused::ShuttingDown) if !self.has_ended() => {
                     call.withdraw();
-                    let _ = self.watch().wait_for(|progress| progress.has_ended || progress.run != run).await;
-                    continue;
+                    let mut progress = self.watch();
+                    let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
+                    let look_at = if is_restoring { until.min(Instant::now() + LOOK) } else { until };
+                    before(look_at, next_run).await;
+                    (Failure::NotTaken, WriteError::NotTaken)
                 }
                 Err(refused) => {
                     call.withdraw();

@@ -2,14 +2,29 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use slab::Slab;
+use tokio::sync::oneshot;
+
+use crate::replica::timer::Timer;
+
+/// The shortest time between two searches for calls whose time is over.
+const SWEEP: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Limit {
+    None,
+    Until(Instant),
+    Over,
+}
 
 #[derive(Debug)]
 enum Call<T> {
-    Waiting(Option<Waker>),
+    Waiting(Option<Waker>, Limit),
     Answered(T),
     /// The caller has given up. The request continues.
     Abandoned,
@@ -18,34 +33,84 @@ enum Call<T> {
 /// All calls of a replica by number. A number is used again only after its request has ended, so every request ends its own
 /// call.
 #[derive(Debug)]
-pub(super) struct Calls<T>(Mutex<Slab<Call<T>>>);
+pub(super) struct Calls<T>(Mutex<Table<T>>);
+
+#[derive(Debug)]
+struct Table<T> {
+    calls: Slab<Call<T>>,
+    /// No call's time is over before this one is due. One timer for all keeps a call cheap.
+    timer: Option<Timer>,
+}
 
 impl<T> Default for Calls<T> {
     fn default() -> Calls<T> {
-        Calls(Mutex::default())
+        Calls(Mutex::new(Table { calls: Slab::new(), timer: None }))
+    }
+}
+
+impl<T: Send + 'static> Calls<T> {
+    /// Like [`begin`](Self::begin), for [`Answer::in_time`].
+    pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> Answer<'_, T> {
+        let mut table = self.0.lock();
+        if table.timer.as_ref().is_none_or(|timer| until < timer.at()) {
+            table.timer = Some(self.sweep_at(until));
+        }
+        let number = table.calls.insert(Call::Waiting(None, Limit::Until(until)));
+        Answer { number, calls: self, has_ended: false }
+    }
+
+    fn sweep_at(self: &Arc<Self>, at: Instant) -> Timer {
+        let calls = Arc::downgrade(self);
+        Timer::start(at, move || calls.upgrade().into_iter().for_each(|calls| calls.sweep()))
+    }
+
+    /// Wakes the callers whose time is over.
+    fn sweep(self: &Arc<Self>) {
+        let (mut table, now, mut callers) = (self.0.lock(), Instant::now(), Vec::new());
+        let mut next: Option<Instant> = None;
+        for (_, call) in &mut table.calls {
+            let Call::Waiting(caller, limit) = call else { continue };
+            match *limit {
+                Limit::Until(until) if until <= now => {
+                    *limit = Limit::Over;
+                    callers.extend(caller.take());
+                }
+                Limit::Until(until) => next = Some(next.map_or(until, |next| next.min(until))),
+                Limit::None | Limit::Over => {}
+            }
+        }
+        table.timer = next.map(|next| self.sweep_at(next.max(now + SWEEP)));
+        drop(table);
+        callers.into_iter().for_each(Waker::wake);
     }
 }
 
 impl<T> Calls<T> {
     /// Begins a call. Its request gets the number.
     pub(super) fn begin(&self) -> Answer<'_, T> {
-        Answer { number: self.0.lock().insert(Call::Waiting(None)), calls: self, has_ended: false }
+        let number = self.0.lock().calls.insert(Call::Waiting(None, Limit::None));
+        Answer { number, calls: self, has_ended: false }
     }
 
     pub(super) fn begin_many(&self, count: usize) -> Vec<Answer<'_, T>> {
-        let mut calls = self.0.lock();
-        let begin = |_| Answer { number: calls.insert(Call::Waiting(None)), calls: self, has_ended: false };
+        let calls = &mut self.0.lock().calls;
+        let begin = |_| Answer {
+            number: calls.insert(Call::Waiting(None, Limit::None)),
+            calls: self,
+            has_ended: false,
+        };
         (0..count).map(begin).collect()
     }
 
     /// Ends calls with these answers, and wakes their callers.
     pub(super) fn end(&self, answers: impl IntoIterator<Item = (usize, T)>) {
         let mut callers = Vec::new();
-        let mut calls = self.0.lock();
+        let mut table = self.0.lock();
+        let calls = &mut table.calls;
         for (number, answer) in answers {
             match calls.get_mut(number) {
-                Some(call @ Call::Waiting(_)) => {
-                    if let Call::Waiting(Some(caller)) = std::mem::replace(call, Call::Answered(answer)) {
+                Some(call @ Call::Waiting(..)) => {
+                    if let Call::Waiting(Some(caller), _) = std::mem::replace(call, Call::Answered(answer)) {
                         callers.push(caller);
                     }
                 }
@@ -53,19 +118,19 @@ impl<T> Calls<T> {
                 Some(Call::Answered(_)) | None => {}
             }
         }
-        drop(calls);
+        drop(table);
         callers.into_iter().for_each(Waker::wake);
     }
 
     /// Ends all calls that are left.
     pub(super) fn end_all(&self, answer: impl Fn() -> T) {
-        let left: Vec<usize> = self.0.lock().iter().map(|(number, _)| number).collect();
+        let left: Vec<usize> = self.0.lock().calls.iter().map(|(number, _)| number).collect();
         self.end(left.into_iter().map(|number| (number, answer())));
     }
 
     #[cfg(test)]
     fn len(&self) -> usize {
-        self.0.lock().len()
+        self.0.lock().calls.len()
     }
 }
 
@@ -84,8 +149,29 @@ impl<T> Answer<'_, T> {
 
     /// There is no request: nothing will end the call.
     pub(super) fn withdraw(mut self) {
-        self.calls.0.lock().remove(self.number);
+        self.calls.0.lock().calls.remove(self.number);
         self.has_ended = true;
+    }
+
+    /// The answer, unless the time of the call is over first. Its request continues then.
+    pub(super) async fn in_time(mut self) -> Option<T> {
+        std::future::poll_fn(|context| self.poll_in_time(context)).await
+    }
+
+    fn poll_in_time(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
+        assert!(!self.has_ended, "a call has one answer");
+        let calls = &mut self.calls.0.lock().calls;
+        if let Call::Waiting(caller, limit) = &mut calls[self.number] {
+            match caller {
+                _ if *limit == Limit::Over => return Poll::Ready(None),
+                Some(caller) => caller.clone_from(context.waker()),
+                None => *caller = Some(context.waker().clone()),
+            }
+            return Poll::Pending;
+        }
+        let Call::Answered(answer) = calls.remove(self.number) else { unreachable!("its caller is here") };
+        self.has_ended = true;
+        Poll::Ready(Some(answer))
     }
 }
 
@@ -93,20 +179,19 @@ impl<T> Future for Answer<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        assert!(!self.has_ended, "a call has one answer");
-        let mut calls = self.calls.0.lock();
-        if let Call::Waiting(caller) = &mut calls[self.number] {
-            match caller {
-                Some(caller) => caller.clone_from(context.waker()),
-                None => *caller = Some(context.waker().clone()),
-            }
-            return Poll::Pending;
-        }
-        let Call::Answered(answer) = calls.remove(self.number) else { unreachable!("its caller is here") };
-        drop(calls);
-        self.has_ended = true;
-        Poll::Ready(answer)
+        self.poll_in_time(context).map(|answer| answer.expect("this call has no time limit"))
     }
+}
+
+/// What `future` returns, unless `until` comes first.
+pub(super) async fn before<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
+    let (ring, mut rung) = oneshot::channel::<()>();
+    let (_timer, mut future) = (Timer::start(until, move || drop(ring)), std::pin::pin!(future));
+    let either = |context: &mut Context<'_>| match future.as_mut().poll(context) {
+        Poll::Ready(result) => Poll::Ready(Some(result)),
+        Poll::Pending => Pin::new(&mut rung).poll(context).map(|_| None),
+    };
+    std::future::poll_fn(either).await
 }
 
 impl<T> Drop for Answer<'_, T> {
@@ -114,9 +199,9 @@ impl<T> Drop for Answer<'_, T> {
         if self.has_ended {
             return;
         }
-        let mut calls = self.calls.0.lock();
+        let calls = &mut self.calls.0.lock().calls;
         match &mut calls[self.number] {
-            call @ Call::Waiting(_) => *call = Call::Abandoned,
+            call @ Call::Waiting(..) => *call = Call::Abandoned,
             _ => drop(calls.remove(self.number)),
         }
     }
@@ -137,6 +222,20 @@ mod tests {
         let ended = async { calls.end([(one, "first")]) };
         assert_eq!(tokio::join!(first, ended).0, "first");
         assert_eq!(calls.len(), 0);
+    }
+
+    /// An earlier limit after a later one counts too, and a late answer leaves nothing.
+    #[tokio::test]
+    async fn each_call_has_its_own_time() {
+        let (calls, after) =
+            (Arc::new(Calls::default()), |millis| Instant::now() + Duration::from_millis(millis));
+        let limits = [after(3_600_000), after(60), after(20)];
+        let [patient, second, first] = limits.map(|until| calls.begin_until(until));
+        let numbers = [patient.number(), second.number(), first.number()];
+        assert_eq!((first.in_time().await, second.in_time().await), (None, None));
+        assert!(Instant::now() >= limits[1]);
+        calls.end(numbers.map(|number| (number, 7)));
+        assert_eq!((patient.in_time().await, calls.len()), (Some(7), 0));
     }
 
     /// Nothing is left of a caller that gives up, and its number is not used again before its request has ended.

@@ -24,7 +24,7 @@ pub enum WriteError {
     /// The replica has ended. Nothing was executed.
     #[error("the replica has ended")]
     Stopped,
-    /// The leadership was lost meanwhile. The command may have been executed, or may still be. A client that numbers its
+    /// The leadership was lost meanwhile, or the time is over. The command may have been executed, or may still be. A client that numbers its
     /// requests can repeat this one.
     #[error("the outcome is unknown{}", named(.0))]
     Unknown(Option<Leader>),

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::calls::Answer;
+use super::calls::{Answer, before};
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
 use super::request::{encode, wall_time};
@@ -250,14 +250,15 @@ impl<A: Replicable> Replicated<A> {
     /// with one round of messages for many reads, and write nothing.
     ///
     /// # Errors
-    /// When there is no majority for too long, or the replica has ended.
+    /// When the [time](Settings::read_timeout) is over first, or the replica has ended.
     pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
         self.read_state(|state| read(&state.application().0)).await
     }
 
     pub(super) async fn read_state<R>(&self, read: impl FnOnce(&State<A>) -> R) -> Result<R, ReadError> {
+        let mut until = None;
         loop {
-            let run = self.catch_up().await?;
+            let run = self.catch_up(&mut until).await?;
             // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
             if let Some(state) = self.0.machine.core.state_of(run) {
                 return if state.is_torn() { Err(ReadError::Stopped) } else { Ok(read(&state)) };
@@ -271,8 +272,8 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Waits until this member has applied every write that was answered before this call. Returns the [`Progress::run`] at the
-    /// time of the question: the answer holds for the state of that run alone.
-    async fn catch_up(&self) -> Result<u64, ReadError> {
+    /// time of the question: the answer holds for the state of that run alone. The first wait of a read sets `until`.
+    async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
         let Inner { machine, reads, .. } = &*self.0;
         loop {
             let run = machine.progress.borrow().run;
@@ -281,15 +282,21 @@ impl<A: Replicable> Replicated<A> {
                 tokio::task::coop::consume_budget().await;
                 return Ok(run);
             }
-            match reads.until_current().await {
+            let until = *until.get_or_insert_with(|| reads.deadline());
+            match reads.until_current(until).await {
                 Ok(()) => return Ok(run),
                 Err(Refused::ShuttingDown) => {}
                 Err(_) => return Err(ReadError::TimedOut),
             }
             // The replica restarts in place, or has ended.
             let mut progress = machine.progress.subscribe();
-            let next = progress.wait_for(|progress| progress.has_ended || progress.run != run).await;
-            if next.map_err(|_| ReadError::Stopped)?.has_ended {
+            let next = progress.wait_for(|progress| progress.has_ended || progress.run != run);
+            if before(until, next)
+                .await
+                .ok_or(ReadError::TimedOut)?
+                .map_err(|_| ReadError::Stopped)?
+                .has_ended
+            {
                 return Err(ReadError::Stopped);
             }
         }
@@ -377,8 +384,8 @@ impl<A: Replicable> Replicated<A> {
         let ended = blocking(move || {
             if has_others && replica.is_primary() {
                 replica.relinquish_primary();
-                let until = std::time::Instant::now() + HANDOVER;
-                while replica.is_primary() && std::time::Instant::now() < until {
+                let until = Instant::now() + HANDOVER;
+                while replica.is_primary() && Instant::now() < until {
                     std::thread::sleep(Duration::from_millis(5));
                 }
             }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::calls::Calls;
-use crate::replica::{Refused, Replica};
+use crate::replica::{Refused, Replica, timer};
 
 /// The most reads that ask together.
 const MOST: usize = 4096;
@@ -54,21 +54,26 @@ impl Reads {
         Reads { replica, timeout, calls, begun }
     }
 
-    /// Waits until the local state contains everything that was answered before this call.
-    pub(super) async fn until_current(&self) -> Result<(), Refused> {
+    /// When a read fails that begins now.
+    pub(super) fn deadline(&self) -> Instant {
+        timer::deadline(self.timeout)
+    }
+
+    /// Waits until the local state contains everything that was answered before this call, at most until `until`.
+    pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
         if let Some(begun) = &self.begun {
-            let call = self.calls.begin();
+            let call = self.calls.begin_until(until);
             if begun.send(call.number()).is_err() {
                 call.withdraw();
-            } else if let Some(answer) = call.await {
+            } else if let Some(answer) = call.in_time().await.ok_or(Refused::FastReadStale)? {
                 return answer;
             }
         }
         loop {
-            let call = self.calls.begin();
+            let call = self.calls.begin_until(until);
             let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
             self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
-            if let Some(answer) = call.await {
+            if let Some(answer) = call.in_time().await.ok_or(Refused::FastReadStale)? {
                 return answer;
             }
         }

@@ -201,7 +201,7 @@ impl Settings {
         self
     }
 
-    /// Sets how long a read waits for a majority and for this member to catch up. Default 30 s.
+    /// Sets how long a read waits in all: for a majority, and for this member to catch up or to restart in place. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
         self.read_timeout = timeout;

@@ -19,6 +19,8 @@ impl Replica {
     /// | `NotForwarded`, `QueueFull` | is never executed |
     /// | `NotPrimary`, `ShuttingDown` | may be executed without its cookie |
     ///
+    /// Either callback comes after those of earlier decrees, so a slow application gets it later than `timeout`.
+    ///
     /// # Errors
     /// `InvalidParameter` when the request is empty or above the message limit, `QueueFull`, `ShuttingDown`, or `NotForwarded`
     /// while the replica copies a state on disk. Then no callback gets the cookie.

@@ -1,13 +1,14 @@
 //! The handle of a replica. The application calls it from any thread.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc;
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
+use parking_lot::Mutex;
 
+use super::timer::{Timer, deadline};
 use crate::engine::{Command, Event, Role, Status, StopReason};
 use crate::node::LastChange;
 use crate::replica::shared::{
@@ -101,7 +102,7 @@ impl Replica {
     /// Reads everything that was answered before this call, on any replica and without writing to the log: the callback
     /// `execute_fast_read` gets the request when the local state is new enough. The replica asks a majority for that, many
     /// reads with one question. After `Ok`, exactly one callback returns the cookie: after `timeout` it is `abort_request`
-    /// with `FastReadStale`.
+    /// with `FastReadStale`. That needs a free reader thread, and a restart in place has none until the state is restored.
     ///
     /// While a legacy member is connected, a question may take up to 100 ms longer, because such members log it.
     ///
@@ -119,7 +120,7 @@ impl Replica {
     }
 
     /// Calls `done` when the local state contains everything that was answered before this call, or with `FastReadStale`
-    /// after `timeout`. A thread of the replica calls it, so it must return quickly. After a restart in place the state may
+    /// after `timeout`. A thread of the library calls it, so it must return quickly. After a restart in place the state may
     /// be older again.
     ///
     /// # Errors
@@ -129,7 +130,24 @@ impl Replica {
         timeout: Duration,
         done: impl FnOnce(Result<(), Refused>) + Send + 'static,
     ) -> Result<(), Refused> {
-        self.ask_for_read(Answer::Call(Box::new(done)), timeout)
+        if !self.shared().is_starting() {
+            return self.ask_for_read(Answer::Call(Box::new(done)), timeout);
+        }
+        // No reader thread watches the time while the state is restored. Whoever comes first takes `done`.
+        let done = Arc::new(Mutex::new(Some(done)));
+        let end = move |result| {
+            let done = done.lock().take();
+            done.into_iter().for_each(|done| done(result));
+        };
+        let (late, until, timer) = (end.clone(), deadline(timeout), Arc::new(OnceLock::new()));
+        let kept = Arc::clone(&timer);
+        let answer = move |result| {
+            drop(kept);
+            end(result);
+        };
+        self.ask_for_read(Answer::Call(Box::new(answer)), timeout)?;
+        timer.get_or_init(|| Timer::start(until, move || late(Err(Refused::FastReadStale))));
+        Ok(())
     }
 
     fn ask_for_read(&self, answer: Answer, timeout: Duration) -> Result<(), Refused> {

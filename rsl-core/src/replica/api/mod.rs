@@ -7,6 +7,7 @@ mod handle;
 mod host;
 mod names;
 mod state_machine;
+pub(crate) mod timer;
 
 pub use crate::node::{ChangeRefused, Check};
 #[cfg(feature = "replicated")]

@@ -9,6 +9,7 @@ mod many;
 mod on_disk;
 mod once;
 mod time;
+mod timeouts;
 mod tls;
 
 use std::collections::BTreeMap;
