@@ -6,9 +6,11 @@ tests:
     input_series:
       - { series: 'up{job="orders",instance="a"}', values: 1x4 0x20 }
       - { series: 'rsl_running{job="orders",instance="a"}', values: 1x4 stale }
+      - { series: 'rsl_ready{job="orders",instance="a"}', values: 1x4 stale }
       - { series: 'rsl_role{job="orders",instance="a",role="primary"}', values: 1x4 stale }
       - { series: 'up{job="pods",instance="b"}', values: 1x4 stale }
       - { series: 'rsl_running{job="pods",instance="b"}', values: 1x4 stale }
+      - { series: 'rsl_ready{job="pods",instance="b"}', values: 1x4 stale }
       - { series: 'rsl_role{job="pods",instance="b",role="primary"}', values: 1x4 stale }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
@@ -23,10 +25,12 @@ tests:
     input_series:
       - { series: 'up{job="rsl-never",instance="a"}', values: 0x20 }
       - { series: 'rsl_running{job="rsl-electing",instance="b"}', values: 1x20 }
+      - { series: 'rsl_ready{job="rsl-electing",instance="b"}', values: 0x20 }
       - { series: 'rsl_role{job="rsl-electing",instance="b",role="primary"}', values: 0x20 }
       - { series: 'up{job="rsl-works",instance="c"}', values: 0x20 }
       - { series: 'up{job="rsl-works",instance="d"}', values: 1x20 }
       - { series: 'rsl_running{job="rsl-works",instance="d"}', values: 1x20 }
+      - { series: 'rsl_ready{job="rsl-works",instance="d"}', values: 1x20 }
       - { series: 'rsl_role{job="rsl-works",instance="d",role="primary"}', values: 1x20 }
       - { series: 'up{job="rsl-machines",instance="e"}', values: 1x20 }
     promql_expr_test:
@@ -36,6 +40,7 @@ tests:
           - { labels: '{alertname="RslNoPrimary",job="rsl-never"}', value: 1 }
           - { labels: '{alertname="RslReplicaDown",job="rsl-never"}', value: 1 }
           - { labels: '{alertname="RslNoPrimary",job="rsl-electing"}', value: 1 }
+          - { labels: '{alertname="RslReplicaNotReady",job="rsl-electing"}', value: 1 }
           - { labels: '{alertname="RslReplicaDown",job="rsl-works"}', value: 1 }
   - name: a monitor whose set is down, and a monitor that is down
     interval: 1m
@@ -65,3 +70,35 @@ tests:
         eval_time: 80m
         exp_samples:
           - { labels: '{alertname="RslCheckpointOld",job="never"}', value: 1 }
+  - name: of three sets in one process one is well, one lags and has a silent member, and one has no primary and does not answer
+    interval: 1m
+    input_series:
+      - { series: 'rsl_replica_info{job="j",instance="a",address=":1",set="well"}', values: 1x20 }
+      - { series: 'rsl_running{job="j",instance="a",address=":1"}', values: 1x20 }
+      - { series: 'rsl_role{job="j",instance="a",address=":1",role="primary"}', values: 1x20 }
+      - { series: 'rsl_replica_info{job="j",instance="a",address=":2",set="lags"}', values: 1x20 }
+      - { series: 'rsl_running{job="j",instance="a",address=":2"}', values: 1x20 }
+      - { series: 'rsl_role{job="j",instance="a",address=":2",role="primary"}', values: 1x20 }
+      - { series: 'rsl_replica_info{job="j",instance="a",address=":3",set="leaderless"}', values: 1x20 }
+      - { series: 'rsl_running{job="j",instance="a",address=":3"}', values: 1x20 }
+      - { series: 'rsl_role{job="j",instance="a",address=":3",role="primary"}', values: 0x20 }
+      - { series: 'rsl_ready{job="j",instance="a",address=":1"}', values: 1x8 0 1x10 }
+      - { series: 'rsl_ready{job="j",instance="a",address=":2"}', values: 0x20 }
+      - { series: 'rsl_execution_lag_seconds{job="j",instance="a",address=":1"}', values: 0.2x20 }
+      - { series: 'rsl_execution_lag_seconds{job="j",instance="a",address=":2"}', values: 0+60x20 }
+      - { series: 'rsl_peer_acknowledging{job="j",instance="a",address=":1",peer="2"}', values: 1x20 }
+      - { series: 'rsl_peer_acknowledging{job="j",instance="a",address=":2",peer="2"}', values: 0x20 }
+      - { series: 'rsl_elections_total{job="j",instance="a",address=":1"}', values: 0+0.3x20 }
+      - { series: 'rsl_elections_total{job="j",instance="a",address=":2"}', values: 0+0.3x20 }
+      - { series: 'rsl_elections_total{job="j",instance="a",address=":3"}', values: 0+1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, address, set) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: &firing
+          - { labels: '{alertname="RslExecutionLags",address=":2"}', value: 1 }
+          - { labels: '{alertname="RslMemberSilent",address=":2"}', value: 1 }
+          - { labels: '{alertname="RslReplicaNotReady",address=":2"}', value: 1 }
+          - { labels: '{alertname="RslReplicaNotReady",address=":3"}', value: 1 }
+          - { labels: '{alertname="RslSetNoPrimary",set="leaderless"}', value: 1 }
+          - { labels: '{alertname="RslElections",set="leaderless"}', value: 1 }
+      - { expr: 'count by (alertname, address, set) (ALERTS{alertstate="firing"})', eval_time: 19m, exp_samples: *firing }

@@ -1,6 +1,7 @@
 # Alerts for replica sets: load them in Prometheus with `rule_files`.
 #
-# A set is what has the same `job`. The first group needs the metrics of the library, the second one those of `rsl monitor`.
+# A set is what has the same `job`, and the same label `set` of `rsl_replica_info` if a job has several.
+# The first group needs the metrics of the library, the second one those of `rsl monitor`.
 # A process that is down has no metrics, so a rule must not count on them: a sum over no series is no series, not 0. A job is known
 # to be a set if it had a replica within a day, or if its name contains "rsl".
 # `promtool test rules rules.test.yml` checks the rules.
@@ -20,6 +21,19 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no primary and takes no requests"
           description: "Look at the replicas that do not run, and at the logs of those that do: they say why no election succeeds."
+      - alert: RslSetNoPrimary
+        expr: |
+          (
+            group by (job, set) (rsl_replica_info{set!=""})
+            unless on (job, set) (rsl_replica_info and on (job, instance, replica, address) rsl_role{role="primary"} == 1)
+          )
+          and on (job) rsl_role{role="primary"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Set {{ $labels.set }} of {{ $labels.job }} has no primary and takes no requests"
+          description: "Other sets of the job work. `rsl_replica_info` lists the replicas of this one; their logs say why no election succeeds."
       - alert: RslReplicaDown
         expr: |
           (up{job=~".*rsl.*"} == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
@@ -31,6 +45,30 @@ groups:
         annotations:
           summary: "A replica of {{ $labels.job }} does not run: {{ $labels.instance }}"
           description: "Start it again on the same directory. One more failure can stop the set."
+      - alert: RslReplicaNotReady
+        expr: rsl_running == 1 unless rsl_ready == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} runs, but its set cannot count on it"
+          description: "`/readyz` of {{ $labels.instance }} and its log say why. One more failure can stop the set."
+      - alert: RslMemberSilent
+        expr: rsl_peer_acknowledging == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Member {{ $labels.peer }} acknowledges no vote of the primary {{ $labels.replica }} at {{ $labels.address }}"
+          description: "It does not count for a majority, whatever it says of itself. Look at the logs of both."
+      - alert: RslExecutionLags
+        expr: rsl_execution_lag_seconds > 5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The application of replica {{ $labels.replica }} at {{ $labels.address }} is {{ $value | humanizeDuration }} behind"
+          description: "It hangs, or executes more slowly than the set commits. Its reads wait, and it cannot take over soon."
       - alert: RslReplicaBehind
         expr: rsl_peer_lag_decrees > 1000 and deriv(rsl_peer_lag_decrees[5m]) >= 0
         for: 5m
@@ -85,11 +123,15 @@ groups:
           summary: "Replica {{ $labels.replica }} cannot save its checkpoint"
           description: "Its log names the reason: the disk, or the application."
       - alert: RslElections
-        expr: sum by (job) (increase(rsl_elections_total[15m])) > 5
+        expr: |
+          sum by (job, set) (
+            increase(rsl_elections_total[15m]) * on (job, instance, replica, address) group_left (set) rsl_replica_info
+            or increase(rsl_elections_total[15m]) unless on (job, instance, replica, address) rsl_replica_info
+          ) > 5
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} elects a primary again and again"
+          summary: "{{ $labels.job }} {{ $labels.set }} elects a primary again and again"
           description: "Look for a slow disk or a bad connection at the replicas that lead in turn."
   - name: rsl-monitor
     rules:

@@ -248,6 +248,8 @@ impl Families<'_, '_> {
             r.unexecuted_bytes
         })?;
         self.gauge("pending_decrees", "Committed decrees that are not executed yet", |r| r.pending_decrees)?;
+        let help = "For how long the oldest committed decree has waited for the end of its execution";
+        self.gauge_of_loop("execution_lag_seconds", help, |part| Some(part.execution_lag))?;
         let help = "Time that a decree spends in each stage: waiting for a vote, write and sync of the log, answers \
                     of a majority, waiting for execution, execution";
         self.histogram(
@@ -360,6 +362,10 @@ impl Families<'_, '_> {
             "peer",
             peers(|part, at| part.health[at].connected.into()),
         )?;
+        let help = "On a primary: 1 while the peer acknowledges its votes";
+        self.labelled_of_loop(gauge, "peer_acknowledging", help, "peer", |part| {
+            part.acknowledging.iter().map(|(member, yes)| (member.to_string(), *yes)).collect()
+        })?;
         let help = "On a primary: how many decrees the peer has not accepted yet";
         self.labelled_of_loop(
             gauge,

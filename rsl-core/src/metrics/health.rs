@@ -9,11 +9,14 @@ use crate::types::Escaped;
 
 /// A write or a loop that takes this long is stuck. A restart does not help one that is only slow.
 const STUCK: Duration = Duration::from_secs(10);
+/// An application that finishes no decree for this long hangs.
+const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
 /// The state of all replicas of a runtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Why the process needs a restart, a line each: a replica has ended, or it or its disk is stuck. Empty if it is healthy.
+    /// Why the process needs a restart, a line each: a replica has ended, or it, its disk or its application is stuck. Empty if it is
+    /// healthy.
     pub faults: Vec<String>,
     /// Why the set cannot count on a replica, a line each: it has acknowledged no recent vote, or its execution trails by more
     /// than an election delay. Faults count too.
@@ -75,6 +78,10 @@ fn state(reading: &Reading) -> State {
     if reading.writing_for >= STUCK {
         let seconds = reading.writing_for.as_secs();
         return State::Fails(format!("a write to the log has been running for {seconds} s"));
+    }
+    if reading.execution_stands_for >= APPLICATION_STUCK {
+        let seconds = reading.execution_stands_for.as_secs();
+        return State::Fails(format!("its application has finished no decree for {seconds} s"));
     }
     match reading.of_loop.as_ref().map(|part| &part.unready) {
         Some(None) => State::Ready,

@@ -111,8 +111,8 @@ settings! {
         /// chooses its `election_delay` has it only if it asks for it.
         fast_failover: bool = "off", new "on", by bool;
         /// With `fast_failover`, a primary steps down when its execution stands still for `majority_timeout` while another member's
-        /// continues, and it slows the writes when no secondary executes fast enough to take over. Leave it off if a callback may
-        /// block for long.
+        /// continues, and it slows the writes when no secondary executes fast enough to take over. On any member, `/healthz` fails
+        /// when execution stands still for 30 s. Leave it off if a callback may block for long.
         watch_execution: bool = "off", new "on", by bool;
         /// The primary answers consistent reads by itself while a majority has promised to elect nobody else for this time, which
         /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use super::Driver;
-use crate::engine::{Consensus, Role};
+use crate::engine::{Consensus, Role, Status};
 use crate::replica::shared::PeerHealth;
-use crate::types::{Decree, Instant};
+use crate::types::{Decree, Instant, MemberId};
 
 impl<C: Consensus> Driver<C> {
     /// The health of the peers and of this replica, in this order. Empty unless the replica is primary [PROTO-185]
@@ -50,6 +50,17 @@ impl<C: Consensus> Driver<C> {
             last_vote_payload: self.shared.vote_payload.load(Ordering::Relaxed),
         };
         self.net.health().into_iter().map(peer).chain([own]).collect()
+    }
+
+    /// Whether each peer of a primary has acknowledged a vote lately. In an idle set it does so in its answers to heartbeats.
+    pub(super) fn acknowledging(&self, status: &Status, now: Instant) -> Vec<(MemberId, bool)> {
+        if status.role != Role::Primary {
+            return Vec::new();
+        }
+        let lately = self.shared.election_delay().max(2 * self.shared.config.heartbeat_interval);
+        let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
+        let acknowledges = |member| votes.get(&member).is_some_and(|vote| now.since(vote.at) < lately);
+        self.net.links().into_iter().map(|link| (link.member, acknowledges(link.member))).collect()
     }
 }
 

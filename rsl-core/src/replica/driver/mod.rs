@@ -255,10 +255,15 @@ impl<C: Consensus> Driver<C> {
 
     /// What only the loop knows of the metrics.
     fn reading(&self) -> LoopReading {
+        let (status, now) = (self.node.core().status(), self.shared.clock.now());
+        let execution_lag = self.node.execution_lag(now);
+        *self.shared.execution_lag.lock() = execution_lag;
         LoopReading {
-            status: self.node.core().status(),
+            acknowledging: self.acknowledging(&status, now),
+            status,
+            execution_lag,
             is_pipelining: self.node.core().is_pipelining(),
-            unready: self.node.unready(self.shared.clock.now()),
+            unready: self.node.unready(now),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),

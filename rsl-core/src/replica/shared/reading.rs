@@ -16,7 +16,7 @@ use crate::net::NetStats;
 use crate::net::tls::Tls;
 use crate::node::files::Checkpoints;
 use crate::storage::{Disk as _, OsDisk};
-use crate::types::{Decree, Node, SetId};
+use crate::types::{Decree, MemberId, Node, SetId};
 
 /// The longest time that a reading waits for the loops of all replicas.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -54,6 +54,8 @@ pub(crate) struct Reading {
     pub(crate) writing_for: Duration,
     /// For how long the loop has not answered.
     pub(crate) silent_for: Duration,
+    /// For how long decrees have waited and the application has finished none, if that is a fault.
+    pub(crate) execution_stands_for: Duration,
     pub(crate) free_space: Option<u64>,
     /// `None` if the loop has ended or did not answer in time.
     pub(crate) of_loop: Option<Box<LoopReading>>,
@@ -66,7 +68,11 @@ pub(crate) struct LoopReading {
     pub(crate) is_pipelining: bool,
     /// Why the replica does not take part, or is far behind.
     pub(crate) unready: Option<String>,
+    /// For how long the oldest chosen decree has waited for the end of its execution.
+    pub(crate) execution_lag: Duration,
     pub(crate) health: Vec<PeerHealth>,
+    /// On a primary: whether each peer acknowledges its votes.
+    pub(crate) acknowledging: Vec<(MemberId, bool)>,
     pub(crate) net: NetStats,
     /// The connections whose packets take a lane.
     pub(crate) lanes: u64,
@@ -136,14 +142,16 @@ impl Reading {
     ) -> Reading {
         let writing_for = shared.progress.writing_for(shared.clock.now());
         let directory = of_loop.as_ref().filter(|_| writing_for < HANGS).map(|part| &part.directory);
+        let totals = shared.counters.totals();
         Reading {
+            execution_stands_for: execution_stands_for(shared, &totals),
             node,
             life: shared.life(),
             role: if shared.is_running() { shared.progress.role() } else { Role::Inactive },
             passed: shared.progress.passed(),
             executed: shared.progress.executed(),
             set_identity: *shared.set_identity.lock(),
-            totals: shared.counters.totals(),
+            totals,
             waiting_requests: shared.admission.waiting(),
             unexecuted_bytes: shared.admission.queued(),
             pending_decrees: shared.progress.pending(),
@@ -154,4 +162,15 @@ impl Reading {
             of_loop,
         }
     }
+}
+
+/// A save or a copy of the state may take any time, and so may the callbacks of a service without `watch_execution`.
+fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
+    let progress = &shared.progress;
+    let is_excused = !shared.config.watch_execution || progress.is_saving() || progress.lacks_state();
+    if is_excused || progress.finished() >= progress.passed() {
+        return Duration::ZERO;
+    }
+    let lag = *shared.execution_lag.lock();
+    totals.executed_at.map_or(lag, |at| lag.min(at.elapsed()))
 }

@@ -68,6 +68,8 @@ pub(crate) struct Shared {
     pub(crate) reads: FastReads,
     pub(crate) mailbox: Mailbox,
     pub(crate) counters: Counters,
+    /// As the loop has last reported it. The liveness probe does not wait for the loop.
+    pub(crate) execution_lag: Mutex<Duration>,
     /// Ends the copy of the state from another member.
     pub(crate) state_copy: LearnCanceller,
     /// For tests: the addresses of the members that this one does not hear.
@@ -190,6 +192,7 @@ impl Shared {
             state_copy: LearnCanceller::default(),
             mailbox: Mailbox::default(),
             counters: Counters::default(),
+            execution_lag: Mutex::default(),
             cut_off: setup.cut_off.clone(),
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),

@@ -74,6 +74,8 @@ pub(crate) struct Totals {
     pub(crate) executing: Times,
     /// The requests of each executed decree.
     pub(crate) requests: Sizes,
+    /// When the execution of a decree has last ended.
+    pub(crate) executed_at: Option<std::time::Instant>,
     pub(crate) elections: u64,
     pub(crate) messages_in: u64,
     pub(crate) messages_out: u64,
@@ -124,6 +126,7 @@ struct ExecutionSpans {
     waits: Times,
     times: Times,
     requests: Sizes,
+    ended_at: Option<std::time::Instant>,
 }
 
 impl Counters {
@@ -171,6 +174,7 @@ impl Counters {
         spans.waits.took(wait);
         spans.times.took(took);
         spans.requests.add(requests.into());
+        spans.ended_at = Some(std::time::Instant::now());
     }
 
     pub(crate) fn election(&self) {
@@ -233,6 +237,7 @@ impl Counters {
             execution_wait: execution.waits,
             executing: execution.times,
             requests: execution.requests,
+            executed_at: execution.ended_at,
             elections: self.elections.load(Ordering::Relaxed),
             messages_in: self.messages_in.load(Ordering::Relaxed),
             messages_out: self.messages_out.load(Ordering::Relaxed),

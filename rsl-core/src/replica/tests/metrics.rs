@@ -3,10 +3,13 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::super::testing::{Event, TestDirectory, wait_for};
+use super::super::testing::{Event, TestDirectory, until, wait_for};
 use super::lifecycle::{replicate, start};
+use super::three::TestCluster;
 use crate::metrics::{Server, health, openmetrics_text, text};
 use crate::replica::Replica;
+use crate::replica::shared::Reading;
+use crate::types::ProtocolVersion;
 
 /// The value of a metric of this replica. Other tests of the process have replicas, too.
 fn value(text: &str, replica: &Replica, metric: &str, label: &str) -> Option<f64> {
@@ -71,6 +74,35 @@ fn a_replica_shows_what_it_does() {
         assert!(std::time::Instant::now() < end, "it is still shown");
         std::thread::sleep(std::time::Duration::from_millis(1));
     }
+}
+
+/// The figures come while the application hangs, and the primary names a member that is gone.
+#[test]
+fn a_hanging_application_and_a_silent_member_are_shown() {
+    let cluster =
+        TestCluster::set_up(ProtocolVersion::V6, |config| config, |setup| setup.watch_execution(true));
+    let primary = cluster.settle(b"x", 1);
+    let [(leader, _), (hanging, recorder), (gone, _)] =
+        [0, 1, 2].map(|next| &cluster.replicas[(primary + next) % 3]);
+    let lag = || value(&text(), hanging, "rsl_execution_lag_seconds", "").unwrap_or(f64::NAN);
+    let acknowledges = |peer: &Replica| {
+        value(&text(), leader, "rsl_peer_acknowledging", &format!("peer=\"{}\"", peer.node().id))
+    };
+    until(|| acknowledges(gone) == Some(1.0));
+    recorder.block();
+    replicate(leader, b"block", 2).unwrap();
+    gone.unload();
+    // The primary's own delay says what is recent.
+    leader.change_election_delay(std::time::Duration::from_secs(2));
+    until(|| lag() > 1.0 && acknowledges(gone) == Some(0.0) && acknowledges(hanging) == Some(1.0));
+    // As `/healthz` reads it, without waiting for the loop.
+    let readings = || hanging.shared().runtime.0.replicas.read_within(std::time::Duration::ZERO);
+    let stands =
+        |reading: &Reading| *reading.node == *hanging.node() && reading.execution_stands_for.as_secs() >= 1;
+    until(|| readings().iter().any(stands));
+    recorder.unblock();
+    until(|| lag() == 0.0);
+    cluster.unload();
 }
 
 /// A replica that ends by itself needs help; one that was unloaded, as in the test above, does not.
