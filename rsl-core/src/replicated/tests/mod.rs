@@ -3,11 +3,13 @@
 mod anywhere;
 mod changes;
 mod checkpoints;
+mod election_delay;
 mod late;
 mod many;
 mod on_disk;
 mod once;
 mod time;
+mod timeouts;
 mod tls;
 
 use std::collections::BTreeMap;
