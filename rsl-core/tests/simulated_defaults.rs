@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-use rsl_core::settings::{Config, ConfigBuilder, Setting};
+use rsl_core::settings::{ALL, Config, ConfigBuilder};
 use rsl_core::sim::Defaults;
 use rsl_core::types::{Node, ProtocolVersion};
 
@@ -21,7 +21,7 @@ fn the_simulator_has_the_defaults_of_the_table() {
         assert_eq!(format!("{:#?}", config.settings(&node, ProtocolVersion::V6)), format!("{simulated:#?}"));
     }
     for name in Defaults::SWITCHES {
-        let setting = Setting::find(name).unwrap();
+        let setting = ALL.iter().find(|setting| setting.name == name).unwrap();
         assert_eq!((setting.default, setting.for_new_services), ("off", Some("on")), "{name}");
     }
 }
