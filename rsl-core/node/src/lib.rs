@@ -29,8 +29,8 @@ pub mod start;
 pub use batch::{Appended, Batch, SpaceCheck, Written};
 pub use changes::{Change, ChangeRefused, Check, LastChange, edited};
 pub use execution::{
-    CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote, Notification,
-    Performed, Recipient, Restoring, Snapshot, SnapshotSave, Step, WholeState,
+    Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
+    Notification, Performed, Recipient, Restoring, Snapshot, SnapshotSave, Step, WholeState,
 };
 pub use node::{
     Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, ReplicaNode, Sources,

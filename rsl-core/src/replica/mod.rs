@@ -27,7 +27,7 @@
 //! |---|---|
 //! | `shared/` | what all threads share: queues, counters, the mailbox of the loop |
 //! | `api/` | [`Replica`], which the application calls, and [`StateMachine`], which it implements |
-//! | `files/` | writes backups, and paces checkpoints |
+//! | `files/` | writes backups, runs the attempts to copy a state, and paces checkpoints |
 //! | `admin/` | answers the requests of operators' tools |
 //! | `peers/` | finds the addresses of the other members |
 //! | `commit/` | makes the records of a turn durable |
@@ -85,6 +85,6 @@ pub use api::{
 pub(crate) use api::{MachineHost, ask_one, describe, timer};
 pub use files::{BackupError, restore_directory, write_backup};
 #[doc(hidden)]
-pub use files::{receive_state, write_state_backup};
+pub use files::{Copying, receive_state, write_state_backup};
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};
 pub use start::{OtherMember, ReplayError, StartError};

@@ -2,6 +2,7 @@
 //!
 //! [`ExecutionOrder`] says what comes next, and an [`Executor`] does it.
 
+mod attempts;
 mod executor;
 mod host;
 mod notification;
@@ -10,6 +11,7 @@ mod restore;
 mod saving;
 mod state_transfer;
 
+pub use attempts::Attempts;
 pub use executor::{Executor, Performed};
 pub use host::{ExecutionDisk, Host, Snapshot};
 pub use notification::Notification;

@@ -93,6 +93,8 @@ pub struct ReplicaNode<C> {
     appends: Appends,
     batch_delay: BatchDelay,
     inviters: Inviters,
+    /// The first served decree, as the engine was told last.
+    serves_from: Option<crate::types::Decree>,
     lag: Lag,
     links: Links,
     /// The peers with which a long message has advanced since the last turn.
@@ -148,6 +150,7 @@ impl<C: Consensus> ReplicaNode<C> {
             appends: Appends::default(),
             batch_delay: BatchDelay::default(),
             inviters: Inviters::default(),
+            serves_from: None,
             lag: Lag::default(),
             links: Links::new(settings.engine.election_delay),
             moving: Vec::new(),
@@ -289,6 +292,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.handle(now, event, actions));
         self.arrived = arrived;
+        self.note_served_logs();
         self.add_conditions(now, environment);
         self.watch_links(now, environment, actions);
         self.add_requests(now, actions);

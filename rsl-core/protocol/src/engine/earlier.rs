@@ -164,6 +164,7 @@ macro_rules! same_variants {
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
                 Event::Reset(_) | Event::VoteLimit(_) => {}
+                Event::SourceSilent(_) | Event::ServesFrom(_) => {}
             }
             None
         }

@@ -111,6 +111,10 @@ pub enum Event {
     ReadInterval(Duration),
     /// The other members save a checkpoint after this decree, and this primary copies it.
     CopyCheckpoint(Decree),
+    /// The source of this transfer has not answered in time. The end of the transfer follows.
+    SourceSilent(FetchId),
+    /// The learn port serves the votes from this decree on, also from log files that the engine has dropped.
+    ServesFrom(Decree),
     /// Files are damaged. Another log and a checkpoint replace them.
     FilesDamaged,
     /// Whether this replica begins to have several votes in flight when it is primary. Allow it only while all members know

@@ -60,7 +60,6 @@ impl CallbackTasks {
     ) {
         shared.mailbox.close();
         shared.execution.change(ExecutionOrder::engine_gone);
-        shared.state_copy.cancel();
         if let Some(CallbackTask::Finish { reason, last, .. }) =
             self.send(CallbackTask::Finish { reason, last, unloader })
         {

@@ -45,7 +45,7 @@ impl ExecutionThread {
         loop {
             match shared.execution.next() {
                 Due::Step(step) => self.perform(host.executor(), step),
-                Due::CopyState => copy_state(&shared, host.executor(), &files),
+                Due::CopyState => copy_state(&shared, &*machine, &files),
                 Due::Notifications => shared.execution.due.notify_one(),
                 Due::Nothing => return false,
                 Due::End => {

@@ -14,7 +14,7 @@ use super::mailbox::{Ending, LoopMessage, Mailbox};
 use super::reads::FastReads;
 use super::stats::Counters;
 use crate::engine::{Command, Event, Status, StopReason};
-use crate::net::learn::{LearnCanceller, LearnTimeouts};
+use crate::net::learn::LearnTimeouts;
 use crate::net::tls::Tls;
 use crate::node::{Admission, CallbackLock, NodeState, Refused, Stopwatch};
 use crate::runtime::Runtime;
@@ -70,8 +70,6 @@ pub(crate) struct Shared {
     pub(crate) counters: Counters,
     /// As the loop has last reported it. The liveness probe does not wait for the loop.
     pub(crate) execution_lag: Mutex<Duration>,
-    /// Ends the copy of the state from another member.
-    pub(crate) state_copy: LearnCanceller,
     /// For tests: the addresses of the members that this one does not hear.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<std::net::Ipv4Addr>>>>,
     /// The payload of this replica's answers to votes [API-84].
@@ -189,7 +187,6 @@ impl Shared {
             execution: ExecutionQueue::new(&state),
             reads: FastReads::new(config, config.queue_limit, Arc::clone(&state.progress)),
             state,
-            state_copy: LearnCanceller::default(),
             mailbox: Mailbox::default(),
             counters: Counters::default(),
             execution_lag: Mutex::default(),
