@@ -1,20 +1,22 @@
 //! `rsl checkpoint`, `rsl backup` and `rsl restore`.
 
-use std::io::{IsTerminal as _, Read as _};
+use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use migration::host::{Member, MemberList};
-use rsl_core::replica::{receive_state, restore_directory, write_backup, write_state_backup};
+use rsl_core::net::learn::LearnTimeouts;
+use rsl_core::node::files::Watch;
+use rsl_core::replica::{Copying, restore_directory, write_backup, write_state_backup};
 use rsl_core::storage::tools::{Exactly, restored_members};
 use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
 use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
-use super::contact::Contact;
+use super::contact::{Contact, SLOW};
 use super::set::{Set, Step};
 use super::{Common, Done, finish, line, member_id};
 
@@ -125,8 +127,8 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 
 /// Copy the state of a running set to a file.
 ///
-/// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. Exit
-/// code 0: written; 1: not.
+/// It takes a checkpoint as `rsl checkpoint` does, and verifies the copy. An earlier file is replaced only by a complete one. If the
+/// copy stands still, another secondary is asked too, unless --on names the member. Exit code 0: written; 1: not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
     #[command(flatten)]
@@ -142,26 +144,93 @@ impl BackupArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
             let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
-            set.progress(format_args!("copying from member {}", source.id()));
-            let is_seen = !self.checkpoint.common.json && std::io::stderr().is_terminal();
-            let bar = if is_seen { ProgressBar::no_length() } else { ProgressBar::hidden() };
-            ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}").into_iter().for_each(|style| bar.set_style(style));
-            let written = match source.command(&Request::Backup)? {
-                Some((Answer::File(size), stream)) => {
-                    bar.set_length(size);
-                    write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file)
-                }
-                Some((Answer::State(decree, number, members), stream)) => {
-                    write_state_backup((decree, number, members), |into| receive_state(&mut bar.wrap_read(stream), into), &self.file)
-                }
-                _ => return Err(format!("member {} has sent no file", source.id())),
-            };
-            bar.finish_and_clear();
+            let (member, decree) = self.copy(set, &source)?;
             let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
-            let decree = written.map_err(|error| format!("{file}: {error}"))?;
-            let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": source.id().to_string() });
+            // Two copies may have ended at the same moment.
+            let decree = CheckpointReader::open(&OsDisk, &self.file).map_or(decree, |file| file.header().executed);
+            let fields = json!({ "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string() });
             Ok(Done(line(format_args!("{file} has the state after decree {decree}")), fields))
         })
+    }
+
+    /// Copies the state of `first`. Like a member, it turns to the others when that fails or stands still [XFER-52].
+    fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
+        let others = set.members.nodes.iter().map(|node| node.id);
+        let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none());
+        let (mut left, mut failures) = (Vec::from_iter([first.id()].into_iter().chain(others)), Vec::new());
+        let fetch = |id, watch: &Watch| self.fetch(set, &self.prepare(set, id, first)?, watch);
+        std::thread::scope(|scope| {
+            let mut copying = Copying::new(scope, LearnTimeouts::default().receive, &fetch);
+            loop {
+                match copying.poll(|| left.clone()) {
+                    Some((id, Ok(Ok(decree)))) => return Ok((id, decree)),
+                    Some((_, Ok(Err(error)))) => return Err(format!("{}: {error}", self.file.display())),
+                    // It is not ready yet, or another one was faster.
+                    Some((_, Err(error)))
+                        if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::ConnectionAborted) => {}
+                    Some((id, Err(error))) if left.contains(&id) => {
+                        left.retain(|other| *other != id);
+                        failures.push(format!("member {id}: {error}"));
+                    }
+                    Some(_) | None => {}
+                }
+                if left.is_empty() && (copying.is_idle() || copying.standstill() >= SLOW) {
+                    return Err(failures.join("; "));
+                } else if copying.standstill() >= set.timeout {
+                    failures.push(format!(
+                        "no member has sent anything of its state for {} s",
+                        set.timeout.as_secs()
+                    ));
+                    return Err(failures.join("; "));
+                }
+            }
+        })
+    }
+
+    /// The member, if it has a checkpoint that is as new as that of `first`. Otherwise it is told to save one.
+    fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
+        let (member, decree) = (set.contact(id).map_err(io::Error::other)?, first.said.checkpoint);
+        if id == first.id() || member.said.checkpoint >= decree && (self.existing || !must_not_save(&member))
+        {
+            Ok(member)
+        } else if self.existing {
+            Err(io::Error::other("its checkpoint is older"))
+        } else if must_not_save(&member) {
+            Err(io::Error::other("it is the primary, which is asked only if --on names it"))
+        } else {
+            member.command(&Request::Checkpoint(decree)).map_err(io::Error::other)?;
+            Err(ErrorKind::WouldBlock.into())
+        }
+    }
+
+    /// The outer error is that of the member. The inner one is that of the file, which no other member would avoid.
+    fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<io::Result<Decree>> {
+        set.progress(format_args!("copying from member {}", member.id()));
+        let is_seen = !self.checkpoint.common.json && io::stderr().is_terminal();
+        let bar = if is_seen { ProgressBar::no_length() } else { ProgressBar::hidden() };
+        ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}")
+            .into_iter()
+            .for_each(|style| bar.set_style(style));
+        let mut stream = watch.reader(member.open_backup()?);
+        let written = match watch.receive_answer(&mut stream)? {
+            Answer::File(size) => {
+                bar.set_length(size);
+                write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file)
+            }
+            Answer::State(decree, number, members) => write_state_backup(
+                (decree, number, members),
+                |into| watch.receive_state(&mut bar.wrap_read(stream), into),
+                &self.file,
+            ),
+            Answer::Failed(why) => return Err(io::Error::other(why)),
+            _ => return Err(io::Error::other("it has sent no file")),
+        };
+        bar.finish_and_clear();
+        match written {
+            // The receiver has stopped in a read, or has found damage.
+            Err(error) if !watch.is_busy() || error.kind() == ErrorKind::InvalidData => Err(error),
+            written => Ok(written),
+        }
     }
 
     fn newest(&self, set: &mut Set) -> Result<Contact, String> {

@@ -1,11 +1,12 @@
 //! One replica, and the way on which it takes an operator's requests.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rsl_core::net::admin::{self, Way};
+use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
 use rsl_core::types::MemberId;
 use rsl_core::wire::admin::{Answer, Description, Request};
@@ -14,7 +15,7 @@ use crate::ask;
 
 /// How long a replica may take to describe itself, and to answer anything else.
 const QUICK: Duration = Duration::from_secs(3);
-const SLOW: Duration = Duration::from_secs(30);
+pub(super) const SLOW: Duration = Duration::from_secs(30);
 
 /// An answer, and the stream with what follows it.
 type Answered = (Answer, Box<dyn Read>);
@@ -102,6 +103,13 @@ impl Contact {
 
     pub(super) fn takes_commands(&self) -> Result<(), String> {
         self.entrance().map(drop)
+    }
+
+    /// Asks for a backup, and returns all that answers it.
+    pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
+        let timeouts = LearnTimeouts::default();
+        let request = Request::copy(None, timeouts.receive);
+        self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
     }
 
     /// Sends a request. `None`: it is not the primary.

@@ -5,11 +5,9 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::BytesMut;
-
 use crate::learn::{LearnCanceller, LearnTimeouts, open_stream};
 use crate::tls::Tls;
-use crate::wire::admin::{Answer, HEAD, MAX_ANSWER, Request, size};
+use crate::wire::admin::{Answer, Request};
 
 #[cfg(unix)]
 mod local;
@@ -18,6 +16,9 @@ mod local;
 mod local;
 
 pub use local::LocalServer;
+
+/// The receiver of a copy looks this often whether it is still wanted.
+const LOOK: Duration = Duration::from_millis(50);
 
 /// The way to a replica.
 #[derive(Clone, Copy, Debug)]
@@ -67,19 +68,24 @@ pub fn ask_member(
 ) -> io::Result<(Answer, Box<dyn Read>)> {
     let (bytes, timeouts) =
         (request.encode().map_err(io::Error::other)?, LearnTimeouts { connect: send, send, receive });
-    answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?.answering(request))
+    answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
+}
+
+/// Sends the request for a copy, and returns all that answers it. A read times out after a moment, and may be repeated: the caller
+/// decides how long it waits.
+///
+/// # Errors
+/// When the replica cannot be reached.
+pub fn open_copy(way: Way<'_>, request: &Request, timeouts: LearnTimeouts) -> io::Result<Box<dyn Read>> {
+    let bytes = request.encode().map_err(io::Error::other)?;
+    Ok(match way {
+        Way::Port(server, tls) => Box::new(
+            open_stream(server, bytes, timeouts, &LearnCanceller::default(), tls, None)?.polled(LOOK)?,
+        ),
+        Way::Socket(path) => Box::new(local::open(path, &bytes, LOOK)?),
+    })
 }
 
 fn answer_of(mut stream: impl Read + 'static) -> io::Result<(Answer, Box<dyn Read>)> {
-    let answer = Answer::decode(&read_frame(&mut stream, MAX_ANSWER)?).map_err(io::Error::other)?;
-    Ok((answer, Box::new(stream)))
-}
-
-fn read_frame(stream: &mut dyn Read, limit: u32) -> io::Result<bytes::Bytes> {
-    let mut head = [0; HEAD];
-    stream.read_exact(&mut head)?;
-    let mut bytes = BytesMut::from(&head[..]);
-    bytes.resize(size(&head, limit).map_err(io::Error::other)?, 0);
-    stream.read_exact(&mut bytes[HEAD..])?;
-    Ok(bytes.freeze())
+    Ok((Answer::read(&mut stream)?, Box::new(stream)))
 }

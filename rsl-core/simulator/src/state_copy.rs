@@ -1,37 +1,63 @@
 //! The connections and pauses of a replica that copies a state on disk from another member.
 
-use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::checker::Violation;
 use super::network::End;
 use super::plan::node_at;
 use super::process::Work;
 use super::service::Store;
+use super::transfer::GOES_SILENT;
 use super::world::{Check, Event, World};
-use rsl_core_node::{CopyPosition, CopyStep, Recipient};
+use rsl_core_node::files::Watch;
+use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient};
 use rsl_core_protocol::types::Instant;
-use rsl_core_protocol::wire::admin::{Answer, MAX_ANSWER, Request, size};
+use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, Request, size};
 
-/// The pause between two attempts, and between two looks at the log.
+/// The pause between two looks at the attempts, or at the log.
 const LOOK: Duration = Duration::from_millis(100);
+/// What arrives of a state between two looks. The real bytes all come at the end.
+const FLOW: usize = 1 << 20;
 
 /// How far a copy is.
 #[derive(Default)]
 pub(super) struct StateCopy {
-    /// The members that are still to be asked in this round.
-    sources: VecDeque<usize>,
-    /// An answer, and the bytes after it.
-    received: Option<(Answer, Vec<u8>)>,
+    attempts: Option<Attempts<usize>>,
+    connections: Vec<Connection>,
+    /// All that a source has sent.
+    received: Option<Vec<u8>>,
     /// That of a complete copy which waits for the log, and since when. Its file cannot be kept between two events, so it is written
     /// again.
     position: Option<(CopyPosition, Instant)>,
 }
 
+/// One attempt.
+struct Connection {
+    source: usize,
+    watch: Arc<Watch>,
+    /// The run that has accepted it.
+    server: Option<End>,
+    /// What the source sends, and for how long that still flows.
+    sending: Option<(Vec<u8>, Duration)>,
+    /// What goes wrong for good, and from when.
+    fault: Option<(Fault, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// Nothing arrives.
+    Silence,
+    /// The snapshot hangs, so only keep-alives arrive.
+    Hang,
+}
+
 impl World<'_> {
     pub(super) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
+        if copy.received.is_none() {
+            self.look_at_attempts(end, &mut copy);
+        }
         self.prepare_call(end.node);
-        let (links, node, is_healed) = (self.links(end), end.node, self.is_healed());
+        let (node, is_healed) = (end.node, self.is_healed());
         let known = &mut self.nodes[node];
         let Some(process) = &mut known.process else { return Ok(()) };
         let executor = process.machine.executor();
@@ -40,16 +66,16 @@ impl World<'_> {
         if step == Some(CopyStep::Discard) {
             (copy.received, copy.position) = (None, None);
         }
-        let (mut pause, is_due) = (LOOK, step != Some(CopyStep::Wait));
-        if let Some((answer, bytes)) = copy.received.take_if(|_| is_due) {
-            let received = executor.receive_state(answer.clone(), &mut &bytes[..], &process.files);
+        if let Some(bytes) = copy.received.take_if(|_| step != Some(CopyStep::Wait)) {
+            let received = executor.receive_state(&mut &bytes[..], &Watch::default(), &process.files);
             copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
             self.trace.note(self.now, &[27, node as u64], || {
                 format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
             });
             let is_loaded = received.is_ok_and(|(mut file, position)| {
+                copy.attempts.iter_mut().for_each(Attempts::give_up);
                 if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
-                    copy.received = Some((answer, bytes));
+                    copy.received = Some(bytes);
                     return false;
                 } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
                     known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
@@ -61,55 +87,88 @@ impl World<'_> {
                 self.counts.copied += 1;
                 return self.check_calls(end);
             }
-        } else if copy.received.is_none() {
-            if copy.sources.is_empty() {
-                copy.sources = process.node.state_sources(links).into_iter().map(node_at).collect();
-            }
-            let request = executor.state_request();
-            copy.received = copy
-                .sources
-                .pop_front()
-                .map_or(Ok(None), |source| self.ask_for_state(node, source, &request))?;
-            if let Some((Answer::State(..), _)) = copy.received {
-                pause = self.rng.between(LOOK, LOOK * 10 + self.plan.copy_takes);
-            }
         }
         if let Some(process) = self.process(end) {
             process.work = Some(Work::Copy(copy));
         }
-        self.after(pause, Event::Worked(end));
+        self.after(LOOK, Event::Worked(end));
         Ok(())
     }
 
-    fn ask_for_state(
-        &mut self,
-        node: usize,
-        source: usize,
-        request: &Request,
-    ) -> Result<Option<(Answer, Vec<u8>)>, Violation> {
-        let Request::State(at_least) = request else { unreachable!("a state is asked for") };
-        let passes =
-            self.network.passes(node, source, self.now) && self.network.passes(source, node, self.now);
-        self.prepare_call(source);
-        let server = self.nodes[source].process.as_ref();
-        let Some(server) = server.filter(|server| passes && server.frozen_until <= self.now) else {
-            return Ok(None);
+    /// Lets the sources send, up to the end of one answer. Otherwise the node may begin another attempt.
+    fn look_at_attempts(&mut self, end: End, copy: &mut StateCopy) {
+        copy.connections.retain(|connection| !connection.watch.has_ended());
+        copy.received = copy
+            .connections
+            .iter_mut()
+            .find_map(|connection| self.let_source_send(end, connection).inspect(|_| connection.watch.end()));
+        let (links, now) = (self.links(end), self.now);
+        let Some(process) = self.process(end).filter(|_| copy.received.is_none()) else { return };
+        let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
+        let sources = || process.node.state_sources(links).into_iter().map(node_at).collect();
+        let Some((source, watch)) = attempts.look(process.clock.shows(now), sources) else { return };
+        let fault = (!self.is_healed() && self.rng.chance(2 * GOES_SILENT)).then(|| {
+            let after = self.rng.pick(&[Duration::ZERO, LOOK * 2, LOOK * 5]);
+            (self.rng.pick(&[Fault::Silence, Fault::Hang]), now + after)
+        });
+        self.trace.note(now, &[42, end.node as u64, source as u64], || {
+            format!("node {} asks {source} for its state, with the fault {fault:?}", end.node)
+        });
+        copy.connections.push(Connection { source, watch, server: None, sending: None, fault });
+    }
+
+    /// Returns all that the source has sent, when the connection closes.
+    fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
+        let Connection { source, watch, server, sending, fault } = connection;
+        let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
+        if fault == Some(Fault::Silence) || self.is_silent(source, end.node) {
+            return None;
+        }
+        *server = server.or(self.end(source));
+        if server.is_none() || *server != self.end(source) {
+            return Some(Vec::new());
+        }
+        watch.count(KEEP_ALIVE.len());
+        watch.note_keep_alive();
+        if fault == Some(Fault::Hang) || self.nodes[source].conditions.hung_execution > self.now {
+            return None;
+        }
+        let Some((_, left)) = sending else {
+            let bytes = self.state_of(source, end)?;
+            if !matches!(split_answer(bytes.clone()), Some((Answer::State(..), _))) {
+                return Some(bytes);
+            }
+            *sending = Some((bytes, self.rng.between(Duration::ZERO, LOOK * 8 + self.plan.copy_takes)));
+            return None;
         };
+        watch.count(FLOW);
+        *left = left.saturating_sub(LOOK);
+        sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
+    }
+
+    /// What `source` answers to the request of `end`.
+    fn state_of(&mut self, source: usize, end: End) -> Option<Vec<u8>> {
+        let process = self.process(end)?;
+        let request = process.machine.executor().state_request(process.node.receive_timeout());
+        let Request::Copy { at_least: Some(at_least), .. } = request else {
+            unreachable!("a state is asked for")
+        };
+        self.prepare_call(source);
         let mut bytes = Vec::new();
+        let server = self.nodes[source].process.as_ref()?.machine.executor();
         // The receiver has to notice a state that breaks off.
-        let _ = server.machine.executor().serve_state(Recipient::Member(*at_least), &mut bytes);
-        let (answer, mut rest) = split_answer(bytes)
-            .ok_or_else(|| Violation::new("stored state", format!("node {source} sends no answer")))?;
+        let _ = server.serve_state(Recipient::Member(at_least), &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
             // A cut near the end leaves the state whole, and takes its ballot.
-            let most = self.rng.pick(&[rest.len(), rest.len().min(100)]);
-            rest.truncate(rest.len() - self.rng.index(most + 1));
+            let most = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);
+            bytes.truncate(bytes.len() - self.rng.index(most + 1));
         }
-        Ok(Some((answer, rest)))
+        Some(bytes)
     }
 }
 
 pub(super) fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
-    let rest = bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok()?);
+    let rest =
+        bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok().filter(|size| *size <= bytes.len())?);
     Some((Answer::decode(&bytes.into()).ok()?, rest))
 }

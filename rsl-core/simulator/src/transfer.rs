@@ -22,6 +22,10 @@ use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 const FOR_APPLICATION: FetchId = FetchId(u64::MAX);
 /// Longest record of a stream.
 const RECORD_LIMIT: u64 = 100 << 20;
+/// The pause between two looks at a source that is silent.
+const LOOK: Duration = Duration::from_millis(50);
+/// So many of a thousand transfers go silent for good at some point, while there are faults.
+pub(super) const GOES_SILENT: u64 = 60;
 
 /// A transfer a replica has asked for.
 #[derive(Debug)]
@@ -37,6 +41,10 @@ pub(super) struct Transfer {
     pub(super) records: u64,
     /// Pieces received.
     pieces: usize,
+    /// This piece never comes.
+    lost_piece: Option<usize>,
+    /// What its receiver's clock showed when the present silence began.
+    silent_since: Option<Instant>,
 }
 
 /// A piece of an answer.
@@ -127,8 +135,17 @@ impl World<'_> {
             format!("node {} fetches {kind:?} from {source}", end.node)
         });
         let Some(process) = self.process(end) else { return Ok(()) };
-        let transfer =
-            Transfer { kind, request, source, server: None, received: Vec::new(), records: 0, pieces: 0 };
+        let transfer = Transfer {
+            kind,
+            request,
+            source,
+            server: None,
+            received: Vec::new(),
+            records: 0,
+            pieces: 0,
+            lost_piece: None,
+            silent_since: None,
+        };
         if kind == FetchKind::Votes {
             process.last_source = source;
         }
@@ -213,22 +230,25 @@ impl World<'_> {
         let (source, bytes) = (transfer.source, transfer.request.clone());
         let request =
             Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
-        let passes = self.network.passes(end.node, source, self.now)
-            && self.network.passes(source, end.node, self.now);
-        let server = self.end(source).filter(|_| passes);
-        let Some(server) = server else {
-            let timeout = self.rng.millis(0, 3_000);
-            self.after(timeout, Event::TransferFails(end, fetch));
+        let is_silent =
+            self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
+        if self.waits_for_source(end, fetch, is_silent, Event::Serve(end, fetch)) {
+            return Ok(());
+        }
+        let Some(server) = self.end(source) else {
+            let refusal = self.rng.millis(0, 30);
+            self.after(refusal, Event::TransferFails(end, fetch));
             return Ok(());
         };
         let Some(serving) = self.process(server) else { return Ok(()) };
         let bytes = Bytes::from(answer(serving, &request));
-        if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
-            transfer.server = Some(server);
-        }
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         let pieces = 1 + self.rng.index(4);
+        let lost_piece = (!self.is_healed() && self.rng.chance(GOES_SILENT)).then(|| self.rng.index(pieces));
+        if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
+            (transfer.server, transfer.lost_piece) = (Some(server), lost_piece);
+        }
         let slow = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
         let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
         let mut at = if is_copy { self.now + self.plan.copy_takes } else { self.now };
@@ -244,31 +264,65 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether nothing of `source` reaches `node` now, not even the refusal of a connection.
+    pub(super) fn is_silent(&self, source: usize, node: usize) -> bool {
+        let passes =
+            self.network.passes(node, source, self.now) && self.network.passes(source, node, self.now);
+        !passes || self.nodes[source].process.as_ref().is_some_and(|process| process.frozen_until > self.now)
+    }
+
+    /// While the source is silent, this puts the event `again` off, and ends the transfer after the receive timeout [XFER-53].
+    fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
+        let now = self.now;
+        let Some(process) = self.process(end) else { return true };
+        let (shown, timeout) = (process.clock.shows(now), process.node.receive_timeout());
+        let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
+        transfer.silent_since = is_silent.then(|| transfer.silent_since.unwrap_or(shown));
+        let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
+        if shown.since(since) < timeout {
+            self.after(LOOK, again);
+        } else {
+            self.trace.note(now, &[41, end.node as u64], || {
+                format!("node {} hears nothing from {source}", end.node)
+            });
+            self.give(end, EngineEvent::SourceSilent(fetch));
+            self.transfer_fails(end, fetch);
+        }
+        true
+    }
+
     pub(super) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
+        let again = Event::Piece(end, fetch, piece.clone());
         if piece.index > transfer.pieces {
-            // A second freeze has put an earlier piece off to this same moment. A stream keeps its order.
-            self.at(self.now, Event::Piece(end, fetch, piece.clone()));
+            // An earlier piece was put off. A stream keeps its order.
+            self.after(LOOK, again);
             return Ok(());
         }
-        transfer.pieces += 1;
-        let (source, server) = (transfer.source, transfer.server);
-        if server.is_none() || self.end(source) != server || !self.network.passes(source, end.node, self.now)
-        {
+        let (source, server, is_lost) =
+            (transfer.source, transfer.server, transfer.lost_piece == Some(piece.index));
+        let is_silent =
+            is_lost || self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
+        if self.waits_for_source(end, fetch, is_silent, again) {
+            return Ok(());
+        } else if self.end(source) != server {
             self.transfer_fails(end, fetch);
             return Ok(());
         }
         let wounded = self.nodes[source].disk.is_wounded();
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
+        transfer.pieces += 1;
         transfer.received.extend_from_slice(&piece.bytes);
         match transfer.kind {
             FetchKind::Votes => {
                 let records = match transfer.take_records() {
                     Ok(records) => records,
                     Err(_) if wounded => {
-                        self.transfer_fails(end, fetch);
+                        let outcome = FetchOutcome::VotesEnded { empty: transfer.records == 0 };
+                        process.transfers.remove(&fetch);
+                        self.give(end, EngineEvent::FetchEnded { fetch, outcome });
                         return Ok(());
                     }
                     Err(error) => {

@@ -15,6 +15,7 @@
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
 //! | `log_index.rs` | [`LogIndex`]: the position of each vote, for reading and serving the log |
+//! | `older_logs.rs` | the logs before those of a restart, for learners |
 //! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |
 //! | `checkpoint_reader.rs` | [`CheckpointReader`]: reads and verifies a checkpoint |
 //! | `header_check.rs` | detects wrong fields in the header of a checkpoint |
@@ -73,6 +74,7 @@ mod log_writer;
 pub mod mem;
 mod new_set;
 mod offline_replay;
+mod older_logs;
 #[cfg(feature = "os")]
 mod os;
 mod outcome;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::disk::{Disk, DiskFile, OpenMode};
 use crate::engine::LogFileInfo;
@@ -17,6 +17,9 @@ use crate::wire::Vote;
 pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
+    /// The files before those, which only learners read and which may be deleted at any time. `None`: they are not served
+    /// [XFER-54]. It is locked after `files`.
+    older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// No transfer begins at this decree or before it.
     unserved: OnceLock<Decree>,
 }
@@ -174,7 +177,12 @@ impl LogIndex {
     /// Creates an index of these files of `directory`, oldest first.
     #[must_use]
     pub fn new(directory: PathBuf, files: Vec<IndexedLog>) -> LogIndex {
-        LogIndex { directory, files: RwLock::new(files.into()), unserved: OnceLock::new() }
+        LogIndex {
+            directory,
+            files: RwLock::new(files.into()),
+            older: Mutex::default(),
+            unserved: OnceLock::new(),
+        }
     }
 
     /// Serves only the votes after a copied checkpoint. A learner would take those before it for chosen ones [V7-18].
@@ -188,6 +196,32 @@ impl LogIndex {
 
     fn write(&self) -> RwLockWriteGuard<'_, VecDeque<IndexedLog>> {
         self.files.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn older(&self) -> MutexGuard<'_, Option<VecDeque<IndexedLog>>> {
+        self.older.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Serves these files, which lead up to the oldest one, and from now on every file until it is deleted.
+    pub(super) fn serve_older(&self, logs: VecDeque<IndexedLog>) {
+        *self.older() = Some(logs);
+    }
+
+    /// The files that only learners read, oldest first.
+    pub fn older_files(&self) -> Vec<LogFileInfo> {
+        self.older().iter().flatten().map(IndexedLog::info).collect()
+    }
+
+    /// One of the files that only learners read is gone or damaged. Those before it lead nowhere.
+    pub fn drop_older(&self, through: Decree) {
+        self.older().iter_mut().for_each(|older| older.retain(|log| log.name > through));
+    }
+
+    /// The first decree at which a transfer can begin. `None` without votes, and unless files are served until they are deleted.
+    pub fn first_served(&self) -> Option<Decree> {
+        let (files, older) = (self.read(), self.older());
+        let first = older.as_ref()?.iter().chain(&*files).find(|log| log.last().is_some())?.first;
+        Some(self.unserved.get().map_or(first, |copied| first.max(copied.next())))
     }
 
     fn path(&self, name: Decree) -> PathBuf {
@@ -206,7 +240,7 @@ impl LogIndex {
         self.read().iter().map(IndexedLog::info).collect()
     }
 
-    /// The name of the oldest file. Execution and learners may read every log from there on.
+    /// The name of the oldest file that must not be deleted. Execution and learners may read every log from there on.
     pub fn oldest(&self) -> Decree {
         self.read().front().map_or(Decree::ZERO, |log| log.name)
     }
@@ -250,7 +284,8 @@ impl LogIndex {
     }
 
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
-        let files = self.read();
+        let (needed, older) = (self.read(), self.older());
+        let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
         // Only linked votes make a later file begin below the last vote of an earlier one [V7-21].
         let is_replaced = |at: usize, last| {
             files
@@ -315,11 +350,14 @@ impl LogIndex {
         })
     }
 
-    /// Removes the logs before `serve_from` from the index. The newest log always stays [STOR-57].
+    /// Removes the logs before `serve_from` from the index, or leaves them to learners. The newest log always stays [STOR-57].
     pub fn trim(&self, serve_from: Decree) {
-        let mut files = self.write();
+        let (mut files, mut older) = (self.write(), self.older());
         while files.len() > 1 && files.front().is_some_and(|log| log.name < serve_from) {
-            files.pop_front();
+            let log = files.pop_front();
+            if let Some(older) = &mut *older {
+                older.extend(log);
+            }
         }
     }
 }

@@ -14,10 +14,10 @@ use mio::net::UnixListener;
 use mio::{Events, Interest, Poll, Token, Waker};
 use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
-use super::{Caller, read_frame};
+use super::Caller;
 use crate::learn::{LearnSource, spawn};
 use crate::socket::NO_SIGNAL;
-use crate::wire::admin::Request;
+use crate::wire::admin::{Request, read_frame};
 use crate::wire::learn::MAX_REQUEST;
 
 /// The longest wait for a tool to send or take bytes.

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::net::{Shutdown, SocketAddrV4, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::client::{nonzero_timeout, send};
 use super::server::{LearnSettings, LearnSource, Segment};
@@ -89,12 +89,7 @@ pub(super) fn answer(
     let message = match request {
         Request::Member(message) => message,
         Request::Tool(request) => {
-            return answer_tool(
-                Way { stream, tls, lane: None },
-                request,
-                time_limit.of_answer_to(request),
-                source,
-            );
+            return answer_tool(Way { stream, tls, lane: None }, request, time_limit, source);
         }
     };
     let segments: Box<dyn Iterator<Item = Segment>> = match message {
@@ -142,25 +137,29 @@ fn answer_tool(
 ) -> io::Result<()> {
     let is_certified = way.tls.as_ref().is_some_and(|tls| tls.names_administrator());
     let caller = if is_certified { Caller::Certified } else { Caller::Other };
-    source.administer(request, caller, &mut Limited { way: &mut way, time_limit, sent: 0 })?;
+    let mut into = Limited { way: &mut way, time_limit, sent: 0, idle_since: Instant::now() };
+    source.administer(request, caller, &mut into)?;
     way.stream.shutdown(Shutdown::Write)
 }
 
-/// Sends while the time limit allows it.
+/// Sends while the time limit allows it. The time that the application takes between two writes does not count.
 struct Limited<'a, 'b> {
     way: &'a mut Way<'b>,
     time_limit: TransferLimit,
     sent: u64,
+    idle_since: Instant,
 }
 
 impl io::Write for Limited<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK)];
+        self.time_limit.excuse(self.idle_since.elapsed());
         if !self.time_limit.allows(self.sent) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
         }
         self.way.send(chunk)?;
         self.sent += chunk.len() as u64;
+        self.idle_since = Instant::now();
         Ok(chunk.len())
     }
 

@@ -130,6 +130,7 @@ pub struct LearnStream {
     canceller: LearnCanceller,
     pub(super) time_limit: TransferLimit,
     received: u64,
+    has_timed_out: bool,
     lane: Offer,
 }
 
@@ -144,10 +145,17 @@ enum Offer {
 }
 
 impl LearnStream {
-    /// The same stream, with the time that the answer to `request` may take.
-    pub(crate) fn answering(mut self, request: &crate::wire::admin::Request) -> LearnStream {
-        self.time_limit = self.time_limit.of_answer_to(request);
-        self
+    /// The same stream without a time limit, whose reads time out after `look`.
+    pub(crate) fn polled(mut self, look: Duration) -> io::Result<LearnStream> {
+        self.stream.set_read_timeout(Some(look))?;
+        self.time_limit = TransferLimit::new(Duration::MAX, MIN_RATE);
+        Ok(self)
+    }
+
+    /// Whether a read has failed because the server was silent or too slow.
+    #[must_use]
+    pub const fn has_timed_out(&self) -> bool {
+        self.has_timed_out
     }
 
     /// Returns an error if there is TLS and the certificate of the server does not name this member.
@@ -209,20 +217,19 @@ impl Read for LearnStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let result = self.receive(buffer);
         self.canceller.check()?;
-        match result {
-            Err(error) if is_timeout(&error) => Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "nothing was received within the receive timeout",
-            )),
+        let why = match result {
+            Err(error) if is_timeout(&error) => "nothing was received within the receive timeout",
             Ok(count) => {
                 self.received += count as u64;
-                if count > 0 && !self.time_limit.allows(self.received) {
-                    return Err(io::Error::new(io::ErrorKind::TimedOut, "the server is too slow"));
+                if count == 0 || self.time_limit.allows(self.received) {
+                    return Ok(count);
                 }
-                Ok(count)
+                "the server is too slow"
             }
-            Err(error) => Err(error),
-        }
+            Err(error) => return Err(error),
+        };
+        self.has_timed_out = true;
+        Err(io::Error::new(io::ErrorKind::TimedOut, why))
     }
 }
 
@@ -296,7 +303,15 @@ pub(crate) fn open_stream(
     }
     send(&stream, tls.as_mut(), &request)?;
     let time_limit = TransferLimit::new(GRACE, MIN_RATE);
-    Ok(LearnStream { stream, tls, canceller: canceller.clone(), time_limit, received: 0, lane })
+    Ok(LearnStream {
+        stream,
+        tls,
+        canceller: canceller.clone(),
+        time_limit,
+        received: 0,
+        has_timed_out: false,
+        lane,
+    })
 }
 
 /// Writes all bytes to a blocking socket, after the handshake if there is TLS.

@@ -3,11 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use crate::wire::admin::Request;
-
-/// The time that an application has before the first bytes of its state.
-const PREPARING: Duration = Duration::from_secs(300);
-
 /// The time limit of a transfer [HARD-18].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TransferLimit {
@@ -22,10 +17,9 @@ impl TransferLimit {
         TransferLimit { started: Instant::now(), grace, rate: rate.max(1) }
     }
 
-    /// The same limit for the answer to `request`. An application may prepare the copy of its state for a while.
-    pub(super) fn of_answer_to(self, request: &Request) -> TransferLimit {
-        let extra = if matches!(request, Request::State(_)) { PREPARING } else { Duration::ZERO };
-        TransferLimit { grace: self.grace.saturating_add(extra), ..self }
+    /// This time does not count, because the other side was not waited for.
+    pub(super) const fn excuse(&mut self, time: Duration) {
+        self.grace = self.grace.saturating_add(time);
     }
 
     /// Whether time is left after `bytes` bytes were transferred.

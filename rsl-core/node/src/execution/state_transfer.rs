@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::Executor;
 use crate::engine::Event;
-use crate::files::{Files, receive_state, send_state};
+use crate::files::{Files, Watch, send_state};
 use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, TemporaryCheckpoint};
 use crate::types::{Ballot, Configuration, Decree, ProtocolVersion};
@@ -127,7 +127,8 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
-    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot in the same form.
+    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot in the same form. A keep-alive
+    /// may stand between any two writes.
     ///
     /// # Errors
     /// When the connection or the application fails.
@@ -155,27 +156,27 @@ impl<'a> Executor<'a> {
 
     /// What a replica that lacks its state sends to each of its [sources](crate::ReplicaNode::state_sources) in turn.
     #[must_use]
-    pub fn state_request(&self) -> Request {
-        Request::State(self.state.progress.executed())
+    pub fn state_request(&self, receive_timeout: Duration) -> Request {
+        Request::copy(Some(self.state.progress.executed()), receive_timeout)
     }
 
-    /// Keeps the state that follows the answer in a file.
+    /// Reads the answer, and keeps the state that follows it in a file.
     ///
     /// # Errors
     /// When the source refuses, or the copy is incomplete.
     pub fn receive_state<'f>(
         &self,
-        answer: Answer,
         stream: &mut dyn Read,
+        watch: &Watch,
         files: &'f Files,
     ) -> io::Result<(TemporaryCheckpoint<'f>, CopyPosition)> {
-        match answer {
+        match watch.receive_answer(stream)? {
             Answer::State(decree, number, members) if decree >= self.state.progress.executed() => {
                 let configuration = Configuration { number, initial_decree: decree, members: members.into() };
                 let file = files
-                    .keep_copy(decree, configuration, |into| receive_state(stream, into))
+                    .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
-                Ok((file, CopyPosition { decree, promised: receive_ballot(stream) }))
+                Ok((file, CopyPosition { decree, promised: receive_ballot(stream, watch) }))
             }
             Answer::Failed(why) => Err(io::Error::other(why)),
             other => Err(io::Error::other(format!("unexpected answer {other:?}"))),
@@ -209,9 +210,9 @@ fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {
 }
 
 /// The ballot after a state, if one arrives. The state is complete without it.
-fn receive_ballot(stream: &mut dyn Read) -> Option<Ballot> {
+fn receive_ballot(stream: &mut dyn Read, watch: &Watch) -> Option<Ballot> {
     let mut bytes = Vec::new();
-    receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;
+    watch.receive_state(&mut stream.take(LONGEST_TRAILER), &mut bytes).ok()?;
     Reader::new(&Bytes::from(bytes)).ballot(ProtocolVersion::V6).ok()
 }
 

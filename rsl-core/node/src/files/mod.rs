@@ -5,6 +5,7 @@ mod rate_limit;
 mod room;
 mod scrub;
 mod state_stream;
+mod watch;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ pub use rate_limit::{StoppedTimer, Timer};
 pub use room::reserve_for;
 pub use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};
+pub use watch::Watch;
 
 use rate_limit::RateLimited;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
@@ -189,6 +191,18 @@ impl Files {
     pub fn clean_up(&self) {
         for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
             tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
+        }
+        self.forget_deleted_logs();
+    }
+
+    /// Learners are offered only the old logs that still exist [XFER-4].
+    fn forget_deleted_logs(&self) {
+        let older = self.index.older_files();
+        if !older.is_empty()
+            && let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path())
+            && let Some(gone) = older.iter().rfind(|log| !listing.logs.contains(&log.name))
+        {
+            self.index.drop_older(gone.name);
         }
     }
 

@@ -16,7 +16,13 @@ impl Files {
     /// Deletes old files until `bytes` can be written beside the reserve. Returns false if that much is not to be had.
     pub fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
-        self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest())
+        let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
+        !is_short || {
+            let has_room =
+                self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
+            self.forget_deleted_logs();
+            has_room
+        }
     }
 
     /// Makes room while the bytes of a checkpoint pass. Its size is not known before.

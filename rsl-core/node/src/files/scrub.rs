@@ -68,9 +68,12 @@ impl Files {
         let mut damaged = Vec::new();
         let mut note =
             |path: PathBuf, found: Result<(), String>| damaged.extend(found.err().map(|text| (path, text)));
-        for log in self.index().files() {
+        for log in self.index().older_files().into_iter().chain(self.index().files()) {
             let path = self.directory().file(FileName::Log(log.name));
             let found = self.check_log(is_running, log.name, log.len);
+            if found.is_err() {
+                self.index().drop_older(log.name);
+            }
             note(path, found);
         }
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();

@@ -1,16 +1,18 @@
 //! A state on its way to another member or to a backup. Its size is not known before, so it travels in pieces: a length of four
-//! bytes, the bytes, and the checksum of the state so far. An empty piece is the end.
+//! bytes, the bytes, and the checksum of the state so far. An empty piece is the end. Keep-alives may stand between the pieces.
 
 use std::io::{self, BufWriter, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
+use super::Watch;
 use rsl_core_protocol::wire::Checksum;
+use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE};
 
 /// The longest piece.
 const PIECE: usize = 256 << 10;
 
-/// Sends what `state` writes.
+/// Sends what `state` writes. Each piece is one write.
 pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
@@ -55,25 +57,67 @@ impl Write for Pieces<'_> {
 /// # Errors
 /// When it is damaged, ends early, or cannot be written.
 pub fn receive_state(from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
-    let (mut sum, mut piece) = (Checksum::new(), Vec::new());
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
-    loop {
-        let length = from.read_u32::<LE>()? as usize;
-        piece.resize(Some(length).filter(|length| *length <= PIECE).ok_or_else(damaged)?, 0);
-        from.read_exact(&mut piece)?;
-        sum.update(&piece);
-        if from.read_u64::<LE>()? != sum.value() {
-            return Err(damaged());
-        } else if piece.is_empty() {
-            return Ok(());
+    Watch::default().receive_state(from, into)
+}
+
+impl Watch {
+    /// Reads the answer that comes before a state.
+    ///
+    /// # Errors
+    /// When it is malformed, or the stream fails.
+    pub fn receive_answer(&self, from: &mut dyn Read) -> io::Result<Answer> {
+        Answer::read(&mut self.skip_keep_alives(from)?.as_slice().chain(from))
+    }
+
+    /// Like [`receive_state`], and notes the keep-alives.
+    ///
+    /// # Errors
+    /// Like [`receive_state`].
+    pub fn receive_state(&self, from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
+        let (mut sum, mut piece) = (Checksum::new(), Vec::new());
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
+        loop {
+            let length = u32::from_le_bytes(self.skip_keep_alives(from)?) as usize;
+            piece.resize(Some(length).filter(|length| *length <= PIECE).ok_or_else(damaged)?, 0);
+            from.read_exact(&mut piece)?;
+            sum.update(&piece);
+            if from.read_u64::<LE>()? != sum.value() {
+                return Err(damaged());
+            } else if piece.is_empty() {
+                return Ok(());
+            }
+            into.write_all(&piece)?;
         }
-        into.write_all(&piece)?;
+    }
+
+    /// Returns the first four bytes that are no keep-alive.
+    fn skip_keep_alives(&self, from: &mut dyn Read) -> io::Result<[u8; 4]> {
+        let mut bytes = [0; 4];
+        while from.read_exact(&mut bytes).map(|()| bytes == KEEP_ALIVE)? {
+            self.note_keep_alive();
+        }
+        Ok(bytes)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// [XFER-52]
+    #[test]
+    fn keep_alives_are_no_part_of_the_state() {
+        let mut pieces = Vec::new();
+        send_state(&mut pieces, |into| into.write_all(&KEEP_ALIVE)).unwrap();
+        let (first, end) = pieces.split_at(16);
+        let pause = KEEP_ALIVE.repeat(10_000);
+        let sent = [&pause, &Answer::Done.encode().unwrap()[..], &pause, first, &pause, end].concat();
+        let (watch, mut state) = (Watch::default(), Vec::new());
+        let mut stream = watch.reader(&sent[..]);
+        assert_eq!(watch.receive_answer(&mut stream).unwrap(), Answer::Done);
+        watch.receive_state(&mut stream, &mut state).unwrap();
+        assert_eq!((&state[..], watch.steps(), watch.is_kept_alive()), (&KEEP_ALIVE[..], 0, true));
+    }
 
     #[test]
     fn a_state_arrives_whole_or_not_at_all() {

@@ -1,9 +1,12 @@
-//! The members from which a checkpoint or a state may be copied, and which checkpoint is worth it [XFER-26].
+//! The members from which a checkpoint or a state may be copied, which checkpoint is worth it [XFER-26], and what
+//! this replica offers as a source.
 
 use std::collections::VecDeque;
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
-use crate::engine::{CheckpointInfo, Origin};
+use super::ReplicaNode;
+use crate::engine::{CheckpointInfo, Consensus, Event, Origin};
 use crate::files::Files;
 use crate::shared::NodeState;
 use crate::storage::OpenMode;
@@ -38,6 +41,21 @@ impl Inviters {
     /// Each is asked once for an invitation, because its address may belong to another set later.
     pub(super) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.0.drain(..)
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// How long the source of any transfer may be silent.
+    pub const fn receive_timeout(&self) -> Duration {
+        self.settings.engine.receive_timeout
+    }
+
+    /// Tells the engine where the served logs begin. Old ones are deleted beside the loop [XFER-54].
+    pub(super) fn note_served_logs(&mut self) {
+        let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
+        if std::mem::replace(&mut self.serves_from, first) != first {
+            self.events.splice(..0, first.map(Event::ServesFrom));
+        }
     }
 }
 

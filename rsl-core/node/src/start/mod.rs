@@ -152,6 +152,10 @@ impl Start<'_> {
         let key =
             journal.as_deref().map(|journal| directory::note_journal(journal, &directory, &mut log, random));
         let journal = journal.zip(key.transpose()?);
+        if resume.is_some() {
+            // The copy of a store takes far longer than any log, and its member counts for no majority meanwhile [XFER-54].
+            directory.serve_older_logs(log.index());
+        }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let files =
             Arc::new(Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer));

@@ -2,6 +2,7 @@
 
 mod linked;
 mod records;
+mod silent;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
@@ -20,6 +21,7 @@ use crate::types::{Decree, MemberId, Position};
 use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 
 pub(super) use records::Learned;
+use silent::SilentSources;
 
 /// After this many transfers without a record, a source does not have the log that this replica needs
 /// [HARD-372].
@@ -118,6 +120,7 @@ pub(super) struct Learner {
     /// The transfer of a checkpoint that will replace this replica's state, its source, and the announced
     /// decree.
     copying: Option<(FetchId, MemberId, Decree)>,
+    silent: SilentSources,
 }
 
 impl Learner {
@@ -125,6 +128,15 @@ impl Learner {
         self.answers.clear();
         self.failed_logs.clear();
         self.failed_copies.clear();
+        self.silent.start_round();
+    }
+
+    pub(super) fn on_silence(&mut self, fetch: FetchId) {
+        let learning = self.learning.as_ref().map(|learning| (learning.fetch, learning.source));
+        let copying = self.copying.map(|(fetch, source, _)| (fetch, source));
+        if let Some((_, source)) = learning.or(copying).filter(|(running, _)| *running == fetch) {
+            self.silent.add(source);
+        }
     }
 
     /// Whether the log of this source may still have what this replica needs.
@@ -241,6 +253,7 @@ impl Learner {
         let sources = |reference: Position| -> Vec<Answer> {
             answers.iter().filter(serves_log).filter(ahead_of(reference)).copied().collect()
         };
+        let may_come = self.answers.len() < cx.peers.len();
         let mut usable = match live {
             Some(first) => sources(Position::new(first.previous(), current.ballot)),
             None => Vec::new(),
@@ -250,15 +263,13 @@ impl Learner {
         }
         if !usable.is_empty() {
             let fresh: Vec<Answer> = usable.iter().filter(is_fresh).copied().collect();
-            let answer = prng.choose(&fresh).ok_or(usable)?;
+            let Some(best) = self.silent.best(fresh, may_come) else { return Ok(Verdict::Undecided) };
+            let answer = prng.choose(&best).ok_or(usable)?;
             return Ok(Verdict::FetchVotes(answer.source(), asks_from(cx, window, answer)));
         }
         let ahead: Vec<Answer> = answers.iter().filter(ahead_of(current)).copied().collect();
         if !ahead.is_empty() {
-            return self
-                .choose_checkpoint(cx, prng, claims, window, &ahead, &answers)
-                .map(Verdict::CopyState)
-                .ok_or(ahead);
+            return self.choose_checkpoint(cx, prng, claims, window, &ahead, &answers).ok_or(ahead);
         }
         Ok(Verdict::UpToDate { is_led: !ignored.is_empty() && live.is_some() })
     }
@@ -273,7 +284,7 @@ impl Learner {
         window: &LogWindow,
         ahead: &[Answer],
         answers: &[Answer],
-    ) -> Option<Source> {
+    ) -> Option<Verdict> {
         let from = window.learns_from(cx);
         let fits = |answer: &&Answer| {
             let decree = answer.log.checkpointed_decree;
@@ -282,19 +293,19 @@ impl Learner {
                 && !self.failed_copies.contains(&answer.member)
                 && claims.may_act_on(cx, answer.member, Subject::Checkpoint)
         };
-        let highest = ahead.iter().filter(fits).map(|answer| answer.log.checkpointed_decree).max();
-        let candidates: Vec<Answer> = match highest {
-            Some(decree) => {
-                ahead.iter().filter(fits).filter(|a| a.log.checkpointed_decree == decree).copied().collect()
-            }
-            None => answers.iter().filter(fits).copied().collect(),
+        let is_ahead = ahead.iter().any(|answer| fits(&answer));
+        let fitting = if is_ahead { ahead } else { answers }.iter().filter(fits).copied().collect();
+        let Some(mut candidates) = self.silent.best(fitting, self.answers.len() < cx.peers.len()) else {
+            return Some(Verdict::Undecided);
         };
+        let highest = candidates.iter().map(|answer| answer.log.checkpointed_decree).max();
+        candidates.retain(|answer| !is_ahead || Some(answer.log.checkpointed_decree) == highest);
         if candidates.is_empty() {
             // No member has a suitable checkpoint. Sources without a usable log get another chance in a
             // later round [HARD-372].
             self.empty.clear();
         }
-        prng.choose(&candidates).map(Answer::source)
+        prng.choose(&candidates).map(|answer| Verdict::CopyState(answer.source()))
     }
 
     /// LEARN: fetches the votes after the newest accepted one [XFER-14]. The replica remains Initializing until
@@ -310,6 +321,7 @@ impl Learner {
         let Source { member: source, learn: from, log } = source;
         assert!(!self.is_busy(), "one transfer at a time");
         assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
+        self.silent.ask(source);
         let fetch = out.new_fetch();
         let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
         self.learning = Some(Learning {
@@ -343,10 +355,15 @@ impl Learner {
             out.report(Report::ConflictingVote(proposer));
         }
         let advanced = cx.accepted.position() != learning.started_at;
+        // An old log file that is damaged or gone ends each transfer at the same place, and the checkpoint replaces it [XFER-54].
+        let is_stuck = cx.settings.stores_state
+            && (learning.last.is_some() || learning.reached.is_some())
+            && cx.accepted.decree() < learning.checkpoint
+            && !self.silent.has(learning.source);
         if advanced {
             self.empty.clear();
             claims.end_back_off(learning.source, Subject::Position);
-        } else if empty {
+        } else if empty || is_stuck {
             *self.empty.entry(learning.source).or_insert(0) += 1;
         }
         if advanced || self.answers.is_empty() {
@@ -358,6 +375,7 @@ impl Learner {
     }
 
     pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
+        self.silent.ask(source.member);
         let fetch = out.fetch_checkpoint(cx, source.learn, &source.log);
         self.copying = Some((fetch, source.member, source.log.checkpointed_decree));
     }

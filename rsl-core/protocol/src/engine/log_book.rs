@@ -47,6 +47,8 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The length at which the next file starts. Randomized for each file [STOR-24].
     limit: u64,
+    /// The first decree that is served, if the driver goes on serving the files that are dropped here [XFER-54].
+    served_from: Option<Decree>,
 }
 
 impl LogBook {
@@ -59,6 +61,7 @@ impl LogBook {
             pending_len: 0,
             files: files.into(),
             limit,
+            served_from: None,
         }
     }
 
@@ -161,7 +164,11 @@ impl LogBook {
     /// [XFER-13].
     pub(super) fn min_decree(&self) -> Decree {
         let first = self.files.iter().find_map(|file| file.votes).map(|(first, _)| first);
-        first.unwrap_or(Decree(i64::MAX as u64))
+        first.unwrap_or(Decree(i64::MAX as u64)).min(self.served_from.unwrap_or(Decree(u64::MAX)))
+    }
+
+    pub(super) const fn serve_from(&mut self, decree: Decree) {
+        self.served_from = Some(decree);
     }
 
     /// Drops the files that the decrees from `needed` on do not need. Returns the name of the oldest remaining file.

@@ -1,6 +1,9 @@
 //! The requests of operators' tools and their answers. A connection carries one of each: `RSLADMIN`, a length of four bytes, a byte
 //! for the kind, and its fields.
 
+use std::io::{self, Read};
+use std::time::Duration;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
@@ -13,6 +16,8 @@ pub const MAGIC: &[u8; 8] = b"RSLADMIN";
 pub const HEAD: usize = 12;
 /// The longest answer: the description of the largest set.
 pub const MAX_ANSWER: u32 = 32 << 20;
+/// What the source of a [`Request::Copy`] sends while it has nothing else: before its answer, and between the pieces of a state.
+pub const KEEP_ALIVE: [u8; 4] = [0xFF; 4];
 /// Ids and members have the layout of this version.
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 
@@ -40,6 +45,14 @@ pub enum Request {
     CopyCheckpoint(Decree),
     /// Sends a state on disk, if it has executed this decree. It needs no permission, like the copy of a checkpoint.
     State(Decree),
+    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It has their bytes and one more field, which
+    /// earlier releases ignore.
+    Copy {
+        /// The decree of a `State`. `None` for a `Backup`.
+        at_least: Option<Decree>,
+        /// The longest pause of the source, in milliseconds.
+        pause_ms: u32,
+    },
 }
 
 /// One change of the members.
@@ -110,6 +123,19 @@ pub fn size(head: &[u8; HEAD], limit: u32) -> Result<usize, DecodeError> {
     usize::try_from(length).map(|length| HEAD + length).map_err(|_| DecodeError::BadLength(length))
 }
 
+/// Reads the bytes of a request or an answer.
+///
+/// # Errors
+/// If it is none, is longer than `limit`, or the stream fails.
+pub fn read_frame(stream: &mut dyn Read, limit: u32) -> io::Result<Bytes> {
+    let mut head = [0; HEAD];
+    stream.read_exact(&mut head)?;
+    let mut bytes = BytesMut::from(&head[..]);
+    bytes.resize(size(&head, limit).map_err(io::Error::other)?, 0);
+    stream.read_exact(&mut bytes[HEAD..])?;
+    Ok(bytes.freeze())
+}
+
 fn frame(
     kind: u8,
     fields: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
@@ -142,6 +168,15 @@ fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
 }
 
 impl Request {
+    /// A [`Copy`](Request::Copy) for a receiver with this timeout. Three keep-alives in a row may be late.
+    #[must_use]
+    pub fn copy(at_least: Option<Decree>, receive_timeout: Duration) -> Request {
+        Request::Copy {
+            at_least,
+            pause_ms: u32::try_from(receive_timeout.as_millis() / 4).unwrap_or(u32::MAX),
+        }
+    }
+
     /// Its bytes.
     ///
     /// # Errors
@@ -179,6 +214,11 @@ impl Request {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
+            Request::Copy { at_least, pause_ms } => frame(if at_least.is_some() { 9 } else { 7 }, |out| {
+                at_least.iter().for_each(|decree| out.put_u64_le(decree.0));
+                out.put_u32_le(*pause_ms);
+                Ok(())
+            }),
         }
     }
 
@@ -199,15 +239,28 @@ impl Request {
             4 => Request::Change { edit: Edit::Remove(reader.member_id(LAYOUT)?), force },
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
-            7 => Request::Backup,
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
-            9 => Request::State(Decree(reader.u64("decree")?)),
+            7 | 9 => {
+                let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
+                match reader.u32("pause") {
+                    Ok(pause_ms) => Request::Copy { at_least, pause_ms },
+                    Err(_) => at_least.map_or(Request::Backup, Request::State),
+                }
+            }
             other => return Err(DecodeError::UnknownId(other.into())),
         })
     }
 }
 
 impl Answer {
+    /// Reads one.
+    ///
+    /// # Errors
+    /// If it is malformed or too long, or the stream fails.
+    pub fn read(stream: &mut dyn Read) -> io::Result<Answer> {
+        Answer::decode(&read_frame(stream, MAX_ANSWER)?).map_err(io::Error::other)
+    }
+
     /// Its bytes.
     ///
     /// # Errors
@@ -305,6 +358,16 @@ mod tests {
         assert_eq!(size(bytes.first_chunk().unwrap(), MAX_ANSWER), Ok(bytes.len()));
         assert_eq!(&decode(bytes).unwrap(), value);
         assert!((0..bytes.len()).all(|end| decode(&bytes.slice(..end)).is_err()), "{value:?}");
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
+        for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
+            let bytes = Request::copy(at_least, Duration::from_secs(5)).encode().unwrap();
+            assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250 }));
+            assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0]].concat());
+        }
     }
 
     #[test]

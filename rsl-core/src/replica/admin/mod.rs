@@ -1,5 +1,7 @@
 //! Answers the requests of `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`.
 
+mod keep_alive;
+
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -77,7 +79,9 @@ impl Administration {
                     into,
                 );
             }
-            Request::State(at_least) => return self.send_state(Recipient::Member(*at_least), into),
+            Request::State(at_least) | Request::Copy { at_least: Some(at_least), .. } => {
+                return self.send_state(request, Recipient::Member(*at_least), into);
+            }
             _ => {}
         }
         if let Err(why) = permit(shared.config.admin.as_ref(), caller) {
@@ -102,8 +106,10 @@ impl Administration {
                 shared.mailbox.event(Event::CopyCheckpoint(*decree));
                 Answer::Done
             }
-            Request::Backup if shared.stored.is_on() => return self.send_state(Recipient::Backup, into),
-            Request::Backup => match self.newest_checkpoint() {
+            Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
+                return self.send_state(request, Recipient::Backup, into);
+            }
+            Request::Backup | Request::Copy { .. } => match self.newest_checkpoint() {
                 Ok((length, mut file)) => {
                     return send(&Answer::File(length), into)
                         .and_then(|()| io::copy(&mut file, into).map(drop));
@@ -115,11 +121,17 @@ impl Administration {
         send(&answer, into)
     }
 
-    fn send_state(&self, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
+    fn send_state(&self, request: &Request, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
         let shared = self.replica.run();
-        MachineHost::new(&shared, &*self.machine, self.files.directory().path())
-            .executor()
-            .serve_state(recipient, into)
+        let host = MachineHost::new(&shared, &*self.machine, self.files.directory().path());
+        let serve = |into: &mut dyn Write| host.executor().serve_state(recipient, into);
+        match request {
+            Request::Copy { pause_ms, .. } => {
+                keep_alive::kept_alive(Duration::from_millis((*pause_ms).into()), into, serve)
+            }
+            // An earlier release would take a keep-alive for damage.
+            _ => serve(into),
+        }
     }
 
     fn describe(&self) -> Option<Description> {

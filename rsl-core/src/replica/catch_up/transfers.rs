@@ -1,6 +1,7 @@
 //! Transfers from the learn ports of other replicas, each on a separate thread, and the deletion of old files.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::engine::{Event, FetchId, FetchKind, FetchOutcome, StopReason};
-use crate::format::RecordStream;
+use crate::format::{RecordStream, StreamError};
 use crate::limits;
 use crate::net::lane::Lanes;
 use crate::net::learn::{self, LearnCanceller, LearnError, LearnStream};
@@ -142,7 +143,7 @@ impl Transfers {
         }
     }
 
-    pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let (shared, span) = (Arc::clone(&self.shared), self.shared.span.clone());
         let body = move || span.in_scope(body);
         self.group.spawn(&*self.spawner, name, Priority::Normal, body, move |text| {
@@ -171,6 +172,13 @@ impl Transfer<'_> {
         }
     }
 
+    /// The engine asks a silent source last the next time [XFER-53].
+    fn note_silence(&self, is_silent: bool) {
+        if is_silent {
+            self.shared.mailbox.event(Event::SourceSilent(self.fetch));
+        }
+    }
+
     fn open(&self, request: &Message) -> Result<LearnStream, LearnError> {
         let (tls, lanes) = (&self.shared.tls, self.lanes.as_deref());
         let stream = learn::open_through(
@@ -180,7 +188,12 @@ impl Transfer<'_> {
             &self.canceller,
             tls,
             lanes,
-        )?;
+        )
+        .inspect_err(|error| {
+            self.note_silence(
+                matches!(error, LearnError::Io { error, .. } if error.kind() == io::ErrorKind::TimedOut),
+            );
+        })?;
         match self.member {
             Some(member) if tls.checks_members() => stream.of_member(self.from, member),
             _ => Ok(stream),
@@ -190,14 +203,14 @@ impl Transfer<'_> {
     /// Passes the records of a FetchVotes stream to the engine, up to the first error [XFER-22].
     fn votes(&self, request: &Message) -> FetchOutcome {
         let mut empty = true;
-        let stream = match self.open(request) {
+        let mut source = match self.open(request) {
             Ok(stream) => stream,
             Err(error) => {
                 self.failed("cannot learn votes", &error);
                 return FetchOutcome::VotesEnded { empty: false };
             }
         };
-        let mut stream = RecordStream::new(stream, self.shared.transfer_limit());
+        let mut stream = RecordStream::new(&mut source, self.shared.transfer_limit());
         let mut records = Vec::new();
         let mut delivered = 0;
         loop {
@@ -206,7 +219,8 @@ impl Transfer<'_> {
                 Ok(None) => break,
                 Err(error) => {
                     self.failed("the stream of votes ended early", &error);
-                    empty = false;
+                    // A log whose first record is damaged is as good as none.
+                    empty &= !matches!(error, StreamError::Io(_));
                     break;
                 }
             }
@@ -219,6 +233,7 @@ impl Transfer<'_> {
         if !records.is_empty() {
             self.deliver(records);
         }
+        self.note_silence(source.has_timed_out());
         FetchOutcome::VotesEnded { empty }
     }
 
@@ -232,7 +247,7 @@ impl Transfer<'_> {
     fn checkpoint<E: std::fmt::Display>(
         &self,
         request: &Message,
-        copy: impl FnOnce(&mut dyn std::io::Read) -> Result<crate::engine::CheckpointInfo, E>,
+        copy: impl FnOnce(&mut dyn io::Read) -> Result<crate::engine::CheckpointInfo, E>,
     ) -> FetchOutcome {
         let failed = |error: &dyn std::fmt::Display| {
             self.failed("cannot copy a checkpoint", error);
@@ -241,7 +256,10 @@ impl Transfer<'_> {
         match self.open(request) {
             Ok(mut stream) => match copy(&mut stream) {
                 Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
-                Err(error) => failed(&error),
+                Err(error) => {
+                    self.note_silence(stream.has_timed_out());
+                    failed(&error)
+                }
             },
             Err(error) => failed(&error),
         }

@@ -1,9 +1,11 @@
-//! The files of a replica on the operating system: backups, and the timer that paces checkpoints.
+//! The files of a replica on the operating system: backups, the threads of a copy, and the timer that paces checkpoints.
 
 mod backup;
+mod copying;
 mod timer;
 
 pub use crate::node::files::receive_state;
 pub(crate) use crate::node::files::{FileSettings, Files, reserve_for, write_identity};
 pub use backup::{BackupError, restore_directory, write_backup, write_state_backup};
+pub use copying::Copying;
 pub(crate) use timer::SystemTimer;

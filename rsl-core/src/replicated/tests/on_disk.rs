@@ -9,7 +9,7 @@ use crate::net::tls::fixture::Place;
 use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
 /// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The files `broken`, `no-sync` and
-/// `half-load` make it fail.
+/// `half-load` make it fail, and `hang` holds its snapshot.
 struct Ledger {
     directory: PathBuf,
     kept: (Vec<String>, BTreeMap<u32, Vec<u8>>),
@@ -56,8 +56,14 @@ impl DiskApplication for Ledger {
     }
 
     fn snapshot(&self) -> StoreResult<Snapshot> {
-        let commands = self.kept.0.clone();
-        Ok(Box::new(move |into| Ok(serde_json::to_writer(into, &commands)?)))
+        let (commands, directory) = (self.kept.0.clone(), self.directory.clone());
+        Ok(Box::new(move |into| {
+            while directory.join("hang").exists() {
+                fs::write(directory.join("hangs"), "")?;
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            Ok(serde_json::to_writer(into, &commands)?)
+        }))
     }
 
     fn load(&mut self, from: &mut dyn Read) -> StoreResult<()> {
@@ -110,7 +116,10 @@ async fn a_restart_applies_only_what_follows_and_repeats_answers() {
 /// A set that has deleted its first log while member 0 was stopped.
 async fn with_one_far_behind() -> Set {
     let short = |settings: Settings| {
-        settings.config(|config| config.max_log_len(ByteSize::bytes(1 << 20)).max_logs(1).max_checkpoints(1))
+        settings.config(|config| {
+            let config = config.receive_timeout(Duration::from_secs(1));
+            config.max_log_len(ByteSize::bytes(1 << 20)).max_logs(1).max_checkpoints(1)
+        })
     };
     let mut set = three().await.with(short).await;
     once(set.member(0)).await;
@@ -136,6 +145,43 @@ async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
     assert_eq!(commands(&set).await, all);
     set.restart(1).await;
     assert_eq!((commands(&set).await, set.member(1).read_local(|ledger| ledger.loads)), (all, 0));
+}
+
+/// [XFER-54]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_keeps_its_store_while_the_others_have_the_logs() {
+    let short = |settings: Settings| settings.config(|config| config.max_log_len(ByteSize::bytes(1 << 20)));
+    let mut set = three().await.with(short).await;
+    for others_restart in [false, true] {
+        once(set.member(0)).await;
+        stop_in_sync(&mut set, 0).await;
+        for _ in 0..10 {
+            set.write(&"x".repeat(400_000)).await;
+        }
+        set.member(set.leader().await).checkpoint().await.unwrap();
+        for other in (1..3).filter(|_| others_restart) {
+            set.restart(other).await;
+        }
+        set.restart(0).await;
+        commands(&set).await;
+        assert_eq!(set.member(0).read_local(|ledger| ledger.loads), 0);
+    }
+}
+
+/// Both snapshots stand still for longer than the timeout. Whichever goes on first is taken [XFER-52].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_hangs_hides_no_other_source_and_a_slow_one_is_waited_for() {
+    for goes_on in [1, 2] {
+        let mut set = with_one_far_behind().await;
+        let stores = [0, 1, 2].map(|member| set.directory(member).join("store"));
+        stores[1..].iter().for_each(|store| fs::write(store.join("hang"), "").unwrap());
+        set.restart(0).await;
+        until(|| stores[1..].iter().all(|store| store.join("hangs").exists())).await;
+        fs::remove_file(stores[goes_on].join("hang")).unwrap();
+        commands(&set).await;
+        assert_eq!(set.member(0).read_local(|ledger| ledger.loads), 1);
+        fs::remove_file(stores[3 - goes_on].join("hang")).unwrap();
+    }
 }
 
 /// The source has stored more than it knows to be chosen after its restart, and nothing is chosen until the other has a state.

@@ -26,6 +26,7 @@ mod lost;
 mod new_set;
 mod offline;
 mod offline_replay;
+mod older_logs;
 #[cfg(feature = "os")]
 mod os;
 mod promises;

@@ -18,7 +18,7 @@ fn initializing(count: u64, accepted: Position) -> TestReplica {
     replica
 }
 
-fn answer(position: Position, query: Position, member: u64, min: u64, checkpoint: u64) -> Message {
+pub(super) fn answer(position: Position, query: Position, member: u64, min: u64, checkpoint: u64) -> Message {
     let Message::StatusResponse(response) = status_response(position, query, member, min) else {
         unreachable!()
     };
@@ -27,7 +27,7 @@ fn answer(position: Position, query: Position, member: u64, min: u64, checkpoint
 }
 
 /// The requested transfer: id, source, and the decree if it is a checkpoint.
-fn fetch(replica: &mut TestReplica) -> Option<(FetchId, u8, Option<u64>)> {
+pub(super) fn fetch(replica: &mut TestReplica) -> Option<(FetchId, u8, Option<u64>)> {
     let Effect::Fetch { fetch, from, kind, .. } = replica.fetches.pop_front()? else { unreachable!() };
     let decree = match kind {
         FetchKind::Votes => None,

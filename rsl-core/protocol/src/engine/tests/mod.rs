@@ -21,4 +21,5 @@ mod proposer;
 mod reads;
 mod returning;
 mod rules;
+mod sources;
 mod window;

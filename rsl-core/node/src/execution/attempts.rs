@@ -1,0 +1,245 @@
+//! Which sources are asked for a state, and for how long [XFER-52].
+//!
+//! A keep-alive shows that a source runs, but not that its application will ever write. Nothing tells a slow application from one
+//! that hangs. So a source that only keeps alive is not given up: the next one is asked beside it, and the faster one wins.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::files::Watch;
+use crate::types::Instant;
+
+/// The pause between two rounds over the sources.
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
+const EARLIER_RELEASE: Duration = Duration::from_secs(300);
+/// So many sources that have stood still are remembered.
+const MAX_STALLED: usize = 64;
+
+/// The attempts to copy one state from sources of the type `S`.
+#[derive(Debug)]
+pub struct Attempts<S> {
+    timeout: Duration,
+    /// The sources that are still to be asked in this round, and the earliest time for the next round.
+    round: VecDeque<S>,
+    next_round: Instant,
+    /// The sources that have stood still, the latest last.
+    stalled: VecDeque<S>,
+    /// The oldest first.
+    running: Vec<Attempt<S>>,
+    /// When a state has last moved. At first, the time of the first look.
+    moved_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Attempt<S> {
+    source: S,
+    watch: Arc<Watch>,
+    /// All bytes so far, and when the last of them came.
+    arrived: u64,
+    heard_at: Instant,
+    /// The steps of the state so far.
+    steps: u64,
+    /// No further source is asked before this time.
+    is_alone_until: Instant,
+}
+
+impl<S: Copy + PartialEq> Attempts<S> {
+    /// `timeout` is the receive timeout.
+    #[must_use]
+    pub fn new(timeout: Duration) -> Attempts<S> {
+        let (round, stalled) = (VecDeque::new(), VecDeque::new());
+        Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
+    }
+
+    /// For how long no state has moved.
+    #[must_use]
+    pub fn standstill(&self, now: Instant) -> Duration {
+        now.since(self.moved_at.unwrap_or(now))
+    }
+
+    /// Gives up the attempts that are of no use, and may begin one. The driver calls this often, and tells each [`Watch`] what
+    /// arrives. `sources` names those of a new round, the best first.
+    pub fn look(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
+        self.note_progress(now);
+        self.give_up_silent(now);
+        if self.running.iter().any(|attempt| now < attempt.is_alone_until) {
+            return None;
+        }
+        if self.round.is_empty() && now >= self.next_round {
+            let mut sources = sources();
+            sources.sort_by_key(|source| self.stalled.iter().position(|stalled| stalled == source));
+            (self.round, self.next_round) = (sources.into(), now + ROUND_PAUSE);
+        }
+        let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
+        let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
+        let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
+        // A source that has cost one timeout costs no second one.
+        let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
+        let watch = Arc::<Watch>::default();
+        let attempt = Attempt {
+            source,
+            watch: Arc::clone(&watch),
+            arrived: 0,
+            heard_at: now,
+            steps: 0,
+            is_alone_until,
+        };
+        self.running.push(attempt);
+        Some((source, watch))
+    }
+
+    /// Ends all attempts, because one has brought its copy or none is wanted.
+    pub fn give_up(&mut self) {
+        self.running.drain(..).for_each(|attempt| attempt.watch.end());
+    }
+
+    /// An attempt that moves ends those that are behind it. So the foremost one is never lost to another.
+    fn note_progress(&mut self, now: Instant) {
+        let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
+        for attempt in &mut self.running {
+            let (watch, steps) = (&attempt.watch, attempt.watch.steps());
+            // While the receiver works on its own disk, it does not read.
+            if watch.arrived() > attempt.arrived || watch.is_busy() {
+                (attempt.arrived, attempt.heard_at) = (watch.arrived(), now);
+            }
+            if steps > attempt.steps || watch.is_busy() {
+                (attempt.is_alone_until, *moved_at) = (now + self.timeout, now);
+            }
+            if steps > std::mem::replace(&mut attempt.steps, steps) && !watch.has_ended() {
+                foremost = foremost.max(steps);
+            }
+            if now >= attempt.is_alone_until && !self.stalled.contains(&attempt.source) {
+                self.stalled.push_back(attempt.source);
+            }
+        }
+        self.stalled.drain(..self.stalled.len().saturating_sub(MAX_STALLED));
+        self.running.iter().filter(|attempt| attempt.steps < foremost).for_each(|behind| behind.watch.end());
+        self.running.retain(|attempt| !attempt.watch.has_ended());
+    }
+
+    /// A source that has sent no keep-alive may be of an earlier release. Its oldest attempt stays open, and it is asked again
+    /// meanwhile, because that connection may as well be dead.
+    fn give_up_silent(&mut self, now: Instant) {
+        for (at, attempt) in self.running.iter().enumerate() {
+            let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);
+            let may_stay = is_oldest && !attempt.watch.is_kept_alive();
+            let patience = if may_stay { self.timeout.max(EARLIER_RELEASE) } else { self.timeout };
+            if now.since(attempt.heard_at) >= patience {
+                attempt.watch.end_as_silent();
+            }
+        }
+        self.running.retain(|attempt| !attempt.watch.has_ended());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Attempts with a timeout of five seconds. It looks ten times a second.
+    struct Run {
+        attempts: Attempts<char>,
+        sources: &'static str,
+        tenths: u64,
+        /// When each source was asked.
+        asked: Vec<(char, u64)>,
+        watches: Vec<Arc<Watch>>,
+    }
+
+    impl Run {
+        fn new(sources: &'static str) -> Run {
+            let attempts = Attempts::new(Duration::from_secs(5));
+            Run { attempts, sources, tenths: 0, asked: Vec::new(), watches: Vec::new() }
+        }
+
+        /// `send` is what the source of each open attempt does between two looks.
+        fn until(&mut self, tenths: u64, send: impl Fn(char, &Watch)) {
+            while self.tenths < tenths {
+                let now = Instant(0) + Duration::from_millis(100 * self.tenths);
+                if let Some((source, watch)) = self.attempts.look(now, || self.sources.chars().collect()) {
+                    self.asked.push((source, self.tenths));
+                    self.watches.push(watch);
+                }
+                let all = self.asked.iter().zip(&self.watches).filter(|(_, watch)| !watch.has_ended());
+                all.for_each(|((source, _), watch)| send(*source, watch));
+                self.tenths += 1;
+            }
+        }
+
+        fn open(&self) -> Vec<(char, u64)> {
+            let all = self.asked.iter().zip(&self.watches);
+            all.filter(|(_, watch)| !watch.has_ended()).map(|(asked, _)| *asked).collect()
+        }
+    }
+
+    fn keep_alive(_: char, watch: &Watch) {
+        watch.count(4);
+        watch.note_keep_alive();
+    }
+
+    fn send(_: char, watch: &Watch) {
+        watch.count(1 << 20);
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn a_source_that_moves_is_the_only_one() {
+        let mut run = Run::new("ab");
+        run.until(10_000, send);
+        assert_eq!(run.asked, [('a', 0)]);
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn a_silent_source_costs_one_timeout_and_then_goes_last() {
+        let mut run = Run::new("abc");
+        run.until(1, keep_alive);
+        run.until(10, send);
+        run.until(61, |_, _| ());
+        assert_eq!((&run.asked[..], run.open()), (&[('a', 0), ('b', 60)][..], vec![('b', 60)]));
+        // The others refuse. They are asked again and again, although the silent one is asked too.
+        run.until(70, |source, watch| {
+            if source != 'a' {
+                watch.end();
+            }
+        });
+        assert_eq!(run.asked.iter().map(|(source, _)| source).collect::<String>()[..7], *"abcbcab");
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn keep_alives_hide_no_other_source_and_lose_no_slow_one() {
+        let mut run = Run::new("ab");
+        run.until(10_000, keep_alive);
+        assert_eq!(run.open(), [('a', 0), ('b', 50)]);
+        run.until(
+            10_010,
+            |source, watch| if source == 'b' { send(source, watch) } else { keep_alive(source, watch) },
+        );
+        assert_eq!((run.open(), run.asked.len()), (vec![('b', 50)], 2));
+    }
+
+    #[test]
+    fn a_pause_in_the_middle_loses_nothing_to_a_source_that_is_behind() {
+        let mut run = Run::new("ab");
+        run.until(100, send);
+        run.until(
+            200,
+            |source, watch| if source == 'b' { send(source, watch) } else { keep_alive(source, watch) },
+        );
+        assert_eq!(run.open(), [('a', 0), ('b', 150)]);
+        run.until(202, send);
+        assert_eq!(run.open(), [('a', 0)]);
+    }
+
+    #[test]
+    fn a_source_without_keep_alives_has_time_and_is_asked_again_meanwhile() {
+        let mut run = Run::new("a");
+        run.until(2_990, |_, _| ());
+        assert_eq!(run.open(), [('a', 0), ('a', 2_950)]);
+        run.until(3_010, |_, _| ());
+        assert!(run.watches[0].has_ended());
+    }
+}

@@ -1,0 +1,96 @@
+//! What has arrived in one attempt to copy a state. The thread that receives it writes this, and the one that decides reads it.
+
+use std::io::{self, ErrorKind, Read};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use rsl_core_protocol::wire::admin::KEEP_ALIVE;
+
+/// A state moves when it has grown by so many bytes. Fewer are a trickle.
+const STEP: u64 = 16 << 10;
+
+/// One attempt of [`Attempts`](crate::Attempts).
+#[derive(Debug, Default)]
+pub struct Watch {
+    arrived: AtomicU64,
+    keep_alives: AtomicU64,
+    is_busy: AtomicBool,
+    has_ended: AtomicBool,
+    was_silent: AtomicBool,
+}
+
+impl Watch {
+    /// Counts what is read from `stream`, and fails when the attempt has ended. The reads of `stream` have to time out soon.
+    pub fn reader<'a>(&'a self, stream: impl Read + 'a) -> impl Read + 'a {
+        Watched(stream, self)
+    }
+
+    /// So many bytes of any kind have arrived.
+    pub fn count(&self, bytes: usize) {
+        self.arrived.fetch_add(bytes as u64, SeqCst);
+    }
+
+    /// The last bytes were a keep-alive.
+    pub fn note_keep_alive(&self) {
+        self.is_busy.store(false, SeqCst);
+        self.keep_alives.fetch_add(1, SeqCst);
+    }
+
+    /// The attempt is over, or is given up.
+    pub fn end(&self) {
+        self.has_ended.store(true, SeqCst);
+    }
+
+    /// Whether it is over, or is given up.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(SeqCst)
+    }
+
+    /// How far the state has come, in steps of some KiB.
+    pub fn steps(&self) -> u64 {
+        let keep_alives = self.keep_alives.load(SeqCst) * KEEP_ALIVE.len() as u64;
+        self.arrived().saturating_sub(keep_alives) / STEP
+    }
+
+    pub(crate) fn end_as_silent(&self) {
+        self.was_silent.store(true, SeqCst);
+        self.end();
+    }
+
+    pub(crate) fn arrived(&self) -> u64 {
+        self.arrived.load(SeqCst)
+    }
+
+    pub(crate) fn is_kept_alive(&self) -> bool {
+        self.keep_alives.load(SeqCst) > 0
+    }
+
+    /// Whether the receiver works on what has arrived, and waits for nothing.
+    pub fn is_busy(&self) -> bool {
+        self.is_busy.load(SeqCst)
+    }
+}
+
+struct Watched<'a, R>(R, &'a Watch);
+
+impl<R: Read> Read for Watched<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Watched(stream, watch) = self;
+        watch.is_busy.store(false, SeqCst);
+        while !watch.has_ended() {
+            match stream.read(into) {
+                Ok(count) => {
+                    watch.count(count);
+                    watch.is_busy.store(count > 0, SeqCst);
+                    return Ok(count);
+                }
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(if watch.was_silent.load(SeqCst) {
+            io::Error::new(ErrorKind::TimedOut, "nothing was received within the receive timeout")
+        } else {
+            io::Error::new(ErrorKind::ConnectionAborted, "another source was faster")
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! Sources that go silent, and sources whose old logs are of no use.
+
+use std::time::Duration;
+
+use super::harness::{TestReplica, at, configuration, recovered, settings, vote};
+use super::learner::{answer, fetch};
+use crate::engine::{Event, FetchId, FetchOutcome};
+use crate::format::Record;
+use crate::types::Decree;
+
+/// It has accepted decree 5.
+fn behind(stores_state: bool) -> TestReplica {
+    let (mut settings, held) = (settings(1), at(5, 2, 2));
+    settings.stores_state = stores_state;
+    TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1)
+}
+
+/// This member is at decree 20, with a checkpoint of decree 15 and the log from `min` on.
+fn offer(replica: &mut TestReplica, member: u64, min: u64) -> Option<(FetchId, u8, Option<u64>)> {
+    let held = replica.engine.status().accepted;
+    replica.receive(member, answer(at(20, 2, 2), held, member, min, 15));
+    fetch(replica)
+}
+
+fn votes(fetch: FetchId, through: u64) -> Event {
+    let records =
+        (5..=through).map(|decree| vote(at(decree, 2, 2), 2, if decree == 5 { "held" } else { "x" }));
+    Event::Fetched { fetch, records: records.map(Record::Vote).collect() }
+}
+
+const fn ended(fetch: FetchId) -> Event {
+    Event::FetchEnded { fetch, outcome: FetchOutcome::VotesEnded { empty: false } }
+}
+
+/// [XFER-53]
+#[test]
+fn a_source_of_votes_that_went_silent_goes_last() {
+    for other_answers in [true, false] {
+        let mut replica = behind(false);
+        let (id, ..) = offer(&mut replica, 2, 0).unwrap();
+        replica.give(vec![votes(id, 7), Event::SourceSilent(id), ended(id)]);
+        assert_eq!(offer(&mut replica, 2, 0), None, "it is the first to answer again");
+        if other_answers {
+            assert_eq!(offer(&mut replica, 3, 0).unwrap().1, 3);
+        } else {
+            replica.wait(Duration::from_millis(1_100));
+            assert_eq!(offer(&mut replica, 2, 0).unwrap().1, 2);
+        }
+    }
+}
+
+/// [XFER-53]
+#[test]
+fn a_source_of_a_checkpoint_that_went_silent_goes_last() {
+    let mut replica = behind(false);
+    let (id, ..) = offer(&mut replica, 2, 16).unwrap();
+    let failed = Event::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed };
+    replica.give(vec![Event::SourceSilent(id), failed]);
+    (0..5).for_each(|_| replica.wait(Duration::from_millis(1_100)));
+    assert_eq!(offer(&mut replica, 2, 16), None);
+    assert_eq!(offer(&mut replica, 3, 16).map(|(_, source, decree)| (source, decree)), Some((3, Some(15))));
+}
+
+/// [XFER-54]
+#[test]
+fn a_store_is_given_up_for_an_old_log_that_breaks_off_but_not_for_silence() {
+    for (is_silent, expected) in [(false, Some(15)), (true, None)] {
+        let (mut replica, mut asked) = (behind(true), Vec::new());
+        for _ in 0..20 {
+            if let Some((id, _, checkpoint)) = offer(&mut replica, 2, 0) {
+                asked.push(checkpoint);
+                let silence = is_silent.then_some(Event::SourceSilent(id));
+                replica.give([votes(id, 5)].into_iter().chain(silence).chain([ended(id)]).collect());
+            }
+            replica.wait(Duration::from_millis(1_100));
+        }
+        assert_eq!(asked[..3], [None, None, expected]);
+    }
+}
+
+/// [XFER-54]
+#[test]
+fn the_status_names_the_first_decree_that_is_served() {
+    let mut replica = behind(true);
+    for first in [2, 4] {
+        replica.give(vec![Event::ServesFrom(Decree(first))]);
+        assert_eq!(replica.engine.status().log_range.min_decree_in_log, Decree(first));
+    }
+}

@@ -1,0 +1,80 @@
+//! The threads and the clock for the [`Attempts`] to copy a state. Members and `rsl backup` use them.
+
+use std::sync::Arc;
+use std::thread::{self, Scope, ScopedJoinHandle};
+use std::time::Duration;
+use std::{io, panic};
+
+use crate::node::Attempts;
+use crate::node::files::Watch;
+use crate::types::Instant;
+
+/// The pause between two looks at the attempts.
+const LOOK: Duration = Duration::from_millis(5);
+
+/// Asks a source, and reads its answer through [`Watch::reader`].
+type Fetch<'a, S, T> = &'a (dyn Fn(S, &Watch) -> io::Result<T> + Sync);
+
+/// Copies a `T` from one of several sources `S`. Dropping it ends all attempts.
+pub struct Copying<'scope, 'env, S: Copy + PartialEq, T> {
+    scope: &'scope Scope<'scope, 'env>,
+    fetch: Fetch<'env, S, T>,
+    attempts: Attempts<S>,
+    threads: Vec<(S, ScopedJoinHandle<'scope, io::Result<T>>)>,
+    begun: std::time::Instant,
+}
+
+impl<S: Copy + PartialEq, T> std::fmt::Debug for Copying<'_, '_, S, T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Copying")
+    }
+}
+
+impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S, T> {
+    /// `timeout` is the receive timeout.
+    pub fn new(scope: &'scope Scope<'scope, 'env>, timeout: Duration, fetch: Fetch<'env, S, T>) -> Self {
+        let (attempts, begun) = (Attempts::new(timeout), std::time::Instant::now());
+        Copying { scope, fetch, attempts, threads: Vec::new(), begun }
+    }
+
+    /// Returns the result of an attempt that has ended, or waits for a moment. `sources` names those of a new round.
+    pub fn poll(&mut self, sources: impl FnOnce() -> Vec<S>) -> Option<(S, io::Result<T>)> {
+        if let Some(at) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
+            let (source, thread) = self.threads.remove(at);
+            let result = thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
+            return Some((source, result.inspect(|_| self.attempts.give_up())));
+        }
+        if let Some((source, watch)) = self.attempts.look(Instant(0) + self.begun.elapsed(), sources) {
+            let (fetch, span, own) = (self.fetch, tracing::Span::current(), Arc::clone(&watch));
+            // A copy ends its attempt only when it is taken. Until then no further source is asked.
+            let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
+            match thread::Builder::new().name("rsl transfer".to_owned()).spawn_scoped(self.scope, attempt) {
+                Ok(thread) => self.threads.push((source, thread)),
+                Err(error) => {
+                    watch.end();
+                    return Some((source, Err(error)));
+                }
+            }
+        }
+        thread::sleep(LOOK);
+        None
+    }
+
+    /// For how long no state has moved.
+    #[must_use]
+    pub fn standstill(&self) -> Duration {
+        self.attempts.standstill(Instant(0) + self.begun.elapsed())
+    }
+
+    /// Whether no attempt runs.
+    #[must_use]
+    pub const fn is_idle(&self) -> bool {
+        self.threads.is_empty()
+    }
+}
+
+impl<S: Copy + PartialEq, T> Drop for Copying<'_, '_, S, T> {
+    fn drop(&mut self) {
+        self.attempts.give_up();
+    }
+}

@@ -1,0 +1,85 @@
+//! The logs before those that a restart replays. Learners may read them as far back as they are provably one history [XFER-54].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::directory::{Directory, Listing};
+use super::disk::OpenMode;
+use super::log_index::{IndexedLog, LogIndex};
+use crate::format::{FileName, LogScanner, Record, Step};
+use crate::types::Decree;
+use crate::wire::Vote;
+
+impl Directory {
+    /// Has `index` serve every log until it is deleted, and reads those that it lacks. Nothing depends on them, so whatever is in
+    /// doubt only ends the search: a gap, damage, or a copied checkpoint, before which votes may never have been chosen.
+    pub fn serve_older_logs(&self, index: &LogIndex) {
+        let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
+        let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
+        let names = listing.logs.iter().rev().filter(|name| **name < oldest && Some(**name) > copied);
+        let (mut logs, mut next) = (VecDeque::new(), self.first_vote(oldest));
+        for &name in names {
+            let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
+            logs.push_front(log);
+            next = Some(first);
+        }
+        index.serve_older(logs);
+    }
+
+    fn first_vote(&self, name: Decree) -> Option<Vote> {
+        let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
+        let mut scanner = LogScanner::new(&*file).ok()?;
+        loop {
+            match scanner.step().ok()? {
+                Step::Record { record: Record::Vote(vote), .. } => return Some(vote),
+                Step::Record { record: Record::Prepare(_), .. } => {}
+                Step::Record { record: Record::Decision(_), .. } | Step::End(_) => return None,
+            }
+        }
+    }
+
+    /// The index of a log and its first vote, if it is intact and leads to the vote `next`.
+    fn index_log(&self, name: Decree, next: &Vote) -> Option<(IndexedLog, Vote)> {
+        let file = self.disk().open(&self.file(FileName::Log(name)), OpenMode::Read).ok()?;
+        let mut scanner = LogScanner::new(&*file).ok()?;
+        let mut log = IndexedLog::closed(name, Arc::clone(self.disk()));
+        let (mut first, mut last, mut is_decided) = (None, None::<Vote>, false);
+        log.end = loop {
+            match scanner.step().ok()? {
+                Step::Record { offset, record: Record::Vote(vote) } => {
+                    let is_in_order = last.as_ref().is_none_or(|last| may_follow(&vote, last, is_decided));
+                    log.cut(vote.decree().next());
+                    if !is_in_order || !log.note(vote.decree(), offset) {
+                        return None;
+                    }
+                    first.get_or_insert_with(|| vote.clone());
+                    (last, is_decided) = (Some(vote), false);
+                }
+                Step::Record { record: Record::Decision(_), .. } => is_decided = true,
+                Step::Record { record: Record::Prepare(_), .. } => {}
+                Step::End(end) => break end.offset,
+            }
+        };
+        let last = last?;
+        let is_proved = !next.is_linked() || is_decided || next.is_linked_to(&last);
+        let leads_on = next.decree().follows(last.decree()) && may_follow(next, &last, is_decided);
+        (is_proved && leads_on).then_some((log, first?))
+    }
+}
+
+/// Whether a log can have `vote` after `last`, with or without a decision between them.
+fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
+    let configuration = last.header().configuration.checked_add(is_decided.into());
+    if Some(vote.header().configuration) != configuration {
+        false
+    } else if is_decided {
+        vote.decree().follows(last.decree()) && last.reconfiguration().is_some()
+    } else if !vote.is_linked() {
+        !last.is_linked() && vote.position().is_next(&last.position())
+    } else if vote.decree().follows(last.decree()) {
+        vote.may_follow(last)
+    } else {
+        // It replaces votes [V7-21].
+        vote.decree() <= last.decree() && (!last.is_linked() || vote.decree() >= last.chosen_before())
+    }
+}
