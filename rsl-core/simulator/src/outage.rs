@@ -140,7 +140,12 @@ impl World<'_> {
         let plan = &self.plan;
         let bytes =
             plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * u32::try_from(copies.min(4)).unwrap_or(0);
-        plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
+        // A sound source whose connection has died earlier is avoided for a second timeout, although it may be needed [XFER-53].
+        let cost = |(source, timeout): (&usize, &Duration)| {
+            *timeout * if self.outside.contains(source) { 1 } else { 2 }
+        };
+        let silence: Duration = self.silent_sources.iter().map(cost).sum();
+        silence + plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
     }
 
     pub(super) fn watch_outage(&mut self, mut outage: Outage) -> Check {

@@ -121,7 +121,13 @@ impl World<'_> {
     fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
         let Connection { source, watch, server, sending, fault } = connection;
         let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
-        if fault == Some(Fault::Silence) || self.is_silent(source, end.node) {
+        let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
+        let hangs = fault == Some(Fault::Hang) || self.nodes[source].conditions.hung_execution > self.now;
+        if is_silent || hangs {
+            let timeout = self.process(end)?.node.receive_timeout();
+            self.note_silence(source, timeout);
+        }
+        if is_silent {
             return None;
         }
         *server = server.or(self.end(source));
@@ -130,7 +136,7 @@ impl World<'_> {
         }
         watch.count(KEEP_ALIVE.len());
         watch.note_keep_alive();
-        if fault == Some(Fault::Hang) || self.nodes[source].conditions.hung_execution > self.now {
+        if hangs {
             return None;
         }
         let Some((_, left)) = sending else {

@@ -271,6 +271,14 @@ impl World<'_> {
         !passes || self.nodes[source].process.as_ref().is_some_and(|process| process.frozen_until > self.now)
     }
 
+    /// Each silent source may cost a majority one receive timeout.
+    pub(super) fn note_silence(&mut self, source: usize, timeout: Duration) {
+        if self.is_healed() {
+            let longest = self.silent_sources.entry(source).or_default();
+            *longest = timeout.max(*longest);
+        }
+    }
+
     /// While the source is silent, this puts the event `again` off, and ends the transfer after the receive timeout [XFER-53].
     fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
         let now = self.now;
@@ -279,6 +287,7 @@ impl World<'_> {
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
         transfer.silent_since = is_silent.then(|| transfer.silent_since.unwrap_or(shown));
         let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
+        self.note_silence(source, timeout);
         if shown.since(since) < timeout {
             self.after(LOOK, again);
         } else {

@@ -169,6 +169,8 @@ pub(super) struct World<'a> {
     pub(super) absent: Vec<usize>,
     /// The members that stay broken in the outage.
     pub(super) outside: Vec<usize>,
+    /// The sources that a transfer has waited for since the healing, each with the longest timeout of its receivers.
+    pub(super) silent_sources: BTreeMap<usize, Duration>,
     /// What the first replica settled on.
     pub(super) set_identity: Option<SetId>,
     /// A majority has lost that, or had not stored it yet when one of them lost its file.
@@ -217,6 +219,7 @@ impl<'a> World<'a> {
             phase: Phase::Safety,
             absent: Vec::new(),
             outside: Vec::new(),
+            silent_sources: BTreeMap::new(),
             set_identity: None,
             identity_is_lost: false,
             changes: Vec::new(),

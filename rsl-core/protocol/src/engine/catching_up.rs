@@ -31,7 +31,8 @@ impl Engine {
             Role::Primary | Role::Inactive => {}
             Role::Secondary | Role::Preparing => {
                 let next = header.decree.follows(current.decree) && header.ballot >= current.ballot;
-                let believed = self.claims.may_act_on(&self.cx, header.member, Subject::Position);
+                let believed = self.claims.may_act_on(&self.cx, header.member, Subject::Position)
+                    && !self.learner.avoids(&self.cx, header.member);
                 if next && believed && self.acceptor.cache().is_empty() && !self.learner.is_busy() {
                     let claim = Claim::Position(self.cx.newest_in(&header).position);
                     self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Position, claim);

@@ -131,11 +131,16 @@ impl Learner {
         self.silent.start_round();
     }
 
-    pub(super) fn on_silence(&mut self, fetch: FetchId) {
+    /// Whether this member has gone silent in a transfer lately.
+    pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
+        self.silent.avoids(cx, member)
+    }
+
+    pub(super) fn on_silence(&mut self, cx: &Context, fetch: FetchId) {
         let learning = self.learning.as_ref().map(|learning| (learning.fetch, learning.source));
         let copying = self.copying.map(|(fetch, source, _)| (fetch, source));
         if let Some((_, source)) = learning.or(copying).filter(|(running, _)| *running == fetch) {
-            self.silent.add(source);
+            self.silent.add(cx, source);
         }
     }
 
@@ -225,13 +230,24 @@ impl Learner {
         cached: Option<Decree>,
     ) -> Result<Verdict, Vec<Answer>> {
         let current = cx.accepted.position();
-        let (answers, ignored): (Vec<Answer>, Vec<Answer>) =
+        let split = |takes_silent: bool| -> (Vec<Answer>, Vec<Answer>) {
             self.answers.values().copied().partition(|answer| {
                 !window.is_ahead(cx, &answer.newest)
-                    || claims.may_act_on(cx, answer.member, Subject::Position)
-            });
-        let counted = answers.iter().filter(|answer| cx.is_voter(answer.member)).count();
-        if self.is_busy() || counted < cx.others_needed() {
+                    || (claims.may_act_on(cx, answer.member, Subject::Position)
+                        && (takes_silent || !self.avoids(cx, answer.member)))
+            })
+        };
+        let is_majority = |answers: &[Answer]| {
+            answers.iter().filter(|answer| cx.is_voter(answer.member)).count() >= cx.others_needed()
+        };
+        // Every majority has all that was chosen, so one without a silent source need not wait for its votes [XFER-53].
+        let (mut answers, mut ignored) = split(false);
+        if !is_majority(&answers) {
+            (answers, ignored) = split(true);
+        } else if ignored.iter().any(|answer| self.avoids(cx, answer.member)) {
+            self.silent.wait_anew();
+        }
+        if self.is_busy() || !is_majority(&answers) {
             return Ok(Verdict::Undecided);
         }
         let live = cached.filter(|first| *first > current.decree);

@@ -84,7 +84,7 @@ impl Engine {
             Event::Read(read) => self.reads.begin(read),
             Event::ReadInterval(interval) => self.reads.set_interval(interval),
             Event::CopyCheckpoint(decree) => self.checkpoints.want_copy(&self.cx, decree),
-            Event::SourceSilent(fetch) => self.learner.on_silence(fetch),
+            Event::SourceSilent(fetch) => self.learner.on_silence(&self.cx, fetch),
             Event::ServesFrom(decree) => self.cx.log.serve_from(decree),
             Event::FilesDamaged => self.cx.log.end_file(),
             Event::MayPipeline(yes) => self.window.permit_pipelining(yes),

@@ -1,15 +1,16 @@
 //! The sources that have gone silent in a transfer. Each has cost a receive timeout, so it is asked last [XFER-53].
 
 use super::Answer;
-use crate::types::MemberId;
+use crate::engine::context::Context;
+use crate::types::{Instant, MemberId};
 
 /// So many are remembered. Inviters need not be members.
 const MAX_SILENT: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct SilentSources {
-    /// Those whose last transfer has ended so, the latest last.
-    members: Vec<MemberId>,
+    /// Those whose last transfer has ended so, the latest last, and until when each is avoided.
+    members: Vec<(MemberId, Instant)>,
     wait: Wait,
 }
 
@@ -23,19 +24,30 @@ enum Wait {
 }
 
 impl SilentSources {
-    pub(super) fn add(&mut self, member: MemberId) {
+    pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
         self.ask(member);
-        self.members.push(member);
+        // Time enough for the other members to find it silent too, and for an election without it.
+        self.members.push((member, cx.now + cx.settings.receive_timeout + 2 * cx.election_delay));
         self.members.drain(..self.members.len().saturating_sub(MAX_SILENT));
     }
 
     pub(super) fn has(&self, member: MemberId) -> bool {
-        self.members.contains(&member)
+        self.members.iter().any(|(silent, _)| *silent == member)
+    }
+
+    /// Whether this replica does without the votes of that member, if it can.
+    pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
+        self.members.iter().any(|(silent, until)| *silent == member && cx.now < *until)
     }
 
     /// A transfer from this member begins.
     pub(super) fn ask(&mut self, member: MemberId) {
-        self.members.retain(|silent| *silent != member);
+        self.members.retain(|(silent, _)| *silent != member);
+        self.wait_anew();
+    }
+
+    /// The round has not waited in vain.
+    pub(super) const fn wait_anew(&mut self) {
         self.wait = Wait::NotBegun;
     }
 
@@ -48,7 +60,7 @@ impl SilentSources {
     /// The candidates that were not silent, or else the one whose silence is the oldest. `None`: wait, because more answers
     /// `may_come`.
     pub(super) fn best(&mut self, mut candidates: Vec<Answer>, may_come: bool) -> Option<Vec<Answer>> {
-        let rank = |answer: &Answer| self.members.iter().position(|silent| *silent == answer.member);
+        let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();
         candidates.retain(|answer| rank(answer) == best);
         if best.is_some() && may_come && self.wait != Wait::Over {

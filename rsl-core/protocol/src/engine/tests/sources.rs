@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use super::harness::{TestReplica, at, configuration, recovered, settings, vote};
+use super::harness::{TestReplica, at, ballot, configuration, recovered, settings, vote};
 use super::learner::{answer, fetch};
-use crate::engine::{Event, FetchId, FetchOutcome};
+use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters};
 use crate::format::Record;
 use crate::types::Decree;
+use crate::wire::Message;
 
 /// It has accepted decree 5.
 fn behind(stores_state: bool) -> TestReplica {
@@ -51,6 +52,20 @@ fn a_source_of_votes_that_went_silent_goes_last() {
 
 /// [XFER-53]
 #[test]
+fn a_majority_does_without_the_votes_of_a_silent_source() {
+    let (mut replica, held) = (behind(false), at(5, 2, 2));
+    let (id, ..) = offer(&mut replica, 2, 0).unwrap();
+    replica.give(vec![Event::SourceSilent(id), ended(id)]);
+    for _ in 0..4 {
+        replica.wait(Duration::from_millis(1_100));
+        assert_eq!(offer(&mut replica, 2, 0), None);
+        replica.receive(3, answer(held, held, 3, 0, 0));
+        assert_eq!(fetch(&mut replica), None);
+    }
+}
+
+/// [XFER-53]
+#[test]
 fn a_source_of_a_checkpoint_that_went_silent_goes_last() {
     let mut replica = behind(false);
     let (id, ..) = offer(&mut replica, 2, 16).unwrap();
@@ -81,8 +96,12 @@ fn a_store_is_given_up_for_an_old_log_that_breaks_off_but_not_for_silence() {
 /// [XFER-54]
 #[test]
 fn the_status_names_the_first_decree_that_is_served() {
-    let mut replica = behind(true);
-    for first in [2, 4] {
+    let settings = Parameters { max_log_len: 1, ..settings(1) };
+    let mut replica = TestReplica::secondary_with(settings, at(5, 3, 2), ballot(3, 2));
+    (6..=10).for_each(|decree| replica.receive(2, Message::Vote(vote(at(decree, 3, 2), 2, ""))));
+    replica.command(Command::InstallCheckpoint(CheckpointInfo { decree: Decree(9), size: 512 }));
+    assert_eq!(replica.engine.status().log_range.min_decree_in_log, Decree(10));
+    for first in [2, 7] {
         replica.give(vec![Event::ServesFrom(Decree(first))]);
         assert_eq!(replica.engine.status().log_range.min_decree_in_log, Decree(first));
     }
