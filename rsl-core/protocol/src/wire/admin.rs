@@ -242,9 +242,10 @@ impl Request {
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
             7 | 9 => {
                 let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
-                match reader.u32("pause") {
-                    Ok(pause_ms) => Request::Copy { at_least, pause_ms },
-                    Err(_) => at_least.map_or(Request::Backup, Request::State),
+                if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {
+                    Request::Copy { at_least, pause_ms: reader.u32("pause")? }
+                } else {
+                    at_least.map_or(Request::Backup, Request::State)
                 }
             }
             other => return Err(DecodeError::UnknownId(other.into())),
@@ -366,6 +367,7 @@ mod tests {
         for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
             let bytes = Request::copy(at_least, Duration::from_secs(5)).encode().unwrap();
             assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250 }));
+            assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
             assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0]].concat());
         }
     }
