@@ -48,12 +48,20 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.primary()?;
-        let saver = match self.on {
-            Some(id) => id,
-            None => saver(set, &primary)
-                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id()))?,
-        };
-        save(set, saver, primary.said.passed, self.on.is_some())
+        if let Some(id) = self.on {
+            return save(set, id, primary.said.passed, true);
+        }
+        let mut attempts = set.members.nodes.len().max(1);
+        loop {
+            let saver = saver(set, &primary)
+                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id()))?;
+            attempts -= 1;
+            match save(set, saver, primary.said.passed, false) {
+                // A member that has gone silent is not chosen again.
+                Err(why) if attempts > 0 && set.contact(saver).is_err() => set.progress(why),
+                saved => return saved,
+            }
+        }
     }
 }
 
