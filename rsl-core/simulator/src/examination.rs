@@ -7,7 +7,7 @@ use super::process::Process;
 use super::soundness::{nodes_of, voters_of};
 use super::world::{Check, Phase, World};
 use rsl_core_protocol::engine::{Event as EngineEvent, Role};
-use rsl_core_protocol::types::Instant;
+use rsl_core_protocol::types::{Decree, Instant};
 
 /// What one member has to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub(super) struct Examination {
     /// When the task was set, and when it was last given to the member.
     since: Instant,
     given_at: Option<Instant>,
+    /// The last decree when the task was set.
+    chosen: Decree,
     /// The last write that it was given.
     token: u64,
 }
@@ -36,8 +38,8 @@ impl World<'_> {
     }
 
     fn set_task(&mut self, node: usize, task: Task) {
-        self.phase =
-            Phase::Examination(Examination { node, task, since: self.now, given_at: None, token: 0 });
+        let (since, chosen) = (self.now, self.checker.history.last_chosen());
+        self.phase = Phase::Examination(Examination { node, task, since, given_at: None, chosen, token: 0 });
     }
 
     /// Whether the task applies to this node under the present primary. `None` while there is none.
@@ -75,7 +77,7 @@ impl World<'_> {
             Task::BeReady => {}
             Task::Read => self.begin_read(end),
             Task::Forward => {
-                let timeout = self.plan.slowest_delay();
+                let timeout = self.time_bound(0) / 3;
                 let request = self.request(end, Way::Anywhere(timeout))?;
                 examination.token = self.requests;
                 self.forward(end, request, timeout);
@@ -101,11 +103,14 @@ impl World<'_> {
         }
         // With enough time, some race lets almost any member in.
         let bound = if self.plan.models.contains(&true) { self.plan.patience() } else { self.time_bound(0) };
+        // On a slow link, the requests that have piled up may make many long votes.
+        let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
+        let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);
         if self.now.since(since) > bound {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
         // A caller tries again, because a member that saves cannot lead, and a write can meet an election.
-        let is_due = given_at.is_none_or(|at| self.now.since(at) > self.plan.slowest_delay() * 2);
+        let is_due = given_at.is_none_or(|at| self.now.since(at) > self.time_bound(0) / 3);
         if let Some(end) = self.end(node).filter(|_| is_due) {
             self.give_task(end, &mut examination)?;
         }

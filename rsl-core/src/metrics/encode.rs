@@ -277,9 +277,11 @@ impl Families<'_, '_> {
             "For how long the current write to the log has been running",
             |r| r.writing_for,
         )?;
-        self.gauge_of_loop("log_bytes", "Size of the log files that are served", |part| {
-            Some(part.status.logs.iter().map(|log| log.len).sum::<u64>())
-        })?;
+        self.gauge_of_loop(
+            "log_bytes",
+            "Size of the logs that a restart or a lagging member needs",
+            |part| Some(part.status.logs.iter().map(|log| log.len).sum::<u64>()),
+        )?;
         self.metric(MetricType::Gauge, "disk_free_bytes", "Free space for the directory", |reading| {
             reading.free_space.map(|bytes| (None, bytes)).into_iter().collect()
         })?;

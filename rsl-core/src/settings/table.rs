@@ -42,7 +42,8 @@ settings! {
         max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB";
         /// A packet is dropped when nothing of it could be written for this time; the same for learn sockets.
         send_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_sendTimeoutSec";
-        /// The interval at which a vote is sent again to connected peers, and the receive timeout of learn sockets.
+        /// The interval at which a vote is sent again to connected peers, and how long the source of votes, a checkpoint or a state
+        /// may be silent before another one is asked.
         receive_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_receiveTimeoutSec";
         /// The size of the vote cache while the replica learns; a larger cache is dropped.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
@@ -56,7 +57,8 @@ settings! {
         max_checkpoint_size: ByteSize = "0 GiB", in "0 GiB" ..= "2147483647 GiB", legacy "m_maxCheckpointSizeGB";
         /// Less free space than for this many checkpoints raises an alert; zero turns that off.
         min_checkpoint_space_file_count: u32 = "0", new "3", in "0" ..= "2147483647", legacy "m_minCheckpointSpaceFileCount";
-        /// The number of log files to keep; older ones are deleted only when a kept checkpoint covers them.
+        /// The number of log files to keep; older ones are deleted only when a kept checkpoint covers them. With a state on disk,
+        /// all of them are served.
         max_logs: u32 = "10", in "1" ..= "2147483647", legacy "m_maxLogs";
         /// The random part of the log length, in percent.
         log_len_randomize_percent: u32 = "20", in "0" ..= "100", legacy "m_logLenRandomize";

@@ -15,6 +15,9 @@ use crate::wire::{Header, Vote, VoteContent};
 /// How often the primary or candidate checks whether to resend its vote or Prepare [PROTO-106].
 pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
+/// With fast fail-over a vote up to this length is repeated early, and so is a Prepare, whose promises repeat the newest vote.
+pub(super) const SHORT_VOTE: usize = 16 << 10;
+
 /// The shortest time between two heartbeats.
 pub(super) const SHORTEST_PERIOD: Duration = Duration::from_millis(1);
 

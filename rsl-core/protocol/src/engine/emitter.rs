@@ -133,17 +133,17 @@ impl Emitter {
         }
     }
 
-    /// Sends a Prepare again to the voting peers that have not promised, unless packets wait for them.
+    /// Sends a short message again to the voting peers that have not answered it, unless packets wait for them.
     pub(super) fn resend_to_idle(
         &mut self,
         cx: &Context,
-        prepare: &Named,
-        has_promised: impl Fn(&MemberId) -> bool,
+        message: &Named,
+        has_answered: impl Fn(&MemberId) -> bool,
     ) {
         let is_idle = |member: &MemberId| cx.peers[member].link.is_none_or(|link| link.unsent == 0);
-        let silent = cx.voters().filter(|member| !has_promised(member)).filter(is_idle);
+        let silent = cx.voters().filter(|member| !has_answered(member)).filter(is_idle);
         for member in silent {
-            self.send(cx, Destination::Peer(member), prepare.clone());
+            self.send(cx, Destination::Peer(member), message.clone());
         }
     }
 

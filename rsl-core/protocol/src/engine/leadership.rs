@@ -27,6 +27,9 @@ pub(super) use timer::Reason;
 /// The pause before AttemptPromotion is tried again [HARD-332].
 const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 
+/// The longest pause after a failure as primary, as a multiple of the first one.
+const MOST_PAUSES: u32 = 16;
+
 /// A call of AttemptPromotion. Under load, the other members are often one decree ahead in the status round,
 /// and the legacy library then forgets the call [PROTO-122]. Here the call is valid for one election delay, or
 /// until a Prepare is sent [HARD-332].
@@ -40,6 +43,15 @@ struct Promotion {
     is_asked: bool,
 }
 
+/// The last term in which this replica has failed as primary.
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    ballot: u32,
+    at: Instant,
+    /// For this time it stands for election only when it is told to.
+    pause: Duration,
+}
+
 /// The timers, the candidacy and the quorum check of this replica.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
@@ -50,8 +62,7 @@ pub(super) struct Leadership {
     is_forced: bool,
     /// A call of AttemptPromotion that has not led to a Prepare yet.
     promotion: Option<Promotion>,
-    /// This replica has failed as primary, and stands for election before this time only when it is told to.
-    yields_until: Instant,
+    failure: Option<Failure>,
     /// When an Initializing replica starts the next status round. `None` while a transfer or a question to the
     /// application continues the round.
     status_round_at: Option<Instant>,
@@ -112,11 +123,20 @@ impl Leadership {
 
     /// This primary gets nothing done. It would win the next election too, because it is ahead and knows first.
     pub(super) fn yield_to_others(&mut self, cx: &Context) {
-        self.yields_until = cx.now + 2 * cx.majority_timeout();
+        let (ballot, first) = (cx.promised.id, 2 * cx.majority_timeout());
+        let pause = match self.failure.filter(|last| cx.now.since(last.at) < last.pause + 2 * first) {
+            Some(last) if last.ballot == ballot => last.pause,
+            // Nobody else has stood since its last failure: the others may have longer timers.
+            Some(last) if last.ballot + 1 == ballot => (last.pause * 2).min(first * MOST_PAUSES),
+            Some(_) | None => first,
+        };
+        self.failure = Some(Failure { ballot, at: cx.now, pause });
     }
 
     pub(super) fn yields(&self, cx: &Context) -> bool {
-        cx.now < self.yields_until && !self.is_forced && !cx.decides_alone()
+        self.failure.is_some_and(|last| cx.now.since(last.at) < last.pause)
+            && !self.is_forced
+            && !cx.decides_alone()
     }
 
     /// Starts another status round if AttemptPromotion has not led to a candidacy yet.

@@ -13,7 +13,7 @@ use self::forwarded::Taken;
 use self::queue::{Queue, QueuedVote};
 use super::checkpointing::Checkpointing;
 use super::claims::Claims;
-use super::context::{Context, RESEND_INTERVAL, Role, is_due};
+use super::context::{Context, RESEND_INTERVAL, Role, SHORT_VOTE, is_due};
 use super::effect::{AbortReason, AppendSeq, Apply, ChangeToken, RequestToken};
 use super::emitter::Emitter;
 use super::input::Request;
@@ -430,7 +430,12 @@ impl Proposer {
             return Tenure::StepsDown;
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
-        out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);
+        if cx.settings.fast_failover && newest.vote.encoded().len() <= SHORT_VOTE {
+            // A member that was behind has dropped it, and acknowledges only a vote that it is sent.
+            out.resend_to_idle(cx, &message, has_answered);
+        } else {
+            out.resend(cx, &message, cx.settings.vote_retry_interval, proposed_at, has_answered);
+        }
         self.resend_at = Some(cx.now + RESEND_INTERVAL);
         Tenure::Continues
     }

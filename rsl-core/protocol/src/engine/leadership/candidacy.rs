@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Leadership;
 use crate::engine::claims::Claims;
-use crate::engine::context::{Context, RESEND_INTERVAL, is_due};
+use crate::engine::context::{Context, RESEND_INTERVAL, SHORT_VOTE, is_due};
 use crate::engine::effect::AppendSeq;
 use crate::engine::emitter::Emitter;
 use crate::engine::membership::checksum_of;
@@ -20,9 +20,6 @@ const CANDIDACY_DELAYS: u32 = 30;
 /// The longest random pause, in microseconds, before a candidate that cannot win tries another ballot
 /// [HARD-325].
 const MAX_RETRY_PAUSE: u64 = 1_000_000;
-
-/// Each promise repeats the newest vote. With a longer one, a Prepare is not repeated early.
-const SHORT_VOTE: usize = 16 << 10;
 
 /// The state of a candidate.
 #[derive(Debug)]

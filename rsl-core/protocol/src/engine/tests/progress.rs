@@ -81,6 +81,12 @@ fn slow_disks_at_all_secondaries_depose_nobody() {
 fn a_primary_that_has_failed_lets_the_others_go_first() {
     let mut replica = TestReplica::primary(|_| {});
     replica.replicate(1, "a");
+    let (first, second) = (pause_after_failure(&mut replica), pause_after_failure(&mut replica));
+    assert!((16..30).contains(&first) && (36..50).contains(&second), "{first} s, then {second} s");
+}
+
+/// Lets a primary fail, and returns after how many seconds it is elected again.
+fn pause_after_failure(replica: &mut TestReplica) -> u64 {
     replica.wait(12 * SECOND);
     let mut rounds = 0;
     while replica.engine.role() != Role::Preparing {
@@ -88,9 +94,12 @@ fn a_primary_that_has_failed_lets_the_others_go_first() {
         replica.receive(2, status_response(at(5, 4, 1), held, 2, 0));
         replica.wait(SECOND);
         rounds += 1;
-        assert!(rounds < 30, "it stands when nobody else does");
+        assert!(rounds < 100, "it stands when nobody else does");
     }
-    assert!(rounds > 15, "after {rounds} s");
+    let asked = Position::new(Decree(6), replica.engine.promised());
+    replica.receive(2, promise(asked, 2, vote(at(5, 4, 1), 9, "held")));
+    assert_eq!(replica.engine.role(), Role::Primary);
+    rounds
 }
 
 /// [V7-41]
