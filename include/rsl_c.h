@@ -980,7 +980,7 @@ rsl_status RSL_CALL rsl_machine_stats(struct rsl_machine *machine, struct rsl_st
 // The state of the machine's consensus. Not part of the legacy API.
 rsl_status RSL_CALL rsl_machine_engine_status(struct rsl_machine *machine, struct rsl_engine_status *out);
 
-// The log files that are served, oldest first. *count always gets their number. Not part of the legacy API.
+// The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
 //
 // RSL_E_BUFFER_TOO_SMALL when cap is below that.
 rsl_status RSL_CALL rsl_machine_log_files(struct rsl_machine *machine,

@@ -153,7 +153,7 @@ namespace ManagedRSLib
             return result == Abi.RSL_OK ? new ManagedRSLEngineStatus(&status) : null;
         }
 
-        /// <summary>The log files that are served, oldest first.</summary>
+        /// <summary>The logs that a restart or a lagging member needs, oldest first.</summary>
         public static ManagedRSLLogFile[] GetLogFiles(this ManagedRSLStateMachine machine)
         {
             var handle = Native(machine);

@@ -184,7 +184,7 @@ pub unsafe extern "C" fn rsl_machine_engine_status(
     })
 }
 
-/// The log files that are served, oldest first. *count always gets their number. Not part of the legacy API.
+/// The logs that a restart or a lagging member needs, oldest first. *count always gets their number. Not part of the legacy API.
 ///
 /// RSL_E_BUFFER_TOO_SMALL when cap is below that.
 ///
