@@ -1,40 +1,14 @@
 //! Hosts with several addresses, and members that call from other addresses than they are called at.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
-use std::sync::{Arc, Weak};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
-use super::address::real;
 use super::service::PacketService;
 use crate::engine::Destination;
 use crate::types::{Instant, MemberId};
 
 /// How long an address may be silent before the next one is tried, as in RFC 8305.
 pub const HEAD_START: Duration = Duration::from_millis(250);
-
-/// The learn ports of peers with several addresses. It is one list for the process, because a transfer gets only one address.
-static SERVERS: Mutex<Vec<Weak<[SocketAddrV4]>>> = Mutex::new(Vec::new());
-
-/// Notes that these addresses lead to one learn port, for as long as the result is kept.
-pub(super) fn same_server(addresses: Arc<[SocketAddrV4]>) -> Arc<[SocketAddrV4]> {
-    let mut servers = SERVERS.lock();
-    servers.retain(|server| server.strong_count() > 0);
-    servers.push(Arc::downgrade(&addresses));
-    addresses
-}
-
-/// Connects to a learn port, at this address or at another one of its host.
-pub(super) fn connect(server: SocketAddrV4, timeout: Duration) -> io::Result<TcpStream> {
-    let known = SERVERS.lock().iter().filter_map(Weak::upgrade).find(|all| all.contains(&server));
-    let others = known.iter().flat_map(|all| all.iter().copied()).filter(|other| *other != server);
-    let addresses: Vec<_> = std::iter::once(server).chain(others).collect();
-    let connected =
-        try_each(&addresses, timeout, |address, limit| TcpStream::connect_timeout(&real(address), limit));
-    connected.expect("there is an address")
-}
 
 /// Makes an attempt at each address until one succeeds: first with a short time limit, so that a silent address delays the others
 /// little, and then with `timeout`. The error is that of the first address. `None` without any address.
@@ -61,20 +35,18 @@ impl PacketService {
     /// Sets all addresses of a peer. Its messages count from any of them.
     ///
     /// A peer that is known by a name with several addresses is also called, unless it is connected. Each failure makes the
-    /// resolver take the next address, so one that works is in use before an election needs it.
+    /// resolver take the next address, so one that works is in use before an election needs it. Transfers go to that one
+    /// alone: another address of the name may be stale, and lead to another set.
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
         let Some(place) = self.peers.place(member) else { return };
         let peer = &self.peers[place];
         let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
-        let learn_ports = || addresses.iter().map(|ip| SocketAddrV4::new(*ip, peer.learn_port())).collect();
-        let learn_ports = has_several.then(|| same_server(learn_ports()));
         let greeting = self.greeting.as_ref().filter(|_| has_several && !peer.connected && peer.unsent == 0);
         if let Some(message) = greeting.map(|greeting| greeting.message.clone()) {
             // The greeting was encoded before.
             let _ = self.send(now, Destination::Peer(member), &message);
         }
-        let host = self.peers.host(place);
-        (host.addresses, host.learn_ports) = (addresses, learn_ports);
+        self.peers.host(place).addresses = addresses;
     }
 
     /// Whether a peer has answered at its present address since the last call.

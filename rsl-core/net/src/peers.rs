@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Deref;
-use std::sync::Arc;
 
 use super::peer::{Peer, PeerKey};
 use crate::types::{MemberId, Node};
@@ -25,8 +24,6 @@ pub(super) struct Peers {
 pub(super) struct Host {
     /// Those of its entry and its name.
     pub(super) addresses: Vec<Ipv4Addr>,
-    /// Lets transfers try these addresses too.
-    pub(super) learn_ports: Option<Arc<[SocketAddrV4]>>,
     /// The address from which it has last called with its certificate alone, such as that of a proxy.
     pub(super) calls_from: Option<Ipv4Addr>,
     /// Whether it has answered at the address in use.

@@ -284,7 +284,7 @@ pub(crate) fn open_stream(
 ) -> io::Result<LearnStream> {
     canceller.check()?;
     let timeout = nonzero_timeout(timeouts.connect);
-    let connect = || crate::hosts::connect(server, timeout);
+    let connect = || TcpStream::connect_timeout(&crate::address::real(server), timeout);
     let stream = limits::open_reserved(connect)?;
     stream.set_write_timeout(Some(nonzero_timeout(timeouts.send)))?;
     stream.set_read_timeout(Some(nonzero_timeout(timeouts.receive)))?;

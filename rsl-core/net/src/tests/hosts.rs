@@ -41,9 +41,9 @@ fn a_message_counts_from_any_address_of_its_member() {
     assert!(host.net.take_elsewhere().is_empty() && host.net.is_peer(own_ip(2)));
 }
 
-/// Nothing else is to be sent, and the learn port listens at the other address only.
+/// Nothing else is to be sent. The learn port at the other address may be that of another set.
 #[test]
-fn a_name_with_several_addresses_is_called_and_transfers_try_them_all() {
+fn a_name_with_several_addresses_is_called_and_transfers_stay_at_the_one_in_use() {
     let mut host = Host::start(own_ip(10));
     announce(&mut host, own_ip(10));
     let ((_closed, refuses), (_learn, learn)) = (reserved(own_ip(11)), listener(own_ip(12)));
@@ -53,9 +53,8 @@ fn a_name_with_several_addresses_is_called_and_transfers_try_them_all() {
     host.net.set_addresses(host.now(), member(2), vec![own_ip(11), own_ip(12)]);
     host.until("the failure", |host| !host.unreachable.is_empty());
     assert!(!host.net.take_answered(member(2)));
-    assert_eq!(v4(crate::hosts::connect(first, PATIENCE).unwrap().peer_addr().unwrap()), learn);
-    host.net.set_peers(2, &[]);
-    crate::hosts::connect(first, PATIENCE).unwrap_err();
+    let (timeouts, canceller) = Default::default();
+    crate::learn::open(first, &query(1), timeouts, &canceller).unwrap_err();
 }
 
 /// Only TLS and the setting together do that. The proxy's address then has the connection limits of a member's [HARD-104].
