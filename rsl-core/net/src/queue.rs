@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::peer::PeerKey;
+use crate::engine::Window;
 use crate::types::Instant;
 use crate::wire::{Announcement, EncodeError, Message, PACKET_HEADER_SIZE, packet_header};
 
@@ -138,6 +139,13 @@ impl SendQueue {
             }
         }
         slices
+    }
+
+    /// Whether fewer packets wait behind the first one than two windows of linked votes hold. The second window is room for the
+    /// other messages between them.
+    pub(super) fn has_room_for_linked_vote(&self) -> bool {
+        let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));
+        self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
     }
 
     /// The buffers of the first packet.

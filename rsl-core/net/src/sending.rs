@@ -24,15 +24,16 @@ impl PacketService {
         let lane = self.lane_answer(to, message);
         let announcement = self.greeting.as_ref().map(|greeting| greeting.announcement.with(passed, lane));
         let frame = Frame::new(message, announcement.as_ref())?;
+        let is_linked = matches!(message, Message::Vote(vote) if vote.is_linked());
         self.agenda.has_packets = true;
         match to {
             Destination::AllPeers => {
                 for index in 0..self.peers.len() {
-                    self.send_request(now, index, frame.clone());
+                    self.send_request(now, index, frame.clone(), is_linked);
                 }
             }
             Destination::Peer(member) => match self.peers.place(member) {
-                Some(index) => self.send_request(now, index, frame),
+                Some(index) => self.send_request(now, index, frame, is_linked),
                 None => self.stats.requests_skipped += 1,
             },
             Destination::Connection(id) => self.send_answer(now, id, frame),
@@ -48,10 +49,16 @@ impl PacketService {
         }
     }
 
-    fn send_request(&mut self, now: Instant, index: usize, frame: Frame) {
+    /// The limit on waiting packets was made for one vote in flight. A member that misses one of several linked votes fetches all
+    /// that are in flight again, however long they are. So a connected member gets the whole window [WIRE-28].
+    fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_linked: bool) {
         let settings = &self.settings;
         let peer = self.peers.at(index);
-        match peer.may_send(now, settings.max_outstanding) {
+        let is_in_window = is_linked
+            && peer.connected
+            && peer.unsent >= settings.max_outstanding
+            && peer.address().is_some_and(|address| self.outbound.queue(address).has_room_for_linked_vote());
+        match peer.may_send(now, if is_in_window { u32::MAX } else { settings.max_outstanding }) {
             Ok(address) => {
                 peer.submitted(now);
                 let packet = Packet::new(frame, now + settings.send_timeout, Some(peer.key));

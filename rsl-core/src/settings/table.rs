@@ -49,7 +49,7 @@ settings! {
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
         /// Checked, otherwise unused, as in legacy.
         max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog";
-        /// Broadcasts skip a peer that has this many packets waiting.
+        /// Broadcasts skip a peer that has this many packets waiting. With pipelining, a connected peer still gets the votes in flight.
         max_outstanding_per_replica: u32 = "10", in "1" ..= "2147483647", legacy "m_maxOutstandingPerReplica";
         /// The number of checkpoint files to keep.
         max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints";

@@ -185,6 +185,31 @@ fn busy_and_unresolved_peers_are_left_out() {
     assert_eq!(host.net.stats().requests_skipped, 5 + 15);
 }
 
+/// Short messages fill the queue behind a long one. The linked votes between them must not be left out [WIRE-28].
+#[test]
+fn linked_votes_wait_behind_a_long_message_up_to_a_limit() {
+    let mut host = Host::start(Ipv4Addr::new(127, 0, 7, 40));
+    let (peer, address) = listener(Ipv4Addr::new(127, 0, 7, 41));
+    host.net.set_peers(1, &[node(2, address)]);
+    host.send(Destination::AllPeers, &query(1));
+    let _unread = accept(&mut host, &peer);
+    host.until("the connection", |host| host.net.links()[0].connected);
+    let Message::Vote(first) = vote(1, 40 << 20) else { unreachable!("it is a vote") };
+    let linked = |size| {
+        let content = VoteContent { requests: vec![vec![7; size].into()], ..VoteContent::default() };
+        Message::Vote(Vote::with_link(header(2), &content, Some(crate::wire::Link::to(&first))).unwrap())
+    };
+    let mut unsent_after = |message: &Message, times| {
+        (0..times).for_each(|_| host.send(Destination::AllPeers, message));
+        host.net.links()[0].unsent
+    };
+    assert_eq!(unsent_after(&Message::Vote(first.clone()), 1), 1);
+    assert_eq!(unsent_after(&query(2), 20), 10);
+    assert_eq!(unsent_after(&vote(2, 10), 1), 10);
+    assert_eq!(unsent_after(&linked(10), 100), 110);
+    assert_eq!(unsent_after(&linked(4 << 20), 10), 114);
+}
+
 /// An outbound connection accepts only answers. Other messages are dropped, and the connection stays open. An answer
 /// to an answer uses the same connection [WIRE-9] [PROTO-38] [WIRE-10] [PROTO-35].
 #[test]
