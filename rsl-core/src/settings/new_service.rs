@@ -73,4 +73,11 @@ impl Config {
             Some(_) | None => self.heartbeat_interval,
         }
     }
+
+    /// That pause, once the program has changed the election delay of the running replica.
+    pub(crate) fn heartbeat_interval_with_delay(&self, election_delay: Duration) -> Duration {
+        let mut changed = Config { election_delay, ..self.clone() };
+        changed.note_choice(Row::election_delay as usize);
+        changed.heartbeat_interval_in_use()
+    }
 }

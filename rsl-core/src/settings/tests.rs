@@ -146,4 +146,7 @@ fn defaults_of_new_services_give_way_to_choices() {
     assert_eq!(heartbeat(short().fast_failover(true)), 1000);
     assert_eq!(heartbeat(short().set("heartbeat_interval", "1 s").unwrap()), 1000);
     assert_eq!(heartbeat(setup().set("election_delay", "1 s").unwrap()), 2000);
+    let later =
+        |setup: Setup| setup.config.heartbeat_interval_with_delay(Duration::from_millis(300)).as_millis();
+    assert_eq!([new_service(|config| config), short(), setup()].map(later), [100, 100, 2000]);
 }

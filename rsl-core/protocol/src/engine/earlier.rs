@@ -163,7 +163,7 @@ macro_rules! same_variants {
                 $(Event::$input $fields => return Some(Input::$input $fields),)*
                 $(Event::$notice $(($value))? => notify(Notice::$notice $(($value))?),)*
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
-                Event::Reset(_) | Event::VoteLimit(_) => {}
+                Event::Reset(_) | Event::VoteLimit(_) | Event::HeartbeatInterval(_) => {}
                 Event::SourceSilent(_) | Event::ServesFrom(_) => {}
             }
             None

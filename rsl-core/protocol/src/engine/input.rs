@@ -146,6 +146,8 @@ pub enum Event {
     StateArrived,
     /// The application relies on its election delay from now on, so fast fail-over ends.
     FastFailoverOff,
+    /// The longest pause between two votes from now on.
+    HeartbeatInterval(Duration),
 }
 
 /// What the application or the host requests.

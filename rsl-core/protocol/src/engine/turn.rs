@@ -103,6 +103,7 @@ impl Engine {
             Event::VoteLimit(limit) => self.cx.vote_limit = limit.min(self.cx.settings.max_vote_len),
             Event::StateArrived => self.cx.lacks_state = false,
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
+            Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.

@@ -159,6 +159,7 @@ impl Shared {
         if self.config.is_fast_failover_a_default() {
             self.mailbox.event(Event::FastFailoverOff);
         }
+        self.mailbox.event(Event::HeartbeatInterval(self.config.heartbeat_interval_with_delay(delay)));
     }
 
     /// The election delay in force, without its random part.
