@@ -108,7 +108,7 @@ impl Contact {
     /// Asks for a backup, and returns all that answers it.
     pub(super) fn open_backup(&self) -> io::Result<Box<dyn Read>> {
         let timeouts = LearnTimeouts::default();
-        let request = Request::copy(None, timeouts.receive);
+        let request = Request::copy(None, timeouts.receive, false);
         self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
     }
 

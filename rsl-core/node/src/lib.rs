@@ -30,7 +30,7 @@ pub use batch::{Appended, Batch, SpaceCheck, Written};
 pub use changes::{Change, ChangeRefused, Check, LastChange, edited};
 pub use execution::{
     Attempts, CopyPosition, CopyStep, Due, ExecutionDisk, ExecutionOrder, Executor, Host, NextVote,
-    Notification, Performed, Recipient, Restoring, Snapshot, SnapshotSave, Step, WholeState,
+    Notification, Performed, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step, WholeState,
 };
 pub use node::{
     Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, ReplicaNode, Sources,

@@ -10,9 +10,9 @@ use super::service::Store;
 use super::transfer::GOES_SILENT;
 use super::world::{Check, Event, World};
 use rsl_core_node::files::Watch;
-use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient};
+use rsl_core_node::{Attempts, CopyPosition, CopyStep, Recipient, SPARES_PRIMARY};
 use rsl_core_protocol::types::Instant;
-use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, Request, size};
+use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, MAX_ANSWER, size};
 
 /// The pause between two looks at the attempts, or at the log.
 const LOOK: Duration = Duration::from_millis(100);
@@ -140,9 +140,14 @@ impl World<'_> {
             return None;
         }
         let Some((_, left)) = sending else {
-            let bytes = self.state_of(source, end)?;
-            if !matches!(split_answer(bytes.clone()), Some((Answer::State(..), _))) {
-                return Some(bytes);
+            let bytes = self.state_of(source, end, watch)?;
+            match split_answer(bytes.clone()) {
+                Some((Answer::State(..), _)) => {}
+                Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
+                    self.note_silence(source, SPARES_PRIMARY);
+                    return Some(bytes);
+                }
+                _ => return Some(bytes),
             }
             *sending = Some((bytes, self.rng.between(Duration::ZERO, LOOK * 8 + self.plan.copy_takes)));
             return None;
@@ -153,17 +158,15 @@ impl World<'_> {
     }
 
     /// What `source` answers to the request of `end`.
-    fn state_of(&mut self, source: usize, end: End) -> Option<Vec<u8>> {
+    fn state_of(&mut self, source: usize, end: End, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(end)?;
-        let request = process.machine.executor().state_request(process.node.receive_timeout());
-        let Request::Copy { at_least: Some(at_least), .. } = request else {
-            unreachable!("a state is asked for")
-        };
+        let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
+        let recipient = Recipient::member(&request).expect("a state is asked for");
         self.prepare_call(source);
         let mut bytes = Vec::new();
         let server = self.nodes[source].process.as_ref()?.machine.executor();
         // The receiver has to notice a state that breaks off.
-        let _ = server.serve_state(Recipient::Member(at_least), &mut bytes);
+        let _ = server.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
             // A cut near the end leaves the state whole, and takes its ballot.
             let most = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);

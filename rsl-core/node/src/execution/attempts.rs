@@ -14,6 +14,8 @@ use crate::types::Instant;
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 /// Earlier releases send no keep-alives, and their application may prepare the copy for this long.
 const EARLIER_RELEASE: Duration = Duration::from_secs(300);
+/// A source that keeps alive has so long for its next piece, before a primary stops executing to do the same work.
+pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 /// So many sources that have stood still are remembered.
 const MAX_STALLED: usize = 64;
 
@@ -41,6 +43,8 @@ struct Attempt<S> {
     heard_at: Instant,
     /// The steps of the state so far.
     steps: u64,
+    /// How many steps it was behind the foremost attempt when it began.
+    first_gap: u64,
     /// No further source is asked before this time.
     is_alone_until: Instant,
 }
@@ -77,13 +81,15 @@ impl<S: Copy + PartialEq> Attempts<S> {
         let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
         // A source that has cost one timeout costs no second one.
         let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
-        let watch = Arc::<Watch>::default();
+        let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
+        let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
         let attempt = Attempt {
             source,
             watch: Arc::clone(&watch),
             arrived: 0,
             heard_at: now,
             steps: 0,
+            first_gap: self.running.iter().map(|attempt| attempt.steps).max().unwrap_or(0),
             is_alone_until,
         };
         self.running.push(attempt);
@@ -95,7 +101,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// An attempt that moves ends those that are behind it. So the foremost one is never lost to another.
+    /// An attempt that moves ends those that are further behind it than when they began. So the foremost one is never lost to
+    /// another, and a source that has become slow does not end one that catches up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
         for attempt in &mut self.running {
@@ -115,7 +122,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
         }
         self.stalled.drain(..self.stalled.len().saturating_sub(MAX_STALLED));
-        self.running.iter().filter(|attempt| attempt.steps < foremost).for_each(|behind| behind.watch.end());
+        let falls_back = |attempt: &&Attempt<S>| attempt.steps + attempt.first_gap < foremost;
+        self.running.iter().filter(falls_back).for_each(|behind| behind.watch.end());
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
@@ -230,8 +238,38 @@ mod tests {
             |source, watch| if source == 'b' { send(source, watch) } else { keep_alive(source, watch) },
         );
         assert_eq!(run.open(), [('a', 0), ('b', 150)]);
-        run.until(202, send);
+        run.until(
+            260,
+            |source, watch| if source == 'a' { send(source, watch) } else { keep_alive(source, watch) },
+        );
         assert_eq!(run.open(), [('a', 0)]);
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn a_source_that_has_become_slow_does_not_end_one_that_catches_up() {
+        let mut run = Run::new("ab");
+        run.until(1_000, send);
+        for piece in 1..=12 {
+            let only_b = |source, watch: &Watch| {
+                if source == 'b' { send(source, watch) } else { keep_alive(source, watch) }
+            };
+            run.until(1_000 + 100 * piece - 1, only_b);
+            run.until(1_000 + 100 * piece, send);
+        }
+        assert_eq!((run.open(), run.asked.len()), (vec![('b', 1_050)], 2));
+    }
+
+    /// [XFER-52]
+    #[test]
+    fn a_request_is_spare_for_a_minute_beside_a_source_that_keeps_alive() {
+        let spare_until = |first: fn(char, &Watch)| {
+            let mut run = Run::new("ab");
+            run.until(1_000, |source, watch| if source == 'a' { first(source, watch) } else { watch.end() });
+            run.asked.iter().zip(&run.watches).rfind(|(_, watch)| watch.is_spare()).map(|(asked, _)| asked.1)
+        };
+        assert!((598..600).contains(&spare_until(keep_alive).unwrap()));
+        assert_eq!(spare_until(|_, _| ()), None);
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod restore;
 mod saving;
 mod state_transfer;
 
-pub use attempts::Attempts;
+pub use attempts::{Attempts, SPARES_PRIMARY};
 pub use executor::{Executor, Performed};
 pub use host::{ExecutionDisk, Host, Snapshot};
 pub use notification::Notification;

@@ -2,6 +2,7 @@
 //! the copy, but follows the log meanwhile. So catching up ends, however long the copy takes.
 
 use std::io::{self, Read, Write};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -37,8 +38,26 @@ pub struct WholeState<'a> {
 pub enum Recipient {
     /// A member, which needs the state after this decree or a later one.
     Member(Decree),
+    /// The same, while another source is at work for it.
+    Spare(Decree),
     /// A backup, which also takes its members from the answer.
     Backup,
+}
+
+impl Recipient {
+    /// The member that has sent this request. `None` for a request of another kind.
+    #[must_use]
+    pub const fn member(request: &Request) -> Option<Recipient> {
+        match *request {
+            Request::Copy { at_least: Some(at_least), is_spare: true, .. } => {
+                Some(Recipient::Spare(at_least))
+            }
+            Request::State(at_least) | Request::Copy { at_least: Some(at_least), .. } => {
+                Some(Recipient::Member(at_least))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// What to do with a complete copy.
@@ -98,7 +117,7 @@ impl<'a> Executor<'a> {
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
         let at_least = match recipient {
-            Recipient::Member(at_least) => at_least,
+            Recipient::Member(at_least) | Recipient::Spare(at_least) => at_least,
             Recipient::Backup => Decree::ZERO,
         };
         if !state.stored.is_on() {
@@ -118,6 +137,13 @@ impl<'a> Executor<'a> {
                 let _turn = turn;
                 snapshot(into)
             }),
+            None if matches!(recipient, Recipient::Spare(_))
+                && state.stored.serves_set.load(Ordering::Relaxed) =>
+            {
+                return Err(refused(
+                    "it is primary, and would stop executing while another source is at work",
+                ));
+            }
             None => Box::new(move |into| {
                 let _held = (turn, lock);
                 let is_saved = host.save(into) == SaveAnswer::Saved;
@@ -156,8 +182,8 @@ impl<'a> Executor<'a> {
 
     /// What a replica that lacks its state sends to each of its [sources](crate::ReplicaNode::state_sources) in turn.
     #[must_use]
-    pub fn state_request(&self, receive_timeout: Duration) -> Request {
-        Request::copy(Some(self.state.progress.executed()), receive_timeout)
+    pub fn state_request(&self, receive_timeout: Duration, watch: &Watch) -> Request {
+        Request::copy(Some(self.state.progress.executed()), receive_timeout, watch.is_spare())
     }
 
     /// Reads the answer, and keeps the state that follows it in a file.

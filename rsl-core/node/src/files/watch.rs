@@ -16,9 +16,19 @@ pub struct Watch {
     is_busy: AtomicBool,
     has_ended: AtomicBool,
     was_silent: AtomicBool,
+    is_spare: bool,
 }
 
 impl Watch {
+    pub(crate) fn new(is_spare: bool) -> Watch {
+        Watch { is_spare, ..Watch::default() }
+    }
+
+    /// Whether another source is at work already, so that this one need not stop the set for a copy.
+    pub const fn is_spare(&self) -> bool {
+        self.is_spare
+    }
+
     /// Counts what is read from `stream`, and fails when the attempt has ended. The reads of `stream` have to time out soon.
     pub fn reader<'a>(&'a self, stream: impl Read + 'a) -> impl Read + 'a {
         Watched(stream, self)

@@ -1,5 +1,7 @@
 //! What a node does about its peers: their [connections](super::links), their [absence](super::absences), and their limits.
 
+use std::sync::atomic::Ordering;
+
 use super::links::Remedy;
 use super::reports::Reports;
 use super::{Action, Environment, ReplicaNode};
@@ -47,6 +49,8 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_told = self.core.role() == Role::Inactive
             || self.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
         let unready = self.unready(now).filter(|_| !is_told);
+        let serves_set = self.core.role() == Role::Primary && unready.is_none();
+        self.state.stored.serves_set.store(serves_set, Ordering::Relaxed);
         for news in self.absences.check(now, unready, &self.core.status()) {
             Reports::tell_absence(self.settings.engine.member, &news);
         }

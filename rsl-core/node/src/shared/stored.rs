@@ -22,6 +22,8 @@ pub struct Stored {
     pub(crate) promised: Mutex<Option<Ballot>>,
     /// The newest vote. It is kept only while the state is missing.
     pub(crate) accepted: Mutex<Position>,
+    /// The replica is primary, and gets votes chosen. The set would stand still with its execution.
+    pub(crate) serves_set: AtomicBool,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
 }

@@ -45,13 +45,15 @@ pub enum Request {
     CopyCheckpoint(Decree),
     /// Sends a state on disk, if it has executed this decree. It needs no permission, like the copy of a checkpoint.
     State(Decree),
-    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It has their bytes and one more field, which
+    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It has their bytes and two more fields, which
     /// earlier releases ignore.
     Copy {
         /// The decree of a `State`. `None` for a `Backup`.
         at_least: Option<Decree>,
         /// The longest pause of the source, in milliseconds.
         pause_ms: u32,
+        /// Another source is at work already. A primary refuses if it would have to stop executing.
+        is_spare: bool,
     },
 }
 
@@ -170,10 +172,11 @@ fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
 impl Request {
     /// A [`Copy`](Request::Copy) for a receiver with this timeout. Three keep-alives in a row may be late.
     #[must_use]
-    pub fn copy(at_least: Option<Decree>, receive_timeout: Duration) -> Request {
+    pub fn copy(at_least: Option<Decree>, receive_timeout: Duration, is_spare: bool) -> Request {
         Request::Copy {
             at_least,
             pause_ms: u32::try_from(receive_timeout.as_millis() / 4).unwrap_or(u32::MAX),
+            is_spare,
         }
     }
 
@@ -214,11 +217,14 @@ impl Request {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
-            Request::Copy { at_least, pause_ms } => frame(if at_least.is_some() { 9 } else { 7 }, |out| {
-                at_least.iter().for_each(|decree| out.put_u64_le(decree.0));
-                out.put_u32_le(*pause_ms);
-                Ok(())
-            }),
+            Request::Copy { at_least, pause_ms, is_spare } => {
+                frame(if at_least.is_some() { 9 } else { 7 }, |out| {
+                    at_least.iter().for_each(|decree| out.put_u64_le(decree.0));
+                    out.put_u32_le(*pause_ms);
+                    out.put_u8((*is_spare).into());
+                    Ok(())
+                })
+            }
         }
     }
 
@@ -243,7 +249,11 @@ impl Request {
             7 | 9 => {
                 let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
                 if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {
-                    Request::Copy { at_least, pause_ms: reader.u32("pause")? }
+                    Request::Copy {
+                        at_least,
+                        pause_ms: reader.u32("pause")?,
+                        is_spare: reader.u8("spare")? != 0,
+                    }
                 } else {
                     at_least.map_or(Request::Backup, Request::State)
                 }
@@ -365,10 +375,13 @@ mod tests {
     #[test]
     fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
         for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
-            let bytes = Request::copy(at_least, Duration::from_secs(5)).encode().unwrap();
-            assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250 }));
+            let bytes = Request::copy(at_least, Duration::from_secs(5), true).encode().unwrap();
+            assert_eq!(
+                Request::decode(&bytes),
+                Ok(Request::Copy { at_least, pause_ms: 1250, is_spare: true })
+            );
             assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
-            assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0]].concat());
+            assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0, 1]].concat());
         }
     }
 

@@ -79,8 +79,8 @@ impl Administration {
                     into,
                 );
             }
-            Request::State(at_least) | Request::Copy { at_least: Some(at_least), .. } => {
-                return self.send_state(request, Recipient::Member(*at_least), into);
+            _ if let Some(member) = Recipient::member(request) => {
+                return self.send_state(request, member, into);
             }
             _ => {}
         }

@@ -22,8 +22,9 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Fi
     let (executed, timeouts) = (shared.progress.executed(), shared.learn_timeouts());
     tracing::info!(%executed, "the application's state is older than the checkpoint, and is copied from another member");
     let host = MachineHost::new(shared, machine, files.directory().path());
-    let (executor, request) = (host.executor(), host.executor().state_request(timeouts.receive));
+    let executor = host.executor();
     let fetch = |source: SocketAddrV4, watch: &Watch| {
+        let request = host.executor().state_request(timeouts.receive, watch);
         let stream = admin::open_copy(Way::Port(source, &shared.tls), &request, timeouts)?;
         host.executor().receive_state(&mut watch.reader(stream), watch, files)
     };

@@ -12,6 +12,7 @@ mod metrics;
 mod replay;
 mod scrub;
 mod shared_threads;
+mod spare_source;
 mod start;
 mod three;
 mod tls;
