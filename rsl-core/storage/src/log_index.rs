@@ -202,26 +202,9 @@ impl LogIndex {
         self.older.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on every file is served until it is deleted.
-    pub fn serve_until_deleted(&self) {
-        self.older().get_or_insert_default();
-    }
-
-    /// The name of the oldest file that is served. `None` unless files are served until they are deleted.
-    pub(super) fn oldest_served(&self) -> Option<Decree> {
-        let (files, older) = (self.read(), self.older());
-        older.as_ref()?.front().or(files.front()).map(|log| log.name)
-    }
-
-    /// Serves these files too. They lead up to the file `next`, so they are of no use once that is deleted.
-    pub(super) fn serve_older(&self, mut logs: VecDeque<IndexedLog>, next: Decree) {
-        let (files, mut older) = (self.read(), self.older());
-        if let Some(older) = &mut *older
-            && older.front().or(files.front()).is_some_and(|log| log.name == next)
-        {
-            logs.append(older);
-            *older = logs;
-        }
+    /// Serves these files, which lead up to the oldest one, and from now on every file until it is deleted.
+    pub(super) fn serve_older(&self, logs: VecDeque<IndexedLog>) {
+        *self.older() = Some(logs);
     }
 
     /// The files that only learners read, oldest first.

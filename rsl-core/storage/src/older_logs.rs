@@ -11,12 +11,11 @@ use crate::types::Decree;
 use crate::wire::Vote;
 
 impl Directory {
-    /// Reads the logs that `index` lacks, if it serves every log until it is deleted. Nothing depends on them, so whatever is in
+    /// Has `index` serve every log until it is deleted, and reads those that it lacks. Nothing depends on them, so whatever is in
     /// doubt only ends the search: a gap, damage, or a copied checkpoint, before which votes may never have been chosen.
     pub fn serve_older_logs(&self, index: &LogIndex) {
-        let Some(oldest) = index.oldest_served() else { return };
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
-        let copied = listing.copy_marks().max();
+        let (oldest, copied) = (index.oldest(), listing.copy_marks().max());
         let names = listing.logs.iter().rev().filter(|name| **name < oldest && Some(**name) > copied);
         let (mut logs, mut next) = (VecDeque::new(), self.first_vote(oldest));
         for &name in names {
@@ -24,7 +23,7 @@ impl Directory {
             logs.push_front(log);
             next = Some(first);
         }
-        index.serve_older(logs, oldest);
+        index.serve_older(logs);
     }
 
     fn first_vote(&self, name: Decree) -> Option<Vote> {

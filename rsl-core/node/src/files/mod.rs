@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use parking_lot::{Mutex, Once};
+use parking_lot::Mutex;
 
 pub use journal::{Releaser, open_journal, rotate_journal};
 pub use rate_limit::{StoppedTimer, Timer};
@@ -49,8 +49,6 @@ pub struct Files {
     checkpoints: Mutex<Checkpoints>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
-    /// The first clean-up reads the logs that only learners need, so that a start does not wait for that [XFER-54].
-    older_logs: Once,
 }
 
 /// The settings for checkpoint files.
@@ -137,8 +135,7 @@ impl Files {
         });
         let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
-        let (scrubbing, older_logs) = (Mutex::default(), Once::new());
-        Files { directory, index, settings, timer, checkpoint, checkpoints, scrubbing, older_logs }
+        Files { directory, index, settings, timer, checkpoint, checkpoints, scrubbing: Mutex::default() }
     }
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
@@ -195,7 +192,6 @@ impl Files {
         for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
             tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
         }
-        self.older_logs.call_once(|| self.directory.serve_older_logs(&self.index));
         self.forget_deleted_logs();
     }
 

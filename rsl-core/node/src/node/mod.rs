@@ -139,7 +139,6 @@ impl<C: Consensus> ReplicaNode<C> {
         let identity =
             started.identity.map(|file| IdentityState::new(file, settings.engine.max_vote_len, random));
         actions.extend(identity.as_ref().map(|identity| identity.announce(&core)));
-        actions.extend(state.stored.is_on().then_some(Action::CleanUp));
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
         let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
         ReplicaNode {

@@ -154,7 +154,7 @@ impl Start<'_> {
         let journal = journal.zip(key.transpose()?);
         if resume.is_some() {
             // The copy of a store takes far longer than any log, and its member counts for no majority meanwhile [XFER-54].
-            log.index().serve_until_deleted();
+            directory.serve_older_logs(log.index());
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let files =

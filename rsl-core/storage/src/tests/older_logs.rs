@@ -13,7 +13,6 @@ fn four_logs() -> MemDisk {
 fn served(disk: &MemDisk) -> Arc<crate::LogIndex> {
     let index = Arc::clone(start(disk).0.unwrap().log.index());
     assert_eq!(index.first_served(), None);
-    index.serve_until_deleted();
     open(disk).serve_older_logs(&index);
     index
 }
@@ -29,18 +28,6 @@ fn older_logs_are_served_until_they_are_dropped_and_nothing_needs_them() {
     );
     index.drop_older(Decree(10));
     assert_eq!((index.first_served(), lengths(19), lengths(20)), (Some(Decree(20)), vec![], vec![10, 10]));
-}
-
-/// They are read beside the running replica.
-#[test]
-fn logs_that_are_read_late_are_served_only_if_they_still_lead_to_the_others() {
-    let (disk, index) = (four_logs(), served(&four_logs()));
-    index.drop_older(Decree(10));
-    let late = [crate::log_index::IndexedLog::closed(Decree(0), Arc::clone(open(&disk).disk()))];
-    index.serve_older(late.into(), Decree(10));
-    assert_eq!(index.older_files().len(), 1);
-    open(&disk).serve_older_logs(&index);
-    assert_eq!((index.older_files().len(), index.first_served()), (3, Some(Decree(0))));
 }
 
 #[test]
