@@ -43,8 +43,8 @@ struct Attempt<S> {
     heard_at: Instant,
     /// The steps of the state so far.
     steps: u64,
-    /// How many steps it was behind the foremost attempt when it began.
-    first_gap: u64,
+    /// Since when it has moved without standing still.
+    moves_since: Instant,
     /// No further source is asked before this time.
     is_alone_until: Instant,
 }
@@ -89,7 +89,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             arrived: 0,
             heard_at: now,
             steps: 0,
-            first_gap: self.running.iter().map(|attempt| attempt.steps).max().unwrap_or(0),
+            moves_since: now,
             is_alone_until,
         };
         self.running.push(attempt);
@@ -101,8 +101,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// An attempt that moves ends those that are further behind it than when they began. So the foremost one is never lost to
-    /// another, and a source that has become slow does not end one that catches up.
+    /// An attempt that has moved for a whole timeout ends those that are behind it. So the foremost one is never lost to
+    /// another, and a source that sends a piece now and then does not end one that catches up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));
         for attempt in &mut self.running {
@@ -111,10 +111,18 @@ impl<S: Copy + PartialEq> Attempts<S> {
             if watch.arrived() > attempt.arrived || watch.is_busy() {
                 (attempt.arrived, attempt.heard_at) = (watch.arrived(), now);
             }
-            if steps > attempt.steps || watch.is_busy() {
-                (attempt.is_alone_until, *moved_at) = (now + self.timeout, now);
+            if now >= attempt.is_alone_until {
+                attempt.moves_since = now;
             }
-            if steps > std::mem::replace(&mut attempt.steps, steps) && !watch.has_ended() {
+            if steps > attempt.steps || watch.is_busy() {
+                attempt.is_alone_until = now + self.timeout;
+                // A refusal keeps the receiver busy too, but is no part of a state.
+                if steps > 0 {
+                    *moved_at = now;
+                }
+            }
+            let is_steady = now.since(attempt.moves_since) >= self.timeout && !watch.has_ended();
+            if steps > std::mem::replace(&mut attempt.steps, steps) && is_steady {
                 foremost = foremost.max(steps);
             }
             if now >= attempt.is_alone_until && !self.stalled.contains(&attempt.source) {
@@ -122,8 +130,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             }
         }
         self.stalled.drain(..self.stalled.len().saturating_sub(MAX_STALLED));
-        let falls_back = |attempt: &&Attempt<S>| attempt.steps + attempt.first_gap < foremost;
-        self.running.iter().filter(falls_back).for_each(|behind| behind.watch.end());
+        self.running.iter().filter(|attempt| attempt.steps < foremost).for_each(|behind| behind.watch.end());
         self.running.retain(|attempt| !attempt.watch.has_ended());
     }
 
@@ -187,6 +194,11 @@ mod tests {
         watch.note_keep_alive();
     }
 
+    fn refuse(watch: &Watch) {
+        std::io::Read::read_exact(&mut watch.reader(&b"no"[..]), &mut [0; 2]).unwrap();
+        watch.end();
+    }
+
     fn send(_: char, watch: &Watch) {
         watch.count(1 << 20);
     }
@@ -223,7 +235,7 @@ mod tests {
         run.until(10_000, keep_alive);
         assert_eq!(run.open(), [('a', 0), ('b', 50)]);
         run.until(
-            10_010,
+            10_060,
             |source, watch| if source == 'b' { send(source, watch) } else { keep_alive(source, watch) },
         );
         assert_eq!((run.open(), run.asked.len()), (vec![('b', 50)], 2));
@@ -238,10 +250,7 @@ mod tests {
             |source, watch| if source == 'b' { send(source, watch) } else { keep_alive(source, watch) },
         );
         assert_eq!(run.open(), [('a', 0), ('b', 150)]);
-        run.until(
-            260,
-            |source, watch| if source == 'a' { send(source, watch) } else { keep_alive(source, watch) },
-        );
+        run.until(260, send);
         assert_eq!(run.open(), [('a', 0)]);
     }
 
@@ -265,7 +274,10 @@ mod tests {
     fn a_request_is_spare_for_a_minute_beside_a_source_that_keeps_alive() {
         let spare_until = |first: fn(char, &Watch)| {
             let mut run = Run::new("ab");
-            run.until(1_000, |source, watch| if source == 'a' { first(source, watch) } else { watch.end() });
+            run.until(
+                1_000,
+                |source, watch| if source == 'a' { first(source, watch) } else { refuse(watch) },
+            );
             run.asked.iter().zip(&run.watches).rfind(|(_, watch)| watch.is_spare()).map(|(asked, _)| asked.1)
         };
         assert!((598..600).contains(&spare_until(keep_alive).unwrap()));

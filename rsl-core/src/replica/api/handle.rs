@@ -532,7 +532,7 @@ mod tests {
             replica.change_election_delay(given);
             let notes = replica.shared().mailbox.take();
             assert!(
-                matches!(notes[..], [LoopMessage::Engine(Event::Command(Command::ChangeElectionDelay(delay)))] if delay == used)
+                matches!(notes[..], [LoopMessage::Engine(Event::Command(Command::ChangeElectionDelay(delay))), _] if delay == used)
             );
         }
     }
