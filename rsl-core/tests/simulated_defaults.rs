@@ -4,7 +4,7 @@
 
 use std::net::Ipv4Addr;
 
-use rsl_core::settings::{ALL, Config, ConfigBuilder};
+use rsl_core::settings::{ALL, Config, ConfigBuilder, Setup};
 use rsl_core::sim::Defaults;
 use rsl_core::types::{Node, ProtocolVersion};
 
@@ -18,7 +18,12 @@ fn the_simulator_has_the_defaults_of_the_table() {
         let (simulated, config): (_, Config) = (defaults.settings(), builder.build().unwrap());
         let (id, learn_port, ip) = (simulated.member, simulated.learn_port, Ipv4Addr::LOCALHOST);
         let node = Node { id, ip, rsl_port: 1, learn_port, app_port: 0, host_name: "".into() };
-        assert_eq!(format!("{:#?}", config.settings(&node, ProtocolVersion::V6)), format!("{simulated:#?}"));
+        let setup = match defaults {
+            Defaults::Ported => Setup::new(config, ProtocolVersion::V6, node.clone()),
+            Defaults::New => Setup::for_new_service(config, node.clone()),
+        };
+        let shipped = setup.config().settings(&node, ProtocolVersion::V6);
+        assert_eq!(format!("{shipped:#?}"), format!("{simulated:#?}"));
     }
     for name in Defaults::SWITCHES {
         let setting = ALL.iter().find(|setting| setting.name == name).unwrap();

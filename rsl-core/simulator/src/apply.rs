@@ -197,6 +197,7 @@ impl World<'_> {
             Notification::AbortChange(Cookie(token), _) => self.checker.aborted(node, token)?,
             Notification::Status(is_primary) => {
                 self.counts.promotions += u64::from(is_primary);
+                self.elected += u64::from(is_primary && !self.is_healed());
                 self.trace.note(self.now, &[9, node as u64, u64::from(is_primary)], || {
                     format!("node {node} is primary: {is_primary}")
                 });

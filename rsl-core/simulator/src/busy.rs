@@ -31,7 +31,7 @@ fn a_busy_primary_stays_in_office() {
         let result = world.run();
         assert_eq!((result, world.deposed), (Ok(()), 0), "seed {seed}");
         runs += 1;
-        promotions += world.counts().promotions;
+        promotions += world.elected;
     }
     assert!(runs > 5 && promotions < runs * 2, "{promotions} promotions in {runs} runs");
 }

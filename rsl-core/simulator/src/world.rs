@@ -182,6 +182,8 @@ pub(super) struct World<'a> {
     pub(super) misreport: Option<(usize, Misreport)>,
     /// Primaries that stepped down by themselves, without a majority or a disk.
     pub(super) deposed: u64,
+    /// Members that became primary before the healing. Afterwards each one is asked to take over.
+    pub(super) elected: u64,
 }
 
 impl<'a> World<'a> {
@@ -227,6 +229,7 @@ impl<'a> World<'a> {
             consistent_reads: 0,
             misreport: None,
             deposed: 0,
+            elected: 0,
         };
         for node in 0..world.nodes.len() {
             let after = world.rng.millis(0, 2_000);

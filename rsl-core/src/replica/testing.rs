@@ -233,8 +233,9 @@ impl TestDirectory {
     /// The address of the replica `index`. The middle bytes differ between test processes, and the last ones between
     /// tests and replicas.
     pub(super) fn ip(&self, index: u32) -> Ipv4Addr {
-        let [_, _, high, low] = std::process::id().to_be_bytes();
-        let last = self.number * 4 + index + 1;
+        // The last byte has room for 63 tests. The next ones use the bytes of a process that is far from this one.
+        let [_, _, high, low] = (std::process::id() + self.number / 63 * 4099).to_be_bytes();
+        let last = self.number % 63 * 4 + index + 1;
         Ipv4Addr::new(127, high, low, u8::try_from(last).unwrap())
     }
 
