@@ -9,11 +9,11 @@ use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::Vote;
 
 impl Replay<'_> {
-    /// Sets an empty log aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later start
-    /// could use that checkpoint [HARD-374] [STOR-17].
+    /// Sets a log without votes aside that was started for a checkpoint which is unusable now. With earlier votes in it, no later
+    /// start could use that checkpoint. Left in place, it would pass for the newest log [HARD-374] [STOR-17].
     pub(super) fn leave_log_of_unusable_checkpoint(&mut self) {
         while let [_, .., newest] = &self.logs[..]
-            && newest.end.offset == 0
+            && newest.indexed.last().is_none()
             && newest.indexed.name > self.accepted.decree().next()
             && self.unusable.iter().any(|(decree, _)| newest.indexed.name.follows(*decree))
         {

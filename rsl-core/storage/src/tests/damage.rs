@@ -173,6 +173,19 @@ fn a_checkpoint_that_was_unusable_once_is_used_again() {
     assert_eq!(start(&disk).0.unwrap().recovered.executed, Decree(9));
 }
 
+/// That log has only a promise. Later votes go to a log with a lower name, which it must not hide [HARD-374].
+#[test]
+fn the_promise_after_an_unusable_checkpoint_is_kept_without_its_log() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=3));
+    put_log(&disk, 10, &[prepare(10, 7)]);
+    disk.put(&root().join("9.codex"), b"unreadable");
+    for _ in 0..2 {
+        assert_eq!(start(&disk).0.unwrap().recovered.promised, ballot(7));
+        assert_eq!(disk.get(&log_name(10)), None);
+    }
+}
+
 /// Two pages of the last log come from elsewhere. The first makes it look like a copy of an earlier log. The second begins a long
 /// record, which hides the vote after it. That vote may have been acknowledged [HARD-374].
 #[test]
