@@ -94,7 +94,8 @@ impl<A: Application> Core<A> {
         };
         let mut state = self.state.write();
         state.is_torn = true;
-        state.apply(vote, host, &self.clients, &mut done)?;
+        // The clients may have answers of the failed transaction, which a leader would give to repeats.
+        state.apply(vote, host, &self.clients, &mut done).inspect_err(|_| self.end_term())?;
         if count != vote.request_count() {
             return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands"));
         }

@@ -134,9 +134,11 @@ fn a_store_can_die_at_each_write_of_a_load() {
 fn a_failed_transaction_releases_no_answer() {
     let store = Store::default();
     let service = started(Service::on_disk(&store));
+    service.core.recovered();
     store.die_after(0);
     let executed = service.execute(&vote(1, vec![command(); 300]), None, START);
     assert!(executed.error.is_some() && executed.outcomes.is_empty());
+    assert!(!service.core.is_recovered(), "so no repeat is answered either");
 }
 
 #[test]
