@@ -129,6 +129,15 @@ impl Engine {
             return;
         }
         if self.cx.role == Role::Initializing {
+            // A candidate that is no further than this replica has found a majority without the source of the transfer. If each
+            // member waited for a silent source in its turn, no majority would ever be free to elect [XFER-53].
+            let is_level = position.decree <= decree && position.ballot > self.cx.promised;
+            if is_level
+                && !self.must_relearn()
+                && self.learner.do_without_source(&self.cx, &mut self.out, prepare.header.member)
+            {
+                self.initialize();
+            }
             return self.admission.keep_prepare(from, prepare);
         }
         let question =

@@ -144,6 +144,16 @@ impl Learner {
         }
     }
 
+    /// Gives up the transfer like one that has gone silent, unless `member` is its source. Returns whether there was one.
+    pub(super) fn do_without_source(&mut self, cx: &Context, out: &mut Emitter, member: MemberId) -> bool {
+        let source = self.learning.as_ref().map(|learning| learning.source);
+        let source = source.or(self.copying.map(|(_, source, _)| source));
+        let Some(source) = source.filter(|source| *source != member) else { return false };
+        self.silent.add(cx, source);
+        self.abandon_transfer(out);
+        true
+    }
+
     /// Whether the log of this source may still have what this replica needs.
     pub(super) fn has_log(&self, source: MemberId) -> bool {
         self.empty.get(&source).is_none_or(|empty| *empty < MAX_EMPTY_ANSWERS)

@@ -103,6 +103,11 @@ impl Proposer {
         self.relinquishing
     }
 
+    /// Whether the vote that gives up leadership has just left. If it is not chosen soon, it may need a member that catches up.
+    pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
+        self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
+    }
+
     pub(super) const fn is_draining(&self) -> bool {
         self.draining
     }

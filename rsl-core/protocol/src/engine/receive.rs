@@ -217,9 +217,9 @@ impl Engine {
         self.acceptor.check_ballot(&self.cx, &mut self.out, header, sets_ballot)
     }
 
-    /// A replica answers queries in every role, except as a primary that gives up leadership [PROTO-48].
+    /// A replica answers queries in every role, except as a primary that is about to give up leadership [PROTO-48].
     fn may_answer(&mut self, query: &Header) -> bool {
-        if self.proposer.is_relinquishing() {
+        if self.proposer.leaves_soon(&self.cx) {
             return false;
         }
         let can_encode = self.cx.can_encode(query.ballot.member);

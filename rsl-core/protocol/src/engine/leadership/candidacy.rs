@@ -130,6 +130,13 @@ impl Leadership {
         }
     }
 
+    /// A promise brings the last vote with it, and a long one needs its time.
+    pub(super) fn prolong_candidacy(&mut self, cx: &Context) {
+        if let Some(candidate) = &mut self.candidate {
+            candidate.gives_up_at = candidate.gives_up_at.max(cx.now + cx.election_delay);
+        }
+    }
+
     pub(in crate::engine) fn candidacy_deadline(&self) -> Option<Instant> {
         let candidate = self.candidate.as_ref()?;
         candidate.retry_at.into_iter().chain([candidate.resend_at]).min()

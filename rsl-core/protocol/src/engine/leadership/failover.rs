@@ -54,9 +54,11 @@ impl Leadership {
         if cx.settings.fast_failover && cx.role == Role::Primary && proposer.holds_office() {
             return Duration::ZERO;
         }
-        let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at.max(self.traffic.heard_at()));
+        let heartbeat = subscription.last_heartbeat(cx).map(|(_, at)| at);
+        // Before its first heartbeat, a long promise or vote on its way is the only sign of a new primary.
         let heard = heartbeat
             .max(acceptor.received_at())
+            .max(Some(self.traffic.heard_at()).filter(|_| cx.settings.fast_failover || heartbeat.is_some()))
             .filter(|_| heartbeat.is_none() || !subscription.is_closed());
         cx.now.since(heard.max(self.live_primary.map(|(_, due)| due)).unwrap_or_default())
     }

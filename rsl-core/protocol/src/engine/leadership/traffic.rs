@@ -50,6 +50,7 @@ impl Leadership {
         RareBranch::LongMessage.reached();
         self.note_response(cx, member);
         self.postpone_election(cx, subscription);
+        self.prolong_candidacy(cx);
         // A member that has got or sent its message already hears nothing else meanwhile.
         let is_awaited = matches!(cx.role, Role::Primary | Role::Preparing) && !proposer.is_stalled();
         if is_awaited && cx.now >= self.traffic.signal_at {

@@ -388,6 +388,17 @@ fn a_primary_outbid_while_relinquishing_serves_on() {
     assert_eq!(replica.stopped, None);
 }
 
+/// The only other member that runs may need this answer to catch up, and then to accept the vote [PROTO-48].
+#[test]
+fn a_primary_whose_relinquish_vote_waits_answers_again() {
+    let mut replica = TestReplica::primary(|_| {});
+    replica.command(Command::RelinquishPrimary);
+    replica.wait(std::time::Duration::from_secs(1));
+    replica.sent.clear();
+    replica.receive(3, Message::StatusQuery(header(at(5, 3, 2), 3)));
+    assert_eq!(replica.sent_messages(), ["3: StatusResponse 6@4.1"]);
+}
+
 /// When the vote that gives up leadership is chosen, the replica stops. Later requests are aborted, and none
 /// joins that vote [SCN-29] [PROTO-113] [HARD-319] [HARD-565] [HARD-30].
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::harness::{TestReplica, at, ballot, configuration, recovered, settings, vote};
+use super::harness::{TestReplica, at, ballot, configuration, prepare, recovered, settings, vote};
 use super::learner::{answer, fetch};
 use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters};
 use crate::format::Record;
@@ -61,6 +61,23 @@ fn a_majority_does_without_the_votes_of_a_silent_source() {
         assert_eq!(offer(&mut replica, 2, 0), None);
         replica.receive(3, answer(held, held, 3, 0, 0));
         assert_eq!(fetch(&mut replica), None);
+    }
+}
+
+/// [XFER-53]
+#[test]
+fn a_transfer_gives_way_to_a_candidate_that_does_without_its_source() {
+    for (candidate, decree, promises) in [(3, 5, true), (3, 6, false), (2, 5, false)] {
+        let (mut replica, held) = (behind(false), at(5, 2, 2));
+        offer(&mut replica, 2, 0).unwrap();
+        replica.receive(candidate, prepare(at(decree, 3, candidate), candidate));
+        replica.receive(3, answer(held, held, 3, 0, 0));
+        replica.receive(candidate, prepare(at(decree, 3, candidate), candidate));
+        assert_eq!(
+            replica.engine.status().promised == ballot(3, candidate),
+            promises,
+            "{candidate} {decree}"
+        );
     }
 }
 
