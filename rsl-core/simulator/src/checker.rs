@@ -147,6 +147,11 @@ impl Checker {
         self.acknowledged.iter().rev().any(|request| payload_of(request).starts_with(number.as_bytes()))
     }
 
+    /// Whether a request that was given to this node has not ended.
+    pub(super) fn has_open_requests(&self, node: usize) -> bool {
+        !self.facts[node].tokens.is_empty()
+    }
+
     /// Whether a replica has acknowledged a vote since its start.
     pub(super) fn has_voted(&self, node: usize) -> bool {
         self.facts[node].has_voted

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::checker::Violation;
 use super::network::End;
+use super::plan::member;
 use super::service::{Submission, with_payload};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::replicated::Failure;
@@ -49,7 +50,9 @@ impl World<'_> {
         }
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
         let node = self.rng.index(self.nodes.len());
-        let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node);
+        // After the healing, the clients know who the members are.
+        let is_called = !self.is_healed() || self.checker.history.members().contains(&member(node));
+        let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node) && is_called;
         if let Some(end) = self.end(node).filter(|_| forwards) {
             let delay = self.plan.settings.election_delay;
             let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };

@@ -27,6 +27,8 @@ pub(super) struct Examination {
 enum Task {
     BeReady,
     Read,
+    /// The requests that have piled up end. A forwarded one would wait behind them.
+    EndRequests,
     Forward,
     TakeOver,
 }
@@ -53,7 +55,7 @@ impl World<'_> {
         // Legacy primaries take no forwarded requests, and hand over to nobody.
         let can_be_asked = !self.plan.models[primary];
         let applies = match task {
-            Task::BeReady | Task::Read => true,
+            Task::BeReady | Task::Read | Task::EndRequests => true,
             Task::Forward => can_be_asked && self.can_forward(node) && status.version.has_primary_cookie(),
             Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
         };
@@ -67,6 +69,7 @@ impl World<'_> {
             Task::Read => {
                 examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
             }
+            Task::EndRequests => !self.checker.has_open_requests(examination.node),
             Task::Forward => self.checker.has_acknowledged(examination.token),
             Task::TakeOver => process.core().role() == Role::Primary && process.state.admission.is_open(),
         }
@@ -74,7 +77,7 @@ impl World<'_> {
 
     fn give_task(&mut self, end: End, examination: &mut Examination) -> Check {
         match examination.task {
-            Task::BeReady => {}
+            Task::BeReady | Task::EndRequests => {}
             Task::Read => self.begin_read(end),
             Task::Forward => {
                 let timeout = self.time_bound(0) / 3;
@@ -95,14 +98,16 @@ impl World<'_> {
             match task {
                 _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
                 Task::BeReady => self.set_task(0, Task::Read),
-                Task::Read => self.set_task(0, Task::Forward),
+                Task::Read => self.set_task(0, Task::EndRequests),
+                Task::EndRequests => self.set_task(0, Task::Forward),
                 Task::Forward => self.set_task(0, Task::TakeOver),
                 Task::TakeOver => self.phase = Phase::Done,
             }
             return Ok(());
         }
         // With enough time, some race lets almost any member in.
-        let bound = if self.plan.models.contains(&true) { self.plan.patience() } else { self.time_bound(0) };
+        let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests;
+        let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
         let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);

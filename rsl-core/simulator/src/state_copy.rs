@@ -39,7 +39,7 @@ struct Connection {
     server: Option<End>,
     /// What the source sends, and for how long that still flows.
     sending: Option<(Vec<u8>, Duration)>,
-    /// What goes wrong for good, and from when.
+    /// What goes wrong, and from when.
     fault: Option<(Fault, Instant)>,
 }
 
@@ -122,8 +122,8 @@ impl World<'_> {
         let Connection { source, watch, server, sending, fault } = connection;
         let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
-        // A majority whose only state hangs for good is not sound.
-        let stays = fault == Some(Fault::Hang) && (!self.is_healed() || self.has_other_source(source, end));
+        // The application of a sound member does not hang.
+        let stays = fault == Some(Fault::Hang) && (!self.is_healed() || self.outside.contains(&source));
         let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
         if is_silent || hangs {
             let timeout = self.process(end)?.node.receive_timeout();
@@ -157,14 +157,6 @@ impl World<'_> {
         watch.count(FLOW);
         *left = left.saturating_sub(LOOK);
         sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
-    }
-
-    /// Whether a sound member other than `source` has the state that `end` needs.
-    fn has_other_source(&self, source: usize, end: End) -> bool {
-        let progress = |node: usize| self.nodes[node].process.as_ref().map(|process| &process.state.progress);
-        let needed = progress(end.node).map(|own| own.executed());
-        let others = (0..self.nodes.len()).filter(|node| *node != source && !self.outside.contains(node));
-        others.filter_map(progress).any(|other| !other.lacks_state() && Some(other.executed()) >= needed)
     }
 
     /// What `source` answers to the request of `end`.
