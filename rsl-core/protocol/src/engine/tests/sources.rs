@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::harness::{TestReplica, at, ballot, configuration, prepare, recovered, settings, vote};
+use super::harness::{TestReplica, at, ballot, configuration, header, prepare, recovered, settings, vote};
 use super::learner::{answer, fetch};
 use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters};
 use crate::format::Record;
 use crate::types::Decree;
-use crate::wire::Message;
+use crate::wire::{Header, Join, LogRange, Message};
 
 /// It has accepted decree 5.
 fn behind(stores_state: bool) -> TestReplica {
@@ -79,6 +79,23 @@ fn a_transfer_gives_way_to_a_candidate_that_does_without_its_source() {
             "{candidate} {decree}"
         );
     }
+}
+
+/// [XFER-53]
+#[test]
+fn an_inviter_that_went_silent_hides_no_other() {
+    let mut replica = behind(false);
+    let invite = |replica: &mut TestReplica, member| {
+        let header = Header { configuration: 2, ..header(at(20, 0, 0), member) };
+        replica.receive(member, Message::Join(Join { header, learn_port: 1, log: LogRange::default() }));
+        fetch(replica)
+    };
+    let (id, ..) = invite(&mut replica, 2).unwrap();
+    replica.wait(Duration::from_secs(5));
+    replica.give(vec![Event::SourceSilent(id), ended(id)]);
+    replica.wait(Duration::from_secs(4));
+    assert_eq!(invite(&mut replica, 2), None);
+    assert_eq!(invite(&mut replica, 3).unwrap().1, 3);
 }
 
 /// [XFER-53]
