@@ -55,8 +55,10 @@ impl World<'_> {
         // Legacy primaries take no forwarded requests, and hand over to nobody.
         let can_be_asked = !self.plan.models[primary];
         let applies = match task {
-            Task::BeReady | Task::Read | Task::EndRequests => true,
-            Task::Forward => can_be_asked && self.can_forward(node) && status.version.has_primary_cookie(),
+            Task::BeReady | Task::Read => true,
+            Task::EndRequests | Task::Forward => {
+                can_be_asked && self.can_forward(node) && status.version.has_primary_cookie()
+            }
             Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
         };
         Some(applies && !is_excused && nodes_of(&status.state_members).contains(&node))
