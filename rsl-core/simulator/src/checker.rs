@@ -147,9 +147,9 @@ impl Checker {
         self.acknowledged.iter().rev().any(|request| payload_of(request).starts_with(number.as_bytes()))
     }
 
-    /// Whether a request that was given to this node has not ended.
-    pub(super) fn has_open_requests(&self, node: usize) -> bool {
-        !self.facts[node].tokens.is_empty()
+    /// The tokens of the requests that were given to this node, and have not ended.
+    pub(super) fn open_requests(&self, node: usize) -> impl Iterator<Item = &u64> {
+        self.facts[node].tokens.keys()
     }
 
     /// Whether a replica has acknowledged a vote since its start.

@@ -71,7 +71,12 @@ impl World<'_> {
             Task::Read => {
                 examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
             }
-            Task::EndRequests => !self.checker.has_open_requests(examination.node),
+            Task::EndRequests => {
+                // A forwarded request whose receipt was lost ends only with its own timeout, which may be very long.
+                let is_late = self.now.since(examination.since) > self.plan.patience() / 2;
+                let mut open = self.checker.open_requests(examination.node);
+                open.all(|token| is_late && process.forwarded.contains(token))
+            }
             Task::Forward => self.checker.has_acknowledged(examination.token),
             Task::TakeOver => process.core().role() == Role::Primary && process.state.admission.is_open(),
         }
