@@ -138,13 +138,14 @@ impl World<'_> {
     /// The bound of GUARANTEES, after so many copies.
     pub(super) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
-        let bytes =
-            plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * u32::try_from(copies.min(4)).unwrap_or(0);
+        let copies = u32::try_from(copies.min(4)).unwrap_or(0);
+        let bytes = plan.long_packet_takes * 4 + (COPY + plan.copy_takes) * copies;
         // A sound source whose connection has died earlier is avoided for a second timeout, although it may be needed [XFER-53].
         let cost = |(source, timeout): (&usize, &Duration)| {
             *timeout * if self.outside.contains(source) { 1 } else { 2 }
         };
-        let silence: Duration = self.silent_sources.iter().map(cost).sum();
+        // The restart after a copied checkpoint forgets which sources were silent.
+        let silence = self.silent_sources.iter().map(cost).sum::<Duration>() * (1 + copies);
         silence + plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default() + bytes + plan.copy_takes
     }
 

@@ -10,7 +10,7 @@ use crate::engine::{CheckpointInfo, Consensus, Event, Origin};
 use crate::files::Files;
 use crate::shared::NodeState;
 use crate::storage::OpenMode;
-use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
+use crate::types::{Ballot, Decree, MemberId, Node, ProtocolVersion};
 use crate::wire::{Announcement, Header, Join, LogRange, Message};
 
 /// So many inviters are remembered.
@@ -30,8 +30,13 @@ impl Inviters {
         announcement: &Announcement,
     ) {
         let port = SocketAddrV4::new(*from.address.ip(), join.learn_port);
-        let is_of_this_set =
-            announcement.claim.settled.is_some_and(|set| Some(set) == *state.set_identity.lock());
+        // Without an identity it knows a member of its checkpoint as it knows a peer: by id and address.
+        let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
+        let own = *state.set_identity.lock();
+        let is_of_this_set = match own {
+            Some(_) => announcement.claim.settled == own,
+            None => state.configuration.lock().members.nodes.iter().any(is_inviter),
+        };
         if state.progress.lacks_state() && is_of_this_set && !self.0.contains(&port) {
             self.0.push_front(port);
             self.0.truncate(MAX_INVITERS);

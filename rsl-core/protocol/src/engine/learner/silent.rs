@@ -27,7 +27,10 @@ impl SilentSources {
     pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
         self.ask(member);
         // Time enough for the other members to find it silent too, and for an election without it.
-        self.members.push((member, cx.now + cx.settings.receive_timeout + 2 * cx.election_delay));
+        let until = cx.now + cx.settings.receive_timeout + 2 * cx.election_delay;
+        // Otherwise two silent sources would take turns.
+        self.members.iter_mut().filter(|(_, known)| cx.now < *known).for_each(|(_, known)| *known = until);
+        self.members.push((member, until));
         self.members.drain(..self.members.len().saturating_sub(MAX_SILENT));
     }
 

@@ -95,7 +95,12 @@ fn an_inviter_that_went_silent_hides_no_other() {
     replica.give(vec![Event::SourceSilent(id), ended(id)]);
     replica.wait(Duration::from_secs(4));
     assert_eq!(invite(&mut replica, 2), None);
-    assert_eq!(invite(&mut replica, 3).unwrap().1, 3);
+    let (id, source, _) = invite(&mut replica, 3).unwrap();
+    assert_eq!(source, 3);
+    replica.give(vec![Event::SourceSilent(id), ended(id)]);
+    let Parameters { receive_timeout, election_delay, .. } = settings(1);
+    replica.wait(receive_timeout + 2 * election_delay - Duration::from_secs(1));
+    assert_eq!(invite(&mut replica, 2), None, "two silent sources take no turns");
 }
 
 /// [XFER-53]
