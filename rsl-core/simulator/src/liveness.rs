@@ -122,6 +122,9 @@ impl World<'_> {
                         self.after(Duration::ZERO, Event::Start(node));
                     }
                     self.demand_progress();
+                } else if self.now > until && self.lacks_checkpoint_for_invitation() {
+                    self.counts.beyond += 1;
+                    self.phase = Phase::Done;
                 } else if self.now > until {
                     return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
                 }

@@ -112,6 +112,15 @@ impl World<'_> {
         lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
     }
 
+    /// Whether a member with an empty directory is invited in vain, because nobody that runs has a checkpoint. It has no other way
+    /// into a later configuration, which GUARANTEES says [PROTO-152].
+    pub(super) fn lacks_checkpoint_for_invitation(&self) -> bool {
+        let status = |node: usize| Some(self.nodes[node].process.as_ref()?.core().status());
+        let mut members = self.checker.history.members().into_iter().filter_map(super::plan::node_of);
+        members.any(|node| status(node).is_some_and(|status| status.configuration == 0))
+            && (0..self.nodes.len()).filter_map(status).all(|status| status.log_range.checkpoint_size == 0)
+    }
+
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run and every majority
     /// includes an intact one.
     pub(super) fn must_serve(&self) -> bool {
