@@ -105,7 +105,7 @@ pub struct LogWriter {
     /// Records that a journal makes durable: their votes, and the end of the log after them.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
-    spare: Vec<u8>,
+    spare: (Vec<u8>, Vec<(Decree, u64)>),
     failed: Option<LogWriteError>,
 }
 
@@ -179,7 +179,7 @@ impl LogWriter {
             waiting: 0,
             ends_linked: false,
             unpublished: Vec::new(),
-            spare: Vec::new(),
+            spare: Default::default(),
             failed: None,
         }
     }
@@ -210,8 +210,8 @@ impl LogWriter {
         }
         self.ends_linked = matches!(record, Record::Vote(vote) if vote.is_linked());
         if self.pending.is_empty() || new_log.is_some() || self.preallocation.is_zeroed() {
-            let bytes = std::mem::take(&mut self.spare);
-            self.pending.push(Batch { new_log, bytes, votes: Vec::new() });
+            let (bytes, votes) = std::mem::take(&mut self.spare);
+            self.pending.push(Batch { new_log, bytes, votes });
         }
         let Some(batch) = self.pending.last_mut() else { return Ok(()) };
         let offset = batch.bytes.len() as u64;
@@ -234,16 +234,19 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        for mut batch in self.take_pending() {
+        let mut pending = self.take_pending();
+        for mut batch in pending.drain(..) {
             let name = batch.new_log.unwrap_or(self.name);
             if let Err(error) = self.write(&mut batch) {
                 return Err(self.fail(name, &error));
             }
             if batch.bytes.capacity() <= KEPT_BUFFER {
                 batch.bytes.clear();
-                self.spare = batch.bytes;
+                batch.votes.clear();
+                self.spare = (batch.bytes, batch.votes);
             }
         }
+        self.pending = pending;
         self.preallocation.flushed(self.ends_linked);
         Ok(())
     }

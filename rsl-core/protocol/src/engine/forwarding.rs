@@ -183,10 +183,12 @@ impl Forwarder {
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> Option<Instant> {
+        if !self.has_writes() {
+            return self.has_news.then_some(cx.now);
+        }
         let is_current = self.term == cx.term() && can_forward(cx, proposer, subscription);
         let resend = (is_current && self.open().next().is_some()).then_some(self.resend_at);
-        let expiry = self.expires_at.filter(|_| self.has_writes());
-        [self.has_news.then_some(cx.now), resend, expiry].into_iter().flatten().min()
+        [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
 
     /// Whether the rest of the last turn has made room for requests, or has ended a term.
@@ -196,8 +198,10 @@ impl Forwarder {
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> bool {
-        if self.term != cx.term() {
-            return self.has_writes() && self.is_term_settled(cx, proposer, subscription);
+        if !self.has_writes() {
+            return false;
+        } else if self.term != cx.term() {
+            return self.is_term_settled(cx, proposer, subscription);
         }
         !self.waiting.is_empty() && can_forward(cx, proposer, subscription) && self.open().count() < WINDOW
     }

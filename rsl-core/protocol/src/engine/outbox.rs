@@ -45,14 +45,12 @@ impl Outbox {
     pub fn appended(&mut self, through: AppendSeq) -> Vec<(Destination, Message)> {
         assert!(through >= self.durable, "durability never goes backwards");
         self.durable = through;
-        let mut released = Vec::new();
-        self.waiting.retain(|(seq, to, message)| {
-            let wait = *seq > through;
-            if !wait {
-                released.push((*to, message.clone()));
-            }
-            wait
-        });
+        // Messages are large, so they are moved once, and into no more room than they need.
+        let mut released =
+            Vec::with_capacity(self.waiting.iter().filter(|(seq, ..)| *seq <= through).count());
+        while let Some(at) = self.waiting.iter().position(|(seq, ..)| *seq <= through) {
+            released.extend(self.waiting.remove(at).map(|(_, to, message)| (to, message)));
+        }
         released
     }
 }

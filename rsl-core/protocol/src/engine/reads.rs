@@ -154,6 +154,9 @@ impl ReadIndex {
 
     /// When [`run`](Self::run) has something to do without an input.
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
+        if self.waiting.is_none() && self.rounds.is_empty() {
+            return None;
+        }
         let late =
             self.rounds.values().map(|round| round.widens_at.unwrap_or(round.asked_at + RESEND_INTERVAL));
         let next = self.asked_at.map_or(cx.now, |at| at + self.interval);

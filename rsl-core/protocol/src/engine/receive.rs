@@ -72,7 +72,13 @@ impl Engine {
                 tracing::debug!(id = %message.kind(), from = %from.address, "a message was dropped: its connection does not allow it");
             }
             Named::Vote(vote) => self.cache_vote(from, vote),
-            message => deferred.push((from, message)),
+            message => {
+                // Most turns have one. Room for four is too large for the allocator's quick path.
+                if deferred.is_empty() {
+                    deferred.reserve_exact(2);
+                }
+                deferred.push((from, message));
+            }
         }
     }
 

@@ -87,12 +87,15 @@ impl Subscription {
             || cx.settings.takes_turns_to_save()
             || cx.settings.read_lease.is_some();
         let is_wanted = forwarder.has_writes() || (by_setting && !self.primary_gives_no_heartbeats(cx));
+        if !is_wanted {
+            return None;
+        }
         let has_primary = cx.role == Role::Secondary
             && cx.accepted.ballot() == cx.promised
             && cx.peers.contains_key(&cx.promised.member)
             && cx.version.has_primary_cookie();
         let is_new = self.term != cx.term();
-        (is_wanted && has_primary).then_some(if is_new { cx.now } else { self.asks_at })
+        has_primary.then_some(if is_new { cx.now } else { self.asks_at })
     }
 
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, forwarder: &Forwarder) {

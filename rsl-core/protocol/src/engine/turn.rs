@@ -16,6 +16,13 @@ pub(super) struct Deferred {
     messages: Vec<(Origin, Named)>,
 }
 
+/// The first of these times. Every turn needs it, and plain numbers are compared without branches.
+#[inline]
+fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
+    let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
+    (first < u64::MAX).then_some(Instant(first))
+}
+
 impl Engine {
     /// Runs one turn, and adds all its results to `output`. `now` never goes backwards.
     pub fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
@@ -306,9 +313,8 @@ impl Engine {
             Role::Preparing => self.leadership.candidacy_deadline(),
             Role::Primary => {
                 let empty_vote = self.empty_vote_at().filter(|_| !self.has_log_backlog());
-                let checks =
-                    [self.leadership.quorum_check_at(&self.cx, &self.proposer), self.progress_check_at()];
-                checks.into_iter().chain([empty_vote]).flatten().min()
+                let quorum_check = self.leadership.quorum_check_at(&self.cx, &self.proposer);
+                earliest([quorum_check, self.progress_check_at(), empty_vote])
             }
             Role::Inactive | Role::Initializing => None,
         };
@@ -327,7 +333,7 @@ impl Engine {
             self.reads.deadline(&self.cx),
             self.admission.deadline(),
         ];
-        timers.iter().filter_map(|at| *at).min()
+        earliest(timers)
     }
 
     /// This turn left work for another turn, which has to follow at once.
