@@ -25,7 +25,7 @@ impl Engine {
             Role::Inactive => return self.acceptor.drop_cached_votes(),
             Role::Secondary | Role::Preparing | Role::Primary => {}
         }
-        let batch = self.acceptor.take_cached_votes();
+        let mut batch = self.acceptor.take_cached_votes();
         if self.proposer.is_relinquishing() || self.cx.stopped {
             return;
         }
@@ -33,7 +33,7 @@ impl Engine {
         // answered [PROTO-80] [HARD-327].
         let mut unanswered: Option<Origin> = None;
         let mut accepted_any = false;
-        for CachedVote { from, at, vote } in batch {
+        while let Some(CachedVote { from, at, vote }) = batch.pop_front() {
             if let Some(origin) = unanswered.take_if(|origin| origin.connection != from.connection)
                 && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
             {
@@ -77,6 +77,7 @@ impl Engine {
                 return self.initialize();
             }
         }
+        self.acceptor.reuse_cache(batch);
         if let Some(origin) = unanswered
             && self.acceptor.answer_accepted(&self.cx, &mut self.out, &origin)
         {

@@ -140,6 +140,10 @@ impl Acceptor {
         self.cache.take()
     }
 
+    pub(super) fn reuse_cache(&mut self, emptied: VecDeque<CachedVote>) {
+        self.cache.reuse(emptied);
+    }
+
     pub(super) fn drop_cached_votes(&mut self) {
         self.cache.clear();
     }

@@ -6,6 +6,9 @@ use super::input::Origin;
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
+/// The most votes for which an empty cache keeps room.
+const KEPT_ROOM: usize = 16;
+
 /// A vote, with the connection and time of its arrival.
 #[derive(Debug)]
 pub(super) struct CachedVote {
@@ -67,6 +70,13 @@ impl VoteCache {
     pub(super) fn take(&mut self) -> VecDeque<CachedVote> {
         self.len = 0;
         std::mem::take(&mut self.votes)
+    }
+
+    /// Takes back the room of the votes that were handled, unless it has grown large. That saves an allocation for each vote.
+    pub(super) fn reuse(&mut self, emptied: VecDeque<CachedVote>) {
+        if self.votes.is_empty() && emptied.is_empty() && emptied.capacity() <= KEPT_ROOM {
+            self.votes = emptied;
+        }
     }
 
     pub(super) fn clear(&mut self) {
