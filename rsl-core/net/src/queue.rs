@@ -141,7 +141,7 @@ impl SendQueue {
         slices
     }
 
-    /// Whether fewer packets wait behind the first one than two windows of linked votes hold. The second window is room for the
+    /// Whether fewer packets wait after the first one than two windows of linked votes hold. The second window is room for the
     /// other messages between them.
     pub(super) fn has_room_for_linked_vote(&self) -> bool {
         let (window, first) = (Window::default(), self.packets.front().map_or(0, |first| first.frame.len()));

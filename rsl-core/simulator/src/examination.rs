@@ -27,7 +27,7 @@ pub(super) struct Examination {
 enum Task {
     BeReady,
     Read,
-    /// The requests that have piled up end. A forwarded one would wait behind them.
+    /// The backlog of requests has to end first, because a forwarded request would be queued after it.
     EndRequests,
     Forward,
     TakeOver,

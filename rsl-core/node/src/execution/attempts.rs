@@ -101,7 +101,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
         self.running.drain(..).for_each(|attempt| attempt.watch.end());
     }
 
-    /// An attempt that has moved for a whole timeout ends those that are behind it. So the foremost one is never lost to
+    /// An attempt that has moved for a whole timeout ends those that have received less. So the foremost one is never lost to
     /// another, and a source that sends a piece now and then does not end one that catches up.
     fn note_progress(&mut self, now: Instant) {
         let (mut foremost, moved_at) = (0, self.moved_at.get_or_insert(now));

@@ -120,7 +120,7 @@ impl Links {
         limit(link) != before
     }
 
-    /// A long message to or from this member has advanced, and an answer may wait behind it.
+    /// A long message to or from this member has advanced, and an answer may be queued after it.
     pub(super) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
             *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
@@ -146,7 +146,7 @@ impl Links {
     }
 
     /// What is due. A connection that is not open, or takes no more bytes, is left to the timeouts of sending: a probe would
-    /// only wait behind the others.
+    /// only be queued after the other packets.
     pub(super) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
         let mut due = Vec::new();
         for (member, link) in &mut self.links {

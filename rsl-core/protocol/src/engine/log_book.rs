@@ -47,7 +47,7 @@ pub(super) struct LogBook {
     files: VecDeque<LogFileInfo>,
     /// The length at which the next file starts. Randomized for each file [STOR-24].
     limit: u64,
-    /// The first decree that is served, if the driver goes on serving the files that are dropped here [XFER-54].
+    /// The first decree that is served, if the driver continues to serve the files that are dropped here [XFER-54].
     served_from: Option<Decree>,
 }
 

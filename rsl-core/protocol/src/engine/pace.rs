@@ -1,7 +1,7 @@
 //! How far the members have executed, as a primary sees it. A successor has to execute all chosen decrees before it leads.
 //!
 //! So a primary whose own execution stands still makes way for a member that is further. And while every secondary is more than an
-//! election delay behind it, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
+//! election delay behind the primary, the primary proposes one vote for every two that the nearest of them executes. Once that one is near
 //! again, the primary proposes two for each, until that no longer holds a request back.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,7 +36,7 @@ pub(super) struct Pace {
     own: Execution,
     /// Decrees waited for the own execution after the last turn.
     was_busy: bool,
-    /// The voting members that have said how far they are.
+    /// The voting members that have reported their last executed decree.
     members: BTreeMap<MemberId, Execution>,
     /// What the primary had executed at each heartbeat since one election delay ago, and at the last one before.
     marks: VecDeque<(Instant, Decree)>,

@@ -1,4 +1,4 @@
-//! When a connection is probed and replaced, and when the engine hears of its end.
+//! When a connection is probed and replaced, and when the engine is notified of its end.
 
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;

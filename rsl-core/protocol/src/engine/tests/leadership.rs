@@ -108,7 +108,7 @@ fn every_term_has_the_whole_time() {
 }
 
 /// One answering member is a majority together with this replica, so the third one does not matter. A member
-/// that is too busy to vote keeps the primary in office too, though stalled. That happens if its application accepts no messages
+/// that is too busy to vote also lets the primary remain one, though stalled. That happens if its application accepts no messages
 /// [PROTO-48] [PROTO-85].
 #[test]
 fn one_silent_member_deposes_nobody() {
