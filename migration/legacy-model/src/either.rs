@@ -9,7 +9,7 @@ use rsl_core_protocol::engine::{
 };
 use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use rsl_core_protocol::wire::{StatusResponse, Vote};
+use rsl_core_protocol::wire::{Message, StatusResponse, Vote};
 
 /// The engine or the model. Its methods mirror those of [`Consensus`].
 #[derive(Debug)]
@@ -161,7 +161,7 @@ impl Consensus for Core {
         has_identity() -> bool, deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status,
         role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
         return_mark() -> Option<Position>, must_relearn() -> bool, waits_for() -> Option<Wait>,
-        unready(now: Instant) -> Option<Unready>,
+        unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
         absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
     }
 

@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use migration::host::{Member, MemberList};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::node::files::Watch;
-use rsl_core::replica::{Copying, restore_directory, write_backup, write_state_backup};
+use rsl_core::replica::{Copying, restore_with_token, write_backup, write_state_backup};
 use rsl_core::storage::tools::{Exactly, restored_members};
 use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
 use rsl_core::types::{Decree, MemberId};
@@ -255,7 +255,8 @@ impl BackupArgs {
 /// Make the directories of a new set from a backup.
 ///
 /// Each member gets a directory below --into, named after its id. The new set has an identity of its own, so members of the old
-/// one cannot disturb it. Start the members as usual. Exit code 0: made; 1: not.
+/// one cannot disturb it. The identity follows from the backup, the ids and --token, so each machine may run the command for itself.
+/// The set begins when all its members run. Exit code 0: made; 1: not.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
     /// A file of `rsl backup`, or any checkpoint.
@@ -266,9 +267,12 @@ pub(crate) struct RestoreArgs {
     /// Where the directories are made. They must be empty or missing.
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
-    /// Make only the directory of this member. Every member needs the same file and the same list.
+    /// Make only the directory of this member. Every member needs the same file, list and token.
     #[arg(long, value_parser = member_id)]
     id: Option<MemberId>,
+    /// Any text, such as the date. It tells this set from an earlier one that was restored from the same backup.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    token: String,
     /// Print one JSON object with "ok".
     #[arg(long)]
     json: bool,
@@ -288,13 +292,18 @@ impl RestoreArgs {
         if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
             return Err(format!("--id {id} is not among --members"));
         }
-        let mut made = Vec::new();
+        let (mut made, mut set) = (Vec::new(), String::new());
         for node in members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id)) {
             let own = data_directory(&self.into, node.id, true).map_err(|error| error.to_string())?;
-            restore_directory(&self.file, &own, members.clone()).map_err(|error| error.to_string())?;
+            let restored = restore_with_token(&self.file, &own, members.clone(), self.token.trim());
+            set = restored.map_err(|error| error.to_string())?.to_string();
             made.push(own.display().to_string());
         }
-        let text = line(format_args!("the state after decree {} is in {}", header.executed, made.join(", ")));
-        Ok(Done(text, json!({ "decree": header.executed.0, "directories": made })))
+        let text = line(format_args!(
+            "the state after decree {} is in {}; the new set is {set}",
+            header.executed,
+            made.join(", ")
+        ));
+        Ok(Done(text, json!({ "decree": header.executed.0, "directories": made, "set": set })))
     }
 }

@@ -50,6 +50,9 @@ pub(crate) fn to_json(found: &IdentityAtStart) -> Value {
     let state = match found {
         IdentityAtStart::Kept(identity) => return file_fields(identity).into(),
         IdentityAtStart::Absent => "absent",
+        IdentityAtStart::NewSet(set) => {
+            return json!({ "state": "new set", "set": set.to_string(), "atStart": found.to_string() });
+        }
         IdentityAtStart::Damaged(_) => "damaged",
         // This also covers variants that a later version of the library may add.
         _ => "unreadable",

@@ -51,6 +51,8 @@ pub struct Written {
     pub(crate) took: Duration,
     /// The first member set, and whether it was written.
     pub(crate) members: Option<(Box<SaveRequest>, bool)>,
+    /// A chosen decree that the log holds.
+    pub(crate) held: Option<Decree>,
 }
 
 impl Appended {
@@ -61,6 +63,13 @@ impl Appended {
     pub fn new(files: &Files, log: &mut LogWriter, batches: Vec<Batch>) -> Result<Appended, LogWriteError> {
         let mut all = Appended::default();
         for batch in batches {
+            if batch.records.iter().any(|(_, new_log)| new_log.is_some()) {
+                let directory = files.directory();
+                directory.reclaim().map_err(|error| LogWriteError {
+                    path: directory.path().to_owned(),
+                    reason: error.to_string(),
+                })?;
+            }
             batch.records.iter().try_for_each(|(record, new_log)| log.append(record, *new_log))?;
             all.written.through = batch.through.or(all.written.through);
             all.defunct = batch.defunct.or(all.defunct);
@@ -86,7 +95,7 @@ impl Appended {
             // An older file is still true, and a disk that fails shows in the log writes.
             tracing::debug!(%error, "cannot write the progress file");
         }
-        Written { took, ..self.written }
+        Written { took, held: self.progress.map(|progress| progress.chosen), ..self.written }
     }
 }
 

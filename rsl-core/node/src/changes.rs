@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::engine::{Absence, Probe, Status};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
-use crate::wire::Announcement;
 use crate::wire::admin::Edit;
+use crate::wire::{Announcement, Standing};
 
 /// The number of a configuration, and the ballot of a primary in it.
 type Term = (u32, Ballot);
@@ -70,7 +70,7 @@ fn absences(absent: &[(MemberId, Absence)]) -> String {
 }
 
 /// A change on its way to the engine. The caller asks the members that [`to_ask`](Self::to_ask) names, has their answers
-/// [reviewed](Self::review), and [submits](Self::submit) it.
+/// [reviewed](Self::review), delivers the engine's introductions, and [submits](Self::submit) it.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The configuration that the caller has made its list from.
@@ -154,6 +154,18 @@ impl Change {
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
         unknown.map_or(Ok(()), |member| Err(ChangeRefused::UnknownRelease(member)))
+    }
+
+    /// The answers for another [`review`](Self::review), if the check depends on a new directory that has not taken its
+    /// [introduction](crate::engine::Engine::introductions). It might not get its vote, so it counts as silent.
+    #[must_use]
+    pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
+        let is_untold = |(member, answer): &Probe| {
+            let standing = answer.and_then(|(_, announcement)| announcement?.standing);
+            standing == Some(Standing::InDoubt) && !told.contains(member)
+        };
+        let counted = probes.iter().map(|probe| if is_untold(probe) { (probe.0, None) } else { *probe });
+        (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
     }
 
     /// Refuses a member that could not read the logs of the set, or would count the wrong members.

@@ -80,6 +80,8 @@ struct Facts {
     /// The configuration of the last acknowledgement that it has lost, and who has told it a status since.
     forgot_in: u32,
     heard: BTreeSet<usize>,
+    /// The last chosen decree at that time.
+    forgot_at: Decree,
 }
 
 impl Facts {
@@ -139,6 +141,10 @@ impl Checker {
 
     pub(super) fn acknowledged(&self) -> u64 {
         self.acknowledged.len() as u64
+    }
+
+    pub(super) fn last_acknowledged(&self) -> Option<&[u8]> {
+        self.acknowledged.last().map(Vec::as_slice)
     }
 
     /// Whether the request with this token is acknowledged.
@@ -297,6 +303,8 @@ impl Checker {
             | Named::ForwardPlaced(..)
             | Named::ForwardRepeated(..)
             | Named::ForwardRefused(..)
+            | Named::Summary(..)
+            | Named::Reminder(..)
             | Named::Receipt(..) => return Ok(()),
             _ => {}
         }

@@ -3,7 +3,6 @@
 use super::clients::Way;
 use super::network::End;
 use super::plan::member;
-use super::process::Process;
 use super::soundness::{nodes_of, voters_of};
 use super::world::{Check, Phase, World};
 use rsl_core_protocol::engine::{Event as EngineEvent, Role};
@@ -48,10 +47,7 @@ impl World<'_> {
     fn has_task(&self, node: usize, task: Task) -> Option<bool> {
         let primary = self.open().last()?.node;
         let status = self.nodes[primary].process.as_ref()?.core().status();
-        // A directory that has lost something needs answers from all others.
-        let may_wait =
-            !self.all_answer() && self.nodes[node].process.as_ref().is_some_and(Process::must_relearn);
-        let is_excused = self.plan.models[node] || self.nodes[node].is_stranded || may_wait;
+        let is_excused = self.plan.models[node] || self.nodes[node].is_stranded;
         // Legacy primaries take no forwarded requests, and hand over to nobody.
         let can_be_asked = !self.plan.models[primary];
         let applies = match task {

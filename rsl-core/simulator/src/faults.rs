@@ -150,6 +150,7 @@ impl World<'_> {
                 if harm == Harm::SmallFile {
                     self.nodes[node].written = Written::default();
                     self.note_identity_loss();
+                    self.note_generation_loss(node);
                 }
                 self.counts.harmed += u64::from(done.is_some());
                 self.trace.note(now, &[22, node as u64], || {
@@ -162,6 +163,9 @@ impl World<'_> {
                 self.nodes[node].disk.allow_holes(false);
             }
             Fault::Lose { node, loss, down } => self.lose(node, loss, down),
+            Fault::OldDirectory { node, is_late, lasts } => self.shelve(node, is_late, lasts),
+            Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
+            Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
             Fault::Unload { node } => match self.end(node) {
                 Some(end) if self.plan.models[node] => self.command(end, Command::Stop(StopReason::Unloaded)),
                 Some(end) => self.ask_to_stop(end, StopReason::Unloaded),

@@ -9,9 +9,8 @@ use super::plan::member;
 use super::process::DIRECTORY;
 use super::world::{Check, Phase, World};
 use rsl_core_node::NodeEvent;
-use rsl_core_node::files::write_identity;
 use rsl_core_protocol::engine::Destination;
-use rsl_core_protocol::format::Identity;
+use rsl_core_protocol::types::SetId;
 use rsl_core_storage::read_identity;
 
 impl World<'_> {
@@ -31,23 +30,39 @@ impl World<'_> {
         self.transmit(end, Destination::Peer(member(node)), &greeting)
     }
 
-    /// Writes the identity file, and compares what it settles with the others.
-    pub(super) fn store_identity(&mut self, end: End, file: Box<Identity>) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
-        let written = write_identity(process.files.directory(), &file).then_some(file);
-        let settled = written.as_ref().and_then(|file| file.claim.settled);
-        process.mailbox.push(NodeEvent::IdentityStored(written));
+    /// Writes the identity file.
+    pub(super) fn store_identity(&mut self, end: End) {
+        let Some(process) = self.process(end) else { return };
+        process.mailbox.push(NodeEvent::IdentityStored(process.files.write_identity()));
         self.wake_soon(end);
-        let Some(set) = settled else { return Ok(()) };
+    }
+
+    /// Compares the identity that a node announces with that of the others.
+    pub(super) fn check_identity(&mut self, node: usize, settled: Option<SetId>) -> Check {
+        let Some(set) = settled.filter(|_| !self.is_restored(node)) else { return Ok(()) };
         self.counts.settled += 1;
         if *self.set_identity.get_or_insert(set) != set {
             if !self.identity_is_lost {
-                let text = format!("node {} settles on another identity than others", end.node);
-                return Err(Violation::new("V7-26", text));
+                return Err(Violation::new(
+                    "V7-26",
+                    format!("node {node} settles on another identity than others"),
+                ));
             }
             // Members are strangers to each other from here on, and the set may stop.
             self.counts.beyond += 1;
             self.phase = Phase::Done;
+        }
+        Ok(())
+    }
+
+    /// Without legacy members, no request is acknowledged before a majority knows which history it belongs to.
+    pub(super) fn check_identity_is_known(&self) -> Check {
+        if self.checker.acknowledged() > 0 && self.set_identity.is_none() && !self.plan.models.contains(&true)
+        {
+            return Err(Violation::new(
+                "V7-26",
+                "a request is acknowledged in a history without an identity",
+            ));
         }
         Ok(())
     }

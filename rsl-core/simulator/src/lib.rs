@@ -63,6 +63,7 @@
 
 mod app;
 mod apply;
+mod booting;
 #[cfg(test)]
 mod busy;
 mod checker;
@@ -89,6 +90,7 @@ mod plan;
 mod process;
 mod rng;
 mod service;
+mod slips;
 mod soundness;
 mod start;
 mod state_copy;

@@ -21,6 +21,7 @@ impl World<'_> {
         self.demand_progress();
         self.network.heal();
         for node in 0..self.nodes.len() {
+            self.undo_restore(node);
             self.nodes[node].conditions = Conditions::default();
             self.nodes[node].disk.set_full(false);
             self.nodes[node].disk.set_broken(false);
@@ -38,7 +39,7 @@ impl World<'_> {
         }
         if self.has_sound_majority() {
             self.begin_outage();
-        } else if self.plan.loses_minority {
+        } else if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
             self.lose_minority();
         }
         self.after(Duration::from_millis(50), Event::Look);

@@ -58,6 +58,7 @@ impl World<'_> {
         let has_grown = self.plan.initial == 1 && self.checker.history.configurations().count() > 1;
         let is_noticed = self.leaves_a_witness(node, if has_grown { 2 } else { 1 });
         if is_noticed {
+            self.nodes[node].slips.forget_directory();
             self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
             self.nodes[node].would_found_alone = has_grown && node == 0;
             self.note_loss(node, Loss::Disk);
@@ -76,7 +77,7 @@ impl World<'_> {
         self.trace.note(self.now, &[28, node as u64], || format!("node {node} has lost its store"));
     }
 
-    fn note_loss(&mut self, node: usize, loss: Loss) {
+    pub(super) fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].standing = Standing::Lost;
         self.nodes[node].has_suffered = true;
         self.nodes[node].needs_progress =

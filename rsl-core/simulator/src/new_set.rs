@@ -11,7 +11,7 @@ use super::service::Store;
 use super::state_copy::split_answer;
 use super::tools::{NoSet, Tool, Workstation, refused};
 use super::world::{Check, World};
-use member::Member;
+pub(super) use member::Member;
 use rsl_core_node::start::StartError;
 use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::admin::Answer;
@@ -21,9 +21,9 @@ use rsl_core_storage::tools::choose_survivor;
 const FIRST: usize = 100;
 
 /// What the directories of a new set were made from.
-struct Source {
+pub(super) struct Source {
     /// Up to this decree the state must be that of the old set.
-    proved: Decree,
+    pub(super) proved: Decree,
     /// The node whose directory was taken, and whose store goes with it. `None` for a backup.
     node: Option<usize>,
 }
@@ -62,10 +62,14 @@ impl World<'_> {
             };
             set.push(member);
         }
-        member::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
+        let now = member::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
         if self.set_identity.is_some() && set.iter().any(|member| member.set() == self.set_identity) {
             return Err(fails("it has the identity of the old set"));
         }
+        if let Some(request) = self.checker.last_acknowledged().filter(|_| size > 2) {
+            member::make_differ(&mut set, now, request, self.plan.patience())?;
+        }
+        self.other_set = set.pop().filter(|member| member.set().is_some());
         self.counts.new_sets += 1;
         Ok(())
     }
@@ -107,7 +111,7 @@ impl World<'_> {
     }
 
     /// `None` if no running member has a state to give.
-    fn make_from_backup(
+    pub(super) fn make_from_backup(
         &self,
         station: &mut Workstation,
         left: &[usize],
@@ -133,22 +137,21 @@ impl World<'_> {
 
     /// `None` if the store of the old member is too old for its checkpoint, or is refused and an empty one does not do.
     fn start_new_member(
-        &self,
+        &mut self,
         station: &mut Workstation,
         node: usize,
         members: &MemberSet,
         source: Option<usize>,
     ) -> Result<Option<Member>, Violation> {
-        let store = source.map_or_else(Store::default, |source| self.nodes[source].store.duplicate());
-        // A known fault: only a checkpoint tells a new set which set it comes from. If none does, it takes its own store for a foreign one.
-        let has_named_set = station.pointer_names_set(&members.nodes[node - FIRST]);
+        // Whatever is left on the machine of a restored member is refused or replaced.
+        let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
+        let store = source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate());
+        let may_be_refused = source.is_none_or(|source| self.may_be_refused(source));
         let mut start = |store| Member::start(&self.plan, station, node, members, store);
-        let started = match (start(&store), source) {
+        let started = match start(&store) {
             // The operator follows the message, and gives it an empty store.
-            (Err(StartError::Mismatch(_)), Some(source)) if self.may_be_refused(source) || !has_named_set => {
-                start(&Store::default())
-            }
-            (started, _) => started,
+            Err(StartError::Mismatch(_)) if may_be_refused => start(&Store::default()),
+            started => started,
         };
         match started {
             Ok(member) => Ok(Some(member)),

@@ -14,12 +14,15 @@ use super::soundness::{Standing, nodes_of};
 use super::world::{Check, Event, World};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
-use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
-use rsl_core_protocol::wire::{Announcement, Message, StatusResponse};
+use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet};
+use rsl_core_protocol::wire::{Announcement, Message, Named, StatusResponse};
 use rsl_core_storage::tools::vouch;
 
 /// The connections on which added members are asked have this number plus that of their change.
 const QUESTIONS: u64 = 1 << 62;
+/// How long a change waits for its introductions, and the pause between two looks.
+const PATIENCE: Duration = Duration::from_secs(1);
+const LOOK: Duration = Duration::from_millis(5);
 
 /// A change of members that the operator has asked a primary for.
 #[derive(Debug)]
@@ -33,10 +36,14 @@ pub(super) struct Change {
     configuration: u32,
     /// The answers of the added members.
     answers: Vec<(End, (StatusResponse, Option<Announcement>))>,
+    /// The answers as the primary has reviewed them, and since when it has waited for the introductions.
+    reviewed: Option<(Vec<Probe>, Instant)>,
+    /// Those are sent.
+    has_introduced: bool,
     token: Option<u64>,
     /// The primary has executed it as its own.
     is_done: bool,
-    /// The nodes that have answered, and have got the invitation of this primary in the same run.
+    /// The nodes that have answered, and have got the introduction or the invitation of this primary in the same run.
     told: BTreeSet<usize>,
 }
 
@@ -71,7 +78,6 @@ impl World<'_> {
         if status.configuration != executed.number || !self.can_follow(&members) {
             return;
         }
-        let connection = ConnectionId(QUESTIONS + self.changes.len() as u64);
         let (members, links) = (self.with_roles(&members), self.links(primary));
         let check = if self.plan.checks_changes {
             self.rng.pick(&[rsl_core_node::Check::Majority, rsl_core_node::Check::Newcomers])
@@ -87,13 +93,12 @@ impl World<'_> {
         let asked: Vec<usize> = asked.filter_map(|node| node_of(node.id)).collect();
         let down = (0..self.nodes.len()).filter(|node| self.end(*node).is_none()).collect();
         for &node in &asked {
-            let is_asked =
-                !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
-            if let Some(end) = self.end(node).filter(|_| is_asked) {
-                let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
-                let message = Engine::question_for_newcomers(status.version);
-                self.give(end, EngineEvent::Message { from, message });
-            }
+            self.ask_member(
+                self.changes.len(),
+                primary,
+                node,
+                Engine::question_for_newcomers(status.version),
+            );
         }
         let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
         self.after(patience, Event::Change(self.changes.len()));
@@ -106,10 +111,22 @@ impl World<'_> {
             down,
             configuration,
             answers,
+            reviewed: None,
+            has_introduced: false,
             token: None,
             is_done: false,
             told,
         });
+    }
+
+    /// The primary sends a question for the change with this index to the learn port of a node.
+    fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
+        let is_asked = !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
+        if let Some(end) = self.end(node).filter(|_| is_asked) {
+            let connection = ConnectionId(QUESTIONS + index as u64);
+            let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };
+            self.give(end, EngineEvent::Message { from, message });
+        }
     }
 
     /// Takes the vote from some of the members, but not from all.
@@ -153,27 +170,72 @@ impl World<'_> {
         if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
             (message, &mut self.changes[index])
         {
+            // The answer to an introduction repeats the run.
+            if matches!(Named::from(message.clone()), Named::InquiryResponse(answer) if answer.doubt.is_some_and(|doubt| doubt.run == answer.number))
+            {
+                change.told.insert(from.node);
+            }
             change.answers.push((from, (*answer, announcement)));
         }
         true
     }
 
-    /// The added members have had their time to answer: the primary gets the change.
-    pub(super) fn submit_change(&mut self, index: usize) -> Check {
-        let Change { primary, proposal, answers, asked, down, .. } = &self.changes[index];
+    /// Takes the next step of a change, as the driver does: the review of the answers, the introductions, the proposal.
+    pub(super) fn continue_change(&mut self, index: usize) -> Check {
+        let Change { primary, answers, asked, reviewed, has_introduced, told, .. } = &self.changes[index];
+        let primary = *primary;
+        let Some((probes, since)) = reviewed.clone() else {
+            let answer =
+                |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| *answer);
+            let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
+            if self.review(index, probes.clone()) {
+                self.changes[index].reviewed = Some((probes, self.now));
+                self.after(LOOK, Event::Change(index));
+            }
+            return Ok(());
+        };
+        if *has_introduced {
+            let told: Vec<MemberId> = told.iter().copied().map(member).collect();
+            let without = self.changes[index].proposal.without_untold(&probes, &told);
+            let may_submit = without.is_none_or(|probes| self.review(index, probes));
+            return if may_submit { self.submit_change(index) } else { Ok(()) };
+        }
+        let found = self.process(primary).map_or(Some(Vec::new()), |process| process.node.introductions());
+        let Some(introductions) = found.or_else(|| (self.now.since(since) >= PATIENCE).then(Vec::new)) else {
+            self.after(LOOK, Event::Change(index));
+            return Ok(());
+        };
+        let pause =
+            if introductions.is_empty() { Duration::ZERO } else { self.rng.any_scale(PATIENCE) + LOOK };
+        for (node, message) in
+            introductions.into_iter().filter_map(|(id, message)| Some((node_of(id)?, message)))
+        {
+            self.ask_member(index, primary, node, message);
+        }
+        self.after(pause, Event::Change(index));
+        self.changes[index].has_introduced = true;
+        Ok(())
+    }
+
+    /// Whether the primary takes the change with these answers.
+    fn review(&mut self, index: usize, probes: Vec<Probe>) -> bool {
+        let (primary, proposal) = (self.changes[index].primary, self.changes[index].proposal.clone());
+        self.wake_soon(primary);
+        let Some(Process { node, state, .. }) = self.process(primary) else { return false };
+        let reviewed = proposal.review(state, probes, |members, probes| node.introduce(&members, &probes));
+        self.trace.note(self.now, &[34], || format!("node {} reviews a change: {reviewed:?}", primary.node));
+        reviewed.is_ok()
+    }
+
+    fn submit_change(&mut self, index: usize) -> Check {
+        let Change { primary, proposal, down, .. } = &self.changes[index];
         let (primary, proposal) = (*primary, proposal.clone());
-        let answer =
-            |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| *answer);
-        let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
         let has_majority = proposal.members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
         self.requests += 1;
         let token = self.requests;
         self.wake_soon(primary);
         let Some(Process { node, state, last_change, .. }) = self.process(primary) else { return Ok(()) };
-        let submitted =
-            proposal.review(state, probes, |members, probes| node.introduce(&members, &probes)).and_then(
-                |()| Ok(proposal.submit(state, last_change, Cookie(token), || Some(node.core().status()))?),
-            );
+        let submitted = proposal.submit(state, last_change, Cookie(token), || Some(node.core().status()));
         self.trace
             .note(self.now, &[29, token], || format!("node {} takes a change: {submitted:?}", primary.node));
         if submitted.is_ok() {
@@ -224,8 +286,8 @@ impl World<'_> {
         }
     }
 
-    /// Vouches for the new directories that the set does not know, but only where the fault model says that they wait: a member
-    /// cannot answer, the sound ones are too few, or a change is undecided.
+    /// Vouches for the new directories that the set does not know, but only where the manual says that they wait: no sound
+    /// majority runs, and a member cannot answer, the sound ones are too few, or a change is undecided.
     pub(super) fn vouch_where_needed(&mut self) {
         let has_promised = |run: &Process| run.core().promised() > Ballot::EMPTY;
         let is_begun = self
@@ -234,7 +296,10 @@ impl World<'_> {
             .any(|node| node.standing != Standing::New || node.process.as_ref().is_some_and(has_promised));
         let may_vote =
             |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
+        // A sound majority admits them by itself.
+        let has_majority = self.has_majority(|node| self.is_sound(node) && !self.absent.contains(&node));
         if is_begun
+            && !has_majority
             && !(self.all_answer() && !self.returns_need_a_majority() && self.meets_every_majority(may_vote))
         {
             let unknown: Vec<usize> =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::disk::Crash;
 use super::plan::{Stop, node_of};
 use super::world::{Check, Conditions, Event, Phase, World};
-use rsl_core_protocol::engine::Command;
+use rsl_core_protocol::engine::{Command, Consensus as _, Wait};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// Longer than any outage.
@@ -162,6 +162,13 @@ impl World<'_> {
         let bound = self.time_bound(now.copied - before.copied);
         if now.acknowledged > before.acknowledged && now.chosen > before.chosen {
             if outage.round == ROUNDS || self.outside.is_empty() {
+                if let Some(node) = self.waits_for_admission().filter(|_| !self.outside.is_empty()) {
+                    self.phase = Phase::Outage(outage);
+                    let text =
+                        || format!("a sound majority without {:?} does not admit node {node}", self.outside);
+                    let is_late = self.now > outage.begins + bound * 2;
+                    return if is_late { Err(self.stuck(&text(), bound * 2)) } else { Ok(()) };
+                }
                 self.end_outage();
                 return Ok(());
             }
@@ -174,6 +181,15 @@ impl World<'_> {
         }
         self.phase = Phase::Outage(outage);
         Ok(())
+    }
+
+    /// A member that is not broken, knows its configuration, and does not vote yet.
+    fn waits_for_admission(&self) -> Option<usize> {
+        let waits = |node: &usize| {
+            let wait = self.nodes[*node].process.as_ref().and_then(|run| run.core().waits_for());
+            wait.is_some_and(|wait| wait != Wait::Membership) && !self.outside.contains(node)
+        };
+        self.checker.history.members().into_iter().filter_map(node_of).find(waits)
     }
 
     /// Repairs the others. What hangs is restarted.

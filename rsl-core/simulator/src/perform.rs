@@ -14,14 +14,14 @@ use rsl_core_node::{Action, NodeEvent, Observation};
 use rsl_core_protocol::engine::{
     AppendSeq, ConnectionId, Consensus, Destination, Event as EngineEvent, Report, Role,
 };
-use rsl_core_protocol::format::{Identity, Record};
+use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::Position;
 use rsl_core_protocol::wire::Message;
 
 /// Work on the files that runs beside the loop.
 #[derive(Debug)]
 pub(super) enum FileTask {
-    StoreIdentity(Box<Identity>),
+    StoreIdentity,
     CleanUp,
     Scrub,
 }
@@ -103,6 +103,7 @@ impl World<'_> {
         self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
         self.perform(end, actions)?;
         if self.process(end).is_some() {
+            self.watch_slips(node)?;
             self.note_standing(node);
             self.note_invitations(end, &invitations);
             self.rest(end);
@@ -184,11 +185,13 @@ impl World<'_> {
         let (node, now) = (end.node, self.now);
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
-            Action::Mark(mark) => {
-                mark.write(process.files.directory()).or_else(|why| self.die_of_disk(end, &why))?
+            Action::Mark(mark) => mark.write(&process.files).or_else(|why| self.die_of_disk(end, &why))?,
+            Action::StoreIdentity => self.begin_file_task(end, FileTask::StoreIdentity),
+            Action::Announce(identity) => {
+                let settled = identity.0.claim.settled;
+                process.identity = Some(*identity);
+                self.check_identity(node, settled)?;
             }
-            Action::StoreIdentity(file) => self.begin_file_task(end, FileTask::StoreIdentity(file)),
-            Action::Announce(identity) => process.identity = Some(*identity),
             Action::Peers(configuration) => {
                 let others = configuration.members.nodes.iter().map(|peer| peer.id);
                 process.peers = others.filter(|id| *id != member(node)).collect();
@@ -254,7 +257,7 @@ impl World<'_> {
     pub(super) fn run_file_task(&mut self, end: End, task: FileTask) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         match task {
-            FileTask::StoreIdentity(file) => self.store_identity(end, file)?,
+            FileTask::StoreIdentity => self.store_identity(end),
             FileTask::CleanUp => process.files.clean_up(),
             FileTask::Scrub if process.files.scrub(&|| true) => {
                 if !self.nodes[end.node].has_suffered && !self.nodes[end.node].disk.has_been_harmed() {
@@ -273,6 +276,12 @@ impl World<'_> {
     fn observe(&mut self, node: usize, observation: &Observation) -> Check {
         match observation {
             Observation::Report(report) => self.report(node, report),
+            Observation::Stranger(member)
+                if self.is_restored(node)
+                    || node_of(*member).is_some_and(|other| self.was_restored(other)) =>
+            {
+                Ok(())
+            }
             Observation::Stranger(member) => {
                 Err(Violation::new("V7-27", format!("node {node} takes {member} for a stranger")))
             }

@@ -46,6 +46,7 @@ impl World<'_> {
         let known = &self.nodes[node];
         known.standing != Standing::Lost
             && !known.has_lost_store
+            && !known.slips.has_deleted_files()
             && !known.disk.has_damaged_file()
             && self.plan.liar != Some(node)
     }

@@ -144,6 +144,7 @@ impl Start<'_> {
         engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
         engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
         engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
+        engine.waits_for_all_founders = plan.node.waits_for_all_founders;
         engine.read_lease = plan.service.lease;
         NodeSettings {
             pipelining: plan.node.pipelining,
@@ -151,6 +152,7 @@ impl Start<'_> {
             accept_all_messages: is_new.unwrap_or(plan.node.accept_all_messages) && is_ours,
             scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
             last_stop: self.last_stop.clone(),
+            client_address: None,
             engine,
         }
     }

@@ -133,6 +133,9 @@ impl World<'_> {
             return None;
         }
         *server = server.or(self.end(source));
+        if server.is_none() && self.other_set.is_some() {
+            return self.state_of(None, end, watch);
+        }
         if server.is_none() || *server != self.end(source) {
             return Some(Vec::new());
         }
@@ -142,7 +145,7 @@ impl World<'_> {
             return None;
         }
         let Some((_, left)) = sending else {
-            let bytes = self.state_of(source, end, watch)?;
+            let bytes = self.state_of(Some(source), end, watch)?;
             match split_answer(bytes.clone()) {
                 Some((Answer::State(..), _)) => {}
                 Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
@@ -159,14 +162,20 @@ impl World<'_> {
         sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
     }
 
-    /// What `source` answers to the request of `end`.
-    fn state_of(&mut self, source: usize, end: End, watch: &Watch) -> Option<Vec<u8>> {
+    /// What `source` answers to the request of `end`. Without one, a member of another set has taken its address.
+    fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(end)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
         let recipient = Recipient::member(&request).expect("a state is asked for");
-        self.prepare_call(source);
+        source.into_iter().for_each(|source| self.prepare_call(source));
         let mut bytes = Vec::new();
-        let server = self.nodes[source].process.as_ref()?.machine.executor();
+        let server = match source {
+            Some(source) => self.nodes[source].process.as_ref()?.machine.executor(),
+            None => self.other_set.as_ref()?.machine.executor(),
+        };
+        if let Some(refusal) = server.refuse_member(&request) {
+            return refusal.encode().ok().map(Vec::from);
+        }
         // The receiver has to notice a state that breaks off.
         let _ = server.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {

@@ -13,7 +13,7 @@ use rsl_core_node::files::receive_state;
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{Decree, MemberSet, Node};
 use rsl_core_storage::tools::{self, BackupFile, Exactly, NewSet};
-use rsl_core_storage::{CheckpointReader, Conversion, Disk, Listing, StoredPosition, Survivor};
+use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor};
 
 /// The working directory of the new members.
 pub(super) const NEW: &str = "new";
@@ -60,7 +60,7 @@ fn directory_of(node: &Node) -> PathBuf {
 
 /// The operator's machine.
 pub(super) struct Workstation {
-    files: SimDisk,
+    pub(super) files: SimDisk,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) rng: Rng,
 }
@@ -205,17 +205,6 @@ impl Workstation {
         } else {
             Err(violated("a power failure takes a finished backup"))
         }
-    }
-
-    /// Whether the newest checkpoint of a new member points to a state on disk, and names the set of that.
-    pub(super) fn pointer_names_set(&self, node: &Node) -> bool {
-        let own = directory_of(node);
-        let set_in = |decree| {
-            let mut reader =
-                CheckpointReader::open(&*self.disk, &own.join(Listing::checkpoint_name(decree))).ok()?;
-            StoredPosition::pointer_in(&mut reader).ok()??.set
-        };
-        Listing::read(&*self.disk, &own).unwrap_or_default().checkpoints.pop().and_then(set_in).is_some()
     }
 
     pub(super) fn restore(&mut self, nodes: &[Node]) -> Result<(), NoSet> {

@@ -33,6 +33,8 @@ pub(super) struct Transfer {
     pub(super) kind: FetchKind,
     pub(super) request: Bytes,
     pub(super) source: usize,
+    /// The receiver knew the identity of its set when it asked.
+    had_identity: bool,
     /// The run that serves it.
     pub(super) server: Option<End>,
     /// Received and not yet taken.
@@ -89,6 +91,7 @@ impl Transfer {
 /// What the learn server of a replica answers; nothing when it has nothing [XFER-3] [XFER-5].
 pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
     match request {
+        _ if !process.state.serves(request.header()) => Vec::new(),
         Message::FetchVotes(header) => votes(process, header.decree),
         Message::FetchCheckpoint(header) if process.files.is_current(header.decree) => {
             checkpoint(process.files.directory(), header.decree)
@@ -139,6 +142,7 @@ impl World<'_> {
             kind,
             request,
             source,
+            had_identity: process.state.set_identity.lock().is_some(),
             server: None,
             received: Vec::new(),
             records: 0,
@@ -227,7 +231,8 @@ impl World<'_> {
     pub(super) fn serve(&mut self, end: End, fetch: FetchId) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get(&fetch) else { return Ok(()) };
-        let (source, bytes) = (transfer.source, transfer.request.clone());
+        let (source, bytes, had_identity) =
+            (transfer.source, transfer.request.clone(), transfer.had_identity);
         let request =
             Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
         let is_silent =
@@ -236,6 +241,11 @@ impl World<'_> {
             return Ok(());
         }
         let Some(server) = self.end(source) else {
+            if self.other_set.as_ref().is_some_and(|other| other.machine.state.serves(request.header()))
+                && had_identity
+            {
+                return Err(Violation::new("V7-45", format!("node {} fetches from another set", end.node)));
+            }
             let refusal = self.rng.millis(0, 30);
             self.after(refusal, Event::TransferFails(end, fetch));
             return Ok(());

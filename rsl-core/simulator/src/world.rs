@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use super::checker::{Checker, Violation};
 use super::counts::Counts;
-use super::disk::{Crash, SimDisk};
+use super::disk::SimDisk;
 use super::examination::Examination;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
 use super::operator::Change;
 use super::outage::Outage;
 use super::perform::FileTask;
-use super::plan::{Plan, at_least, member};
+use super::plan::{Plan, member};
 use super::process::{DIRECTORY, Process};
 use super::rng::Rng;
 use super::service::Store;
+use super::slips::Slips;
 use super::soundness::Standing;
-use super::start::{NoStart, Start};
 use super::trace::Trace;
 use super::transfer::Piece;
 use super::written::Written;
@@ -30,9 +30,6 @@ pub(super) type Check = Result<(), Violation>;
 
 /// Turns without progress of time beyond which a replica spins.
 pub(super) const MAX_SPINS: u32 = 1000;
-
-/// The longest time until a replica connects again to a member that was down.
-const RECONNECT: Duration = Duration::from_millis(250);
 
 /// Something that happens at a time.
 #[derive(Debug)]
@@ -70,6 +67,8 @@ pub(super) enum Event {
     Bootstrap,
     /// The change of members with this index goes to its primary.
     Change(usize),
+    /// A slip of the operator at this node ends.
+    PutBack(usize),
     /// A replica connects to a node that has started.
     Greet(End, usize),
     Heal,
@@ -119,6 +118,7 @@ pub(super) struct Node {
     pub(super) is_stranded: bool,
     /// It is the sole founder, and has lost its disk.
     pub(super) would_found_alone: bool,
+    pub(super) slips: Slips,
 }
 
 /// How far the liveness phase is.
@@ -175,6 +175,8 @@ pub(super) struct World<'a> {
     pub(super) set_identity: Option<SetId>,
     /// A majority has lost that, or had not stored it yet when one of them lost its file.
     pub(super) identity_is_lost: bool,
+    /// A member of another set. It answers transfers at the address of a node that is down.
+    pub(super) other_set: Option<super::new_set::Member>,
     pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,
@@ -206,6 +208,7 @@ impl<'a> World<'a> {
             needs_progress: false,
             is_stranded: false,
             would_found_alone: false,
+            slips: Slips::default(),
         };
         let mut world = World {
             plan: plan.clone(),
@@ -224,6 +227,7 @@ impl<'a> World<'a> {
             silent_sources: BTreeMap::new(),
             set_identity: None,
             identity_is_lost: false,
+            other_set: None,
             changes: Vec::new(),
             requests: 0,
             consistent_reads: 0,
@@ -390,7 +394,11 @@ impl<'a> World<'a> {
                 self.bootstrap();
                 Ok(())
             }
-            Event::Change(index) => self.submit_change(index),
+            Event::Change(index) => self.continue_change(index),
+            Event::PutBack(node) => {
+                self.put_back(node);
+                Ok(())
+            }
             Event::Greet(end, node) => self.greet(end, node),
             Event::Heal => {
                 self.heal();
@@ -431,136 +439,6 @@ impl<'a> World<'a> {
         if process.wake_at.is_none_or(|known| at < known) {
             process.wake_at = Some(at);
             self.at(at, Event::Turn(end));
-        }
-    }
-
-    fn start(&mut self, node: usize) -> Check {
-        if self.nodes[node].process.is_some() || self.absent.contains(&node) {
-            return Ok(());
-        }
-        let healed = self.is_healed();
-        if self.awaits_call(node) && self.rng.chance(if healed { 950 } else { 700 }) {
-            // Healing starts all that are down.
-            if healed {
-                self.after(Duration::from_millis(500), Event::Start(node));
-            }
-            return Ok(());
-        }
-        if self.plan.upgrades && !healed && self.rng.chance(300) {
-            self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
-        }
-        let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
-        let is_listed = self.gets_founding_list(node);
-        let known = &mut self.nodes[node];
-        known.disk.set_now(self.now.since(Instant(0)));
-        // A power failure in the middle of an old restart is left out: what that had begun to overwrite is lost [HARD-371].
-        if !healed && !self.plan.models[node] && self.rng.chance(40) {
-            known.disk.arm(self.rng.below(12));
-        }
-        let fails_to_load = !healed && can_spare && self.rng.chance(150);
-        known.has_suffered |= fails_to_load;
-        known.written = Written::default();
-        self.trace.explain(|| {
-            known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
-        });
-        known.store.restart();
-        if !healed && self.rng.chance(self.plan.service.dies_in_load) {
-            known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
-        }
-        let start = Start {
-            node,
-            plan: &self.plan,
-            version: known.version,
-            disk: &known.disk,
-            store: &known.store,
-            has_lost_store: known.has_lost_store,
-            last_stop: known.last_stop.take(),
-            faulty: known.conditions.full_disk > self.now,
-            refuses_saves: known.conditions.refuses_saves > self.now,
-            fails_to_load,
-            is_listed,
-            has_suffered: known.has_suffered,
-            standing: known.standing,
-            now: self.now,
-        };
-        let version = known.version;
-        match start.run(&mut self.rng, &mut self.checker) {
-            Ok((process, actions)) => {
-                let known = &mut self.nodes[node];
-                known.disk.disarm();
-                known.disk.holes_are_cut();
-                known.incarnation += 1;
-                let end = End { node, incarnation: known.incarnation };
-                let status = process.core().status();
-                self.counts.relearned += u64::from(process.relearns);
-                self.counts.repaired += u64::from(process.is_repaired);
-                if process.relearns || process.is_repaired {
-                    known.standing = Standing::Lost;
-                }
-                if self.plan.journal.is_some() && !process.must_relearn() {
-                    self.checker.journal_has_all(node);
-                }
-                (known.is_stranded, known.needs_progress) = (false, false);
-                known.process = Some(process);
-                self.counts.starts += 1;
-                self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
-                    format!(
-                        "node {node} starts in version {version}: accepted {}, promised {}, executed {}",
-                        status.accepted, status.promised, status.executed
-                    )
-                });
-                self.perform(end, actions)?;
-                self.work(end)?;
-                self.watch_alarm(end);
-                self.wake(end, self.now);
-                for other in (0..self.nodes.len()).filter(|other| *other != node) {
-                    let pause = self.rng.between(Duration::ZERO, RECONNECT);
-                    self.end(other)
-                        .into_iter()
-                        .for_each(|other| self.after(pause, Event::Greet(other, node)));
-                }
-                Ok(())
-            }
-            Err(NoStart::Disk) => {
-                self.trace.note(self.now, &[2, node as u64], || format!("node {node} fails to start"));
-                let crash = if self.rng.chance(500) { Crash::Power } else { Crash::Kill };
-                self.nodes[node].disk.crash(crash, &mut self.rng);
-                self.nodes[node].store.crash(&mut self.rng);
-                self.counts.crashes += 1;
-                let pause = self.rng.millis(10, 500);
-                self.start_after(node, pause);
-                Ok(())
-            }
-            Err(NoStart::Refused(text)) => {
-                self.trace.note(self.now, &[23, node as u64], || text);
-                self.counts.refused += 1;
-                let known = &mut self.nodes[node];
-                known.disk.disarm();
-                known.disk.crash(Crash::Kill, &mut self.rng);
-                if known.disk.is_wounded() {
-                    if !known.disk.repair() {
-                        known.standing = Standing::Lost;
-                    }
-                } else if !fails_to_load {
-                    self.nodes[node].is_stranded = !self.wipe(node);
-                }
-                let pause = self.rng.millis(100, 5_000);
-                self.after(pause, Event::Start(node));
-                Ok(())
-            }
-            Err(NoStart::NoSource) => {
-                self.nodes[node].is_stranded = true;
-                self.nodes[node].disk.disarm();
-                Ok(())
-            }
-            Err(NoStart::Store) => {
-                self.counts.refused += 1;
-                self.empty_store(node);
-                self.nodes[node].disk.disarm();
-                self.after(Duration::from_millis(100), Event::Start(node));
-                Ok(())
-            }
-            Err(NoStart::Violation(violation)) => Err(violation),
         }
     }
 }

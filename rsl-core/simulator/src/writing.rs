@@ -140,7 +140,8 @@ impl World<'_> {
         node: usize,
         why: &dyn std::fmt::Debug,
     ) -> Result<Duration, Violation> {
-        if !self.disk_is_faulty(node) && !self.nodes[node].disk.has_damaged_file() {
+        let known = &self.nodes[node];
+        if !self.disk_is_faulty(node) && !known.disk.has_damaged_file() && !known.slips.has_deleted_files() {
             return Err(Violation::new("STOR-19", format!("node {node} cannot use its log: {why:?}")));
         }
         // The next process finds what the failed sync has lost in the cache, until a power failure.

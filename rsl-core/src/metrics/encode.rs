@@ -209,6 +209,10 @@ impl Families<'_, '_> {
         self.gauge_of_loop("ready", "1 while the set can count on the replica", |part| {
             Some(part.unready.is_none())
         })?;
+        let help = "1 while the replica has executed other requests than another member, and no majority agrees with it";
+        self.gauge_of_loop("history_differs", help, |part| Some(part.differs))?;
+        let help = "1 while files are missing that a restart needs";
+        self.gauge_of_loop("files_missing", help, |part| Some(part.has_lost_files))?;
         let help = "1 for the current role, 0 for the others";
         self.labelled(MetricType::Gauge, "role", help, "role", |reading| {
             let roles = [

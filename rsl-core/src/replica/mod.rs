@@ -83,7 +83,7 @@ pub use api::{
 };
 #[cfg(feature = "replicated")]
 pub(crate) use api::{MachineHost, ask_one, describe, timer};
-pub use files::{BackupError, restore_directory, write_backup};
+pub use files::{BackupError, restore_directory, restore_with_token, write_backup};
 #[doc(hidden)]
 pub use files::{Copying, receive_state, write_state_backup};
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};

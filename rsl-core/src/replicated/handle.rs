@@ -89,10 +89,22 @@ impl<A: Replicable> Drop for Inner<A> {
     }
 }
 
+/// The members with the client addresses that they have announced. A restored set has those of the old one in its cookie.
+fn announced(replica: &Replica, set: &MemberSet) -> Vec<Member> {
+    let (mut members, shared) = (members_of(set), replica.shared());
+    let addresses = shared.client_addresses.lock();
+    for member in &mut members {
+        if let Some(address) = addresses.get(&member.id()) {
+            member.client = String::from_utf8_lossy(address).replace(['\n', '\r'], " ");
+        }
+    }
+    members
+}
+
 /// The member that leads the set, as far as this one knows. A member that has heard of no primary for a while names none.
 pub(super) fn leader_of(replica: &Replica) -> Option<Leader> {
     let node = replica.leader()?;
-    let members = members_of(&replica.configuration().1);
+    let members = announced(replica, &replica.configuration().1);
     let client_address =
         members.into_iter().find(|member| member.id() == node.id).map(|member| member.client);
     Some(Leader { id: node.id, client_address: client_address.unwrap_or_default() })
@@ -335,7 +347,7 @@ impl<A: Replicable> Replicated<A> {
         if !present.nodes.is_empty() {
             *known = present;
         }
-        members_of(&known)
+        announced(&self.0.replica, &known)
     }
 
     /// The role and the position of this member, now and when they change.

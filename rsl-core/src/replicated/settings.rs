@@ -85,7 +85,8 @@ impl Member {
         Ok(Member { node, client: String::new() })
     }
 
-    /// Sets where clients reach the member, for instance a URL. The others name it to clients when it leads.
+    /// Sets where clients reach the member, for instance a URL. The others name it to clients when it leads. What a member is
+    /// given for itself at its start counts; the address in the set is used until it has announced one.
     #[must_use]
     pub fn with_client_address(mut self, address: impl Into<String>) -> Member {
         self.client = address.into().replace(['\n', '\r'], " ");
@@ -186,6 +187,13 @@ impl Settings {
         }
     }
 
+    /// A new set begins only when all its first members run. That is safer: otherwise a founder that loses its disk can found the set
+    /// again with one that has not run yet.
+    #[must_use]
+    pub fn wait_for_all_founders(self) -> Settings {
+        self.setup(|setup| setup.wait_for_all_founders(true))
+    }
+
     /// Changes parameters of the replica.
     #[must_use]
     pub fn config(mut self, change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Settings {
@@ -216,7 +224,8 @@ impl Settings {
     }
 
     pub(super) fn into_setup(self) -> Result<Setup, ConfigError> {
-        let setup = Setup::for_new_service(self.config.build()?, self.own.node).step_down_in_place(true);
+        let mut setup = Setup::for_new_service(self.config.build()?, self.own.node).step_down_in_place(true);
+        setup.client_address = Some(self.own.client).filter(|address| !address.is_empty()).map(Bytes::from);
         let setup = match &self.members {
             Some(members) => setup.members(member_set(members)),
             None => setup,

@@ -23,6 +23,8 @@ pub struct Setup {
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
+    /// Where the clients of a `Replicated` reach this member.
+    pub(crate) client_address: Option<bytes::Bytes>,
     pub(crate) runtime: Runtime,
     pub(crate) tls: Tls,
     /// `None`: the threads of the runtime.
@@ -57,6 +59,7 @@ impl Setup {
             version,
             node,
             members: None,
+            client_address: None,
             runtime,
             tls,
             spawner: None,

@@ -105,6 +105,9 @@ settings! {
         admin: Option<Admin> = "";
         /// A change of the members is refused unless a majority of the new ones takes part at present; otherwise it is only logged.
         check_changes: bool = "off", new "on", by bool;
+        /// A new set begins only when all its founders have answered; otherwise a majority is enough. With a majority, one founder
+        /// that loses its disk can found the set again together with one that has not run yet.
+        wait_for_all_founders: bool = "off", by bool;
         /// The member with this id asks for leadership whenever it has followed another primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId;
         /// Elections take milliseconds: a closed connection to the primary begins one, the primary gives signs of life that need no

@@ -11,17 +11,18 @@ use super::directory::{Directory, LOSS_FILES, Listing};
 use super::disk::{Disk, OpenMode};
 use super::guard::LegacyBarrier;
 use super::history::{History, open_log, owner, require_equal, wrong_result};
+use super::identity::{checksum_of_ids, read_identity, read_lineage, write_lineage};
 use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
 use super::new_set::require_members;
 use super::progress::read_progress;
 use super::rewrite::{change_checkpoint, change_set, changed_header};
 use crate::format::{
-    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LogScanner, PROGRESS_FILE,
-    Record, Step, Tail, copy_mark,
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, Lineage, LogScanner,
+    PROGRESS_FILE, Record, Step, Tail, copy_mark,
 };
-use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
-use crate::wire::{Header, Prepare, PrimaryCookie};
+use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
+use crate::wire::{Header, Prepare, PrimaryCookie, checksum};
 
 /// What is to be changed in a directory.
 #[non_exhaustive]
@@ -66,6 +67,8 @@ enum Change {
     FirstRecord(Decree),
     /// A file that is only true for the old set.
     OldSet(&'static str),
+    /// The identity of the new set takes the place of the old one.
+    NewSet(Lineage),
     Guard,
     Journal,
 }
@@ -86,6 +89,9 @@ impl fmt::Display for Change {
             Change::Journal => write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal"),
             Change::Guard => write!(f, "{LEGACY_GUARD_FILE}: removed, a legacy replica may start here"),
             Change::FirstRecord(log) => write!(f, "{}: started", FileName::Log(*log)),
+            Change::NewSet(lineage) => {
+                write!(f, "{IDENTITY_FILE}: replaced, the directory begins the new set {}", lineage.set)
+            }
             Change::OldSet(name) => write!(f, "{name}: removed, the directory begins a new set"),
         }
     }
@@ -176,11 +182,14 @@ impl<'a> Conversion<'a> {
                 self.plan_checkpoint(*decree, &mut plan);
             }
         }
-        if self.members.is_some() {
+        if let Some(members) = &self.members {
             // A start that finds no record after the checkpoint would take the logs for lost, and wait for the other members.
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
-            let old = [IDENTITY_FILE, DEFUNCT_FILE].into_iter().chain(LOSS_FILES);
+            let lineage = self.new_lineage(members, history.start.accepted.decree());
+            let unnamed = lineage.is_none().then_some(IDENTITY_FILE);
+            plan.changes.extend(lineage.map(Change::NewSet));
+            let old = unnamed.into_iter().chain([DEFUNCT_FILE]).chain(LOSS_FILES);
             plan.changes.extend(old.filter(|name| listing.has(name)).map(Change::OldSet));
             if plan.problems.is_empty() {
                 plan.problems.extend(history.unreached());
@@ -188,6 +197,19 @@ impl<'a> Conversion<'a> {
         }
         plan.before = Some(history);
         Ok(plan)
+    }
+
+    /// The history of the new set, which is the same for all directories of the old one. Without an old identity, the new set agrees on
+    /// one as a legacy set does.
+    fn new_lineage(&self, members: &[Node], fork: Decree) -> Option<Lineage> {
+        let mut old = read_lineage(&**self.disk, self.dir).ok().flatten()?;
+        let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
+        // A repeated conversion comes to the same result.
+        if let Some(last) = old.forks.pop_if(|_| is_unused) {
+            old.set = last.parent;
+        }
+        let parent = old.set.to_bytes();
+        Some(old.fork(SetId::derived(checksum(&parent), checksum_of_ids(&parent, members)), fork))
     }
 
     /// Whether there is more to do than to leave the journal.
@@ -349,6 +371,7 @@ impl<'a> Conversion<'a> {
                 Change::Guard => {}
                 Change::OldSet(name) if LOSS_FILES.contains(name) => {}
                 Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
+                Change::NewSet(lineage) => write_lineage(self.disk, self.dir, lineage)?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));
                     let change = if self.members.is_some() { change_set } else { change_checkpoint };

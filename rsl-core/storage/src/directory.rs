@@ -130,7 +130,9 @@ pub struct Directory {
     changing: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
-    _lock: Option<Box<dyn DirLock>>,
+    pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,
+    /// What the journal file has to say, while this run uses a journal.
+    pub(super) journal: Mutex<Option<JournalMark>>,
 }
 
 impl std::fmt::Debug for Directory {
@@ -209,7 +211,7 @@ impl Directory {
     pub(super) fn lock(disk: Arc<dyn Disk>, path: &Path) -> Result<Directory, DirectoryError> {
         create_leaf(&*disk, path)?;
         let lock = disk.lock(path)?;
-        Ok(Directory { _lock: Some(lock), ..Directory::locked_by_caller(disk, path)? })
+        Ok(Directory { lock: Mutex::new(Some(lock)), ..Directory::locked_by_caller(disk, path)? })
     }
 
     /// Like [`lock`](Self::lock), for a tool that has the lock already.
@@ -229,7 +231,8 @@ impl Directory {
             next_temp: AtomicU64::new(1),
             changing: Mutex::new(()),
             is_new: false,
-            _lock: None,
+            lock: Mutex::default(),
+            journal: Mutex::default(),
         })
     }
 
@@ -293,11 +296,17 @@ impl Directory {
 
     /// Creates a file in `Temp` and opens it for writing.
     pub(super) fn new_temp(&self) -> io::Result<(PathBuf, Arc<dyn DiskFile>)> {
+        self.reclaim()?;
+        let mut has_temp = false;
         loop {
             let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
             let path = self.temp.join(format!("Cod{number:X}.tmp"));
             match self.disk.open(&path, OpenMode::Create) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !has_temp => {
+                    self.disk.create_dir(&self.temp)?;
+                    has_temp = true;
+                }
                 result => return result.map(|file| (path, file)),
             }
         }
@@ -370,7 +379,9 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn use_journal(&self, mark: &JournalMark) -> io::Result<()> {
-        self.guarded(|| self.replace(JOURNAL_FILE, &mark.encode()))
+        self.guarded(|| self.replace(JOURNAL_FILE, &mark.encode()))?;
+        *self.journal.lock().unwrap_or_else(PoisonError::into_inner) = Some(mark.clone());
+        Ok(())
     }
 
     /// Notes that all logs are synced, so that the next start needs no journal.
@@ -378,6 +389,8 @@ impl Directory {
     /// # Errors
     /// When the disk fails. Then the next start reads the journal.
     pub fn leave_journal(&self) -> io::Result<()> {
+        self.reclaim()?;
+        *self.journal.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.disk.remove(&self.path.join(JOURNAL_FILE))?;
         self.disk.sync_dir(&self.path)?;
         self.update_guard()

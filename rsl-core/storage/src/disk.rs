@@ -120,7 +120,23 @@ pub struct DirEntry {
 }
 
 /// Keeps a directory locked until it is dropped.
-pub trait DirLock: Send + Sync {}
+pub trait DirLock: Send + Sync {
+    /// What has become of the path that was locked. A system that cannot tell says that nothing has changed.
+    fn place(&self) -> LockPlace {
+        LockPlace::Held
+    }
+}
+
+/// What the path of a locked directory leads to at present.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockPlace {
+    /// The directory, with its lock.
+    Held,
+    /// The directory, but its lock was deleted.
+    Unlocked,
+    /// Another directory, or none.
+    Elsewhere,
+}
 
 /// Why a directory could not be locked.
 #[derive(Debug, thiserror::Error)]

@@ -1,17 +1,25 @@
 //! The identity file of a data directory. The start reads it; the replica replaces it whenever it learns more
 //! [V7-25].
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::directory::Directory;
-use super::disk::{Disk, read_file};
-use crate::format::{IDENTITY_FILE, Identity};
-use crate::types::{SetClaim, SetId};
+use super::disk::{Disk, OpenMode, read_file};
+use super::rewrite::publish;
+use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lineage};
+use crate::types::{Node, SetClaim, SetId};
+use crate::wire::checksum;
 
 /// The maximum size of an identity file. Later layouts may be longer than the current one.
 const MAX_IDENTITY_FILE: usize = 4096;
+/// The name under which a tool writes the file.
+pub(super) const SCRATCH: &str = "identity.tmp";
 
 impl Directory {
     /// Replaces the identity file atomically: after a crash the file is the old or the new one.
@@ -20,6 +28,14 @@ impl Directory {
     /// When the disk fails. The file may then be the old or the new one.
     pub fn write_identity(&self, identity: &Identity) -> io::Result<()> {
         self.replace(IDENTITY_FILE, &identity.encode())
+    }
+
+    /// Like [`write_identity`](Self::write_identity), with all that the file can hold.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
+        self.replace(IDENTITY_FILE, &record.encode())
     }
 
     /// Assigns the directory to another replica set while no replica uses it. An operator needs this to rebuild a set
@@ -36,17 +52,60 @@ impl Directory {
     }
 }
 
-/// Reads the identity file. Returns `None` when the file is missing.
+/// Reads the identity file. Returns `None` when the file is missing, or names no directory yet.
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) when the file is damaged.
 pub fn read_identity(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Identity>> {
-    match read_file(disk, &directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE) {
+    read(disk, directory, |bytes| Identity::decode(bytes).map(Some))
+}
+
+/// Like [`read_identity`], with all that the file holds.
+///
+/// # Errors
+/// The same.
+pub fn read_record(disk: &dyn Disk, directory: &Path) -> io::Result<Option<DirectoryRecord>> {
+    read(disk, directory, |bytes| DirectoryRecord::decode(bytes).map(Some))
+}
+
+/// The history that a directory belongs to, if that has an identity.
+///
+/// # Errors
+/// Like [`read_identity`].
+pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Lineage>> {
+    read(disk, directory, Lineage::decode)
+}
+
+/// Gives a directory that no replica uses the identity of a new set. It needs no lock and no `Temp`.
+pub(super) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
+    let scratch = directory.join(SCRATCH);
+    match disk.remove(&scratch) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let file = disk.open(&scratch, OpenMode::Create)?;
+    file.write_at(0, &lineage.encode()).and_then(|()| file.sync())?;
+    drop(file);
+    publish(disk, &scratch, &directory.join(IDENTITY_FILE))
+}
+
+/// A checksum of `bytes`, and of the ids of the members in any order.
+pub(super) fn checksum_of_ids(bytes: &[u8], members: &[Node]) -> u64 {
+    let ids: BTreeSet<&[u8]> = members.iter().map(|node| node.id.as_bytes()).collect();
+    checksum(&ids.into_iter().chain([bytes]).collect::<Vec<_>>().join(&0))
+}
+
+fn read<T>(
+    disk: &dyn Disk,
+    directory: &Path,
+    decode: impl FnOnce(&Bytes) -> Result<Option<T>, IdentityError>,
+) -> io::Result<Option<T>> {
+    match read_file(disk, &directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE)
+        .map(|bytes| decode(&bytes.into()))
+    {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-        Ok(bytes) => Identity::decode(&bytes.into())
-            .map(Some)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+        Ok(Err(IdentityError::NoDirectory)) => Ok(None),
+        read => read?.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
     }
 }
 
@@ -58,6 +117,8 @@ pub enum IdentityAtStart {
     /// The file is missing. The start creates an identity for the directory and learns the identity of the set from
     /// the other members.
     Absent,
+    /// A tool has made the directory for a new set with this identity. The start adds the member and an identity of the directory.
+    NewSet(SetId),
     /// The file is valid and stays. The start fails if it names another member, and warns if it names another
     /// address.
     Kept(Identity),
@@ -72,7 +133,10 @@ impl IdentityAtStart {
     #[must_use]
     pub fn read(disk: &dyn Disk, directory: &Path) -> IdentityAtStart {
         match read_identity(disk, directory) {
-            Ok(None) => IdentityAtStart::Absent,
+            Ok(None) => {
+                let lineage = read_lineage(disk, directory).ok().flatten();
+                lineage.map_or(IdentityAtStart::Absent, |lineage| IdentityAtStart::NewSet(lineage.set))
+            }
             Ok(Some(identity)) => IdentityAtStart::Kept(identity),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => IdentityAtStart::Damaged(error),
             Err(error) => IdentityAtStart::Unreadable(error),
@@ -84,6 +148,9 @@ impl fmt::Display for IdentityAtStart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             IdentityAtStart::Absent => f.write_str("there is no identity file: the next start writes one"),
+            IdentityAtStart::NewSet(set) => {
+                write!(f, "the directory begins the new set {set}, and no member has started on it yet")
+            }
             IdentityAtStart::Kept(identity) => {
                 write!(f, "the directory belongs to member {}", identity.member)
             }

@@ -9,6 +9,7 @@
 //! | `sys.rs` | the system calls that differ between operating systems |
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
+//! | `reclaim.rs` | a directory that is deleted or replaced while its replica runs |
 //! | `identity.rs` | the identity file |
 //! | `progress.rs` | the progress file, and the file with which an operator vouches |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
@@ -81,6 +82,7 @@ mod outcome;
 mod plan;
 mod preallocation;
 mod progress;
+mod reclaim;
 mod replay;
 mod restore;
 mod retention;
@@ -100,9 +102,9 @@ pub use checkpoint_writer::{
 };
 pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
-pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file, write_anew};
+pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode, read_file, write_anew};
 pub use guard::LegacyBarrier;
-pub use identity::{IdentityAtStart, read_identity};
+pub use identity::{IdentityAtStart, read_identity, read_lineage, read_record};
 pub use journal::{
     EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
     journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,
@@ -132,7 +134,7 @@ pub use rewrite::{
     CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, made_header,
     make_checkpoint,
 };
-pub use stored_state::{Mismatch, Resume, StoredPosition};
+pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
 
 #[cfg(test)]
 mod tests;

@@ -3,12 +3,12 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::num::NonZeroU64;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
+use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode};
 use super::sys;
 use crate::format::{LOCK_FILE, OWNER_FILE, ReadAt, read_exact_at};
 use crate::limits;
@@ -177,6 +177,9 @@ fn examine(entry: &fs::DirEntry) -> io::Result<Option<fs::Metadata>> {
 #[derive(Debug)]
 struct OsLock {
     file: File,
+    /// The directory, and what its path has led to.
+    directory: PathBuf,
+    directory_id: Option<(u64, u64)>,
 }
 
 impl Drop for OsLock {
@@ -187,7 +190,25 @@ impl Drop for OsLock {
     }
 }
 
-impl DirLock for OsLock {}
+impl DirLock for OsLock {
+    fn place(&self) -> LockPlace {
+        let Some(own) = self.file.metadata().ok().and_then(|found| sys::file_id(&found)) else {
+            return LockPlace::Held;
+        };
+        // Any other error says nothing about the path.
+        let leads_to = |path: &Path, id| match fs::metadata(path) {
+            Ok(found) => sys::file_id(&found) == id,
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        if leads_to(&self.directory.join(LOCK_FILE), Some(own)) {
+            LockPlace::Held
+        } else if leads_to(&self.directory, self.directory_id) {
+            LockPlace::Unlocked
+        } else {
+            LockPlace::Elsewhere
+        }
+    }
+}
 
 impl Disk for OsDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -284,6 +305,7 @@ impl Disk for OsDisk {
         let text = format!("process {} ({})\n", std::process::id(), program.display());
         // The text only helps the operator of a second replica. The start continues without it.
         let _ = File::create(owner).and_then(|mut file| file.write_all(text.as_bytes()));
-        Ok(Box::new(OsLock { file }))
+        let directory_id = sys::file_id(&fs::metadata(directory)?);
+        Ok(Box::new(OsLock { file, directory: directory.to_owned(), directory_id }))
     }
 }

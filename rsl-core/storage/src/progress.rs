@@ -18,6 +18,7 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn keep_progress(&self, progress: &Progress) -> io::Result<()> {
+        self.reclaim()?;
         write_progress(&*self.disk, self.path(), progress).map(drop)
     }
 

@@ -6,7 +6,8 @@ use std::io::{self, Read, Seek, Write};
 
 use super::checkpoint_reader::CheckpointReader;
 use crate::engine::Recovered;
-use crate::types::{Decree, SetId};
+use crate::format::Lineage;
+use crate::types::{Ballot, Decree, Fork, SetId};
 
 /// A pointer has these bytes, the identity of the set or zeroes, and the decree.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
@@ -86,13 +87,46 @@ impl StoredPosition {
 /// Why a stored state does not belong to a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the application's state is at {stored}, and the log at {log}: {}. Give the replica its own state, or an empty one",
+    "the application's state is at {stored}, and the log at {log}: {}. Give the replica its own state. If there is none, move this one \
+     aside and keep it, because it may have requests that nobody else has",
     if *is_foreign { "the state belongs to another set" } else { "the state is ahead of the log" }
 )]
 pub struct Mismatch {
     stored: StoredPosition,
     log: StoredPosition,
     is_foreign: bool,
+}
+
+/// What a directory knows about the states that can belong to it.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Provenance {
+    /// Its history, if that has an identity.
+    pub lineage: Option<Lineage>,
+    /// No replica is known to have voted from it, as when a tool has just made it. So it has no loss that would explain a later state.
+    pub is_unused: bool,
+}
+
+impl Provenance {
+    /// The identity of its set.
+    #[must_use]
+    pub fn set(&self) -> Option<SetId> {
+        self.lineage.as_ref().map(|lineage| lineage.set)
+    }
+
+    fn forks(&self) -> &[Fork] {
+        self.lineage.as_ref().map_or(&[], |lineage| &lineage.forks)
+    }
+
+    /// Whether a state names another history, or an ancestor after the fork [V7-45].
+    fn is_foreign(&self, stored: StoredPosition, pointer: Option<StoredPosition>) -> bool {
+        let Some(set) = stored.set.filter(|set| Some(*set) != self.set()) else { return false };
+        match self.forks().iter().find(|fork| fork.parent == set) {
+            Some(fork) => stored.decree > fork.decree,
+            // Earlier releases have noted no fork. There only the checkpoint names the parent.
+            None => pointer.and_then(|pointer| pointer.set) != Some(set),
+        }
+    }
 }
 
 /// What a restart does with a stored state.
@@ -102,14 +136,18 @@ pub struct Resume {
     /// The set of the directory.
     set: Option<SetId>,
     is_foreign: bool,
-    /// The state is older than the checkpoint, or half loaded.
+    /// The state is older than the checkpoint, or half loaded, or nothing shows that it comes from this checkpoint.
     is_short: bool,
     /// There is a checkpoint with a whole state.
     is_whole: bool,
+    /// See [`Provenance::is_unused`].
+    is_unused: bool,
+    /// The state is beyond the decree at which this history was recovered.
+    is_after_fork: bool,
 }
 
 impl Resume {
-    /// Compares a stored state with the checkpoint that the restart has chosen, in a directory of the set `set`.
+    /// Like [`of`](Self::of), for a directory of the set `set` that is in use.
     ///
     /// # Errors
     /// When the checkpoint is damaged.
@@ -118,16 +156,35 @@ impl Resume {
         set: Option<SetId>,
         checkpoint: Option<&mut CheckpointReader>,
     ) -> io::Result<Resume> {
+        let lineage = set.map(|set| Lineage { set, forks: Vec::new() });
+        Resume::of(stored, &Provenance { lineage, is_unused: false }, checkpoint)
+    }
+
+    /// Compares a stored state with the checkpoint that the restart has chosen.
+    ///
+    /// # Errors
+    /// When the checkpoint is damaged.
+    pub fn of(
+        stored: StoredPosition,
+        directory: &Provenance,
+        checkpoint: Option<&mut CheckpointReader>,
+    ) -> io::Result<Resume> {
         let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
         let pointer = checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten();
-        // A set that was recovered from its directories has a new identity.
-        let is_foreign = ![None, set, pointer.and_then(|pointer| pointer.set)].contains(&stored.set);
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
-        let (is_short, is_whole) =
-            (stored.is_loading() || stored.decree < needed, executed.is_some() && pointer.is_none());
-        let stored =
-            if stored.is_loading() { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        Ok(Resume { stored, set, is_foreign, is_short, is_whole })
+        let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
+        let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
+        // The log of a restored backup ends one decree after it. A state that is left from before may happen to be just as far.
+        let may_be_left = directory.is_unused && is_whole && stored.decree <= needed.next();
+        Ok(Resume {
+            stored,
+            set: directory.set(),
+            is_foreign: directory.is_foreign(stored, pointer),
+            is_short: is_loading || stored.decree < needed || may_be_left,
+            is_whole,
+            is_unused: directory.is_unused,
+            is_after_fork: directory.forks().last().is_some_and(|fork| stored.decree > fork.decree),
+        })
     }
 
     /// Whether the application has to load the checkpoint in place of its state.
@@ -145,17 +202,26 @@ impl Resume {
     /// The last decree that the application is not given, because it has executed it or cannot.
     #[must_use]
     pub const fn skips_through(&self) -> Decree {
-        if self.is_foreign || self.lacks_state() { Decree(u64::MAX) } else { self.stored.decree }
+        if self.is_foreign || self.lacks_state() {
+            Decree(u64::MAX)
+        } else if self.is_short {
+            Decree::ZERO
+        } else {
+            self.stored.decree
+        }
     }
 
     /// Checks the state against the log. A replica executes a decree only when its own log has it, so the state is never ahead
-    /// unless the directory knows of a loss.
+    /// unless the directory has been in use and knows of a loss.
     ///
     /// # Errors
     /// When the state belongs to another set, or is ahead.
     pub fn check(&self, recovered: &Recovered) -> Result<(), Mismatch> {
         let log = StoredPosition { set: self.set, decree: recovered.accepted.decree() };
-        if self.is_foreign || (self.stored.decree > log.decree && recovered.relearn.is_none()) {
+        let is_ahead = self.stored.decree > log.decree && (self.is_unused || recovered.relearn.is_none());
+        // A recovery adds decrees without requests, and its set has not voted yet.
+        let is_left = self.is_unused && self.is_after_fork && recovered.accepted.ballot() == Ballot::EMPTY;
+        if self.is_foreign || is_ahead || is_left {
             return Err(Mismatch { stored: self.stored, log, is_foreign: self.is_foreign });
         }
         Ok(())

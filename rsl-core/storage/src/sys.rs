@@ -216,3 +216,16 @@ pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {
         result => result,
     }
 }
+
+/// The device and the inode. Windows needs none: it does not remove or replace the directory of an open file.
+#[cfg(unix)]
+#[expect(clippy::unnecessary_wraps, reason = "other systems have none")]
+pub(super) fn file_id(metadata: &std::fs::Metadata) -> Option<(u64, u64)> {
+    use std::os::unix::fs::MetadataExt as _;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+#[cfg(not(unix))]
+pub(super) const fn file_id(_: &std::fs::Metadata) -> Option<(u64, u64)> {
+    None
+}

@@ -391,10 +391,9 @@ impl Replica {
 
     fn perform(&mut self, action: Action) {
         match action {
-            Action::Mark(mark) => mark.write(self.store.files.directory()).unwrap(),
-            Action::StoreIdentity(file) => {
-                let stored = write_identity(self.store.files.directory(), &file).then_some(file);
-                self.mailbox.push(NodeEvent::IdentityStored(stored));
+            Action::Mark(mark) => mark.write(&self.store.files).unwrap(),
+            Action::StoreIdentity => {
+                self.mailbox.push(NodeEvent::IdentityStored(self.store.files.write_identity()))
             }
             Action::Announce(identity) => self.announcement = Some(identity.0),
             Action::Peers(configuration) => {

@@ -99,6 +99,10 @@ pub(super) fn answer(
             }
             Box::new(std::iter::empty())
         }
+        Message::FetchVotes(header) | Message::FetchCheckpoint(header) if !source.serves(header) => {
+            tracing::debug!(%remote, request = %message.kind(), "learn request refused");
+            Box::new(std::iter::empty())
+        }
         Message::FetchVotes(header) => source.each_of_votes(header.decree),
         Message::FetchCheckpoint(header) => Box::new(source.checkpoint(header.decree).into_iter()),
         // No other message is a learn request [WIRE-32].

@@ -94,6 +94,11 @@ pub trait LearnSource: Send + Sync + 'static {
     /// The checkpoint file of `decree`, if that is the current checkpoint [WIRE-37].
     fn checkpoint(&self, decree: Decree) -> Option<Segment>;
 
+    /// Whether the sender of this FetchVotes or FetchCheckpoint gets anything. By default everybody does.
+    fn serves(&self, _request: &Header) -> bool {
+        true
+    }
+
     /// Writes the answer to the request of a tool, and what follows it. By default there is none.
     ///
     /// # Errors

@@ -89,6 +89,7 @@ impl Executor<'_> {
         }
         state.progress.set_finished(decree);
         self.host.finished(vote);
+        state.add_to_checksum(vote);
         if save_state {
             state.order.lock().ask(decree);
         }

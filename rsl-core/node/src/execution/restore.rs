@@ -7,8 +7,8 @@ use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
 use crate::format::FileName;
 use crate::start::StartTarget;
-use crate::storage::{CheckpointReader, RestoreTarget, Resume, SaveAnswer, StoredPosition};
-use crate::types::{Configuration, Decree, SetId};
+use crate::storage::{CheckpointReader, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition};
+use crate::types::{Configuration, Decree};
 use crate::wire::Vote;
 
 /// Loads a checkpoint into the application, and executes the log after it.
@@ -19,19 +19,20 @@ pub struct Restoring<'a> {
     /// Whether the application is asked for a state on disk, and what has followed from its answer.
     resumes: bool,
     resume: Option<Resume>,
+    provenance: Provenance,
 }
 
 impl<'a> Restoring<'a> {
     /// For the start of a replica.
     #[must_use]
-    pub const fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        Restoring { executor, directory, resumes: true, resume: None }
+    pub fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
+        Restoring { executor, directory, resumes: true, resume: None, provenance: Provenance::default() }
     }
 
     /// For a replay, which never continues from a state on disk.
     #[must_use]
-    pub const fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        Restoring { executor, directory, resumes: false, resume: None }
+    pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
+        Restoring { executor, directory, resumes: false, resume: None, provenance: Provenance::default() }
     }
 
     /// Whether the application is given the checkpoint. One with a state on disk may not need it.
@@ -42,7 +43,7 @@ impl<'a> Restoring<'a> {
             .inspect_err(|error| self.executor.fail(format!("its stored position cannot be read: {error}")))?
         {
             Some(stored) => {
-                let resume = self.resume.insert(Resume::new(stored, *state.set_identity.lock(), checkpoint)?);
+                let resume = self.resume.insert(Resume::of(stored, &self.provenance, checkpoint)?);
                 state.stored.resume(resume);
                 Ok(resume.loads_checkpoint())
             }
@@ -61,6 +62,7 @@ impl RestoreTarget for Restoring<'_> {
         let decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         // Inside the callback, the current sequence number is the checkpoint's decree.
         state.progress.set_executed(decree);
+        state.checksums.lock().restart(decree);
         let path = self.directory.join(FileName::Checkpoint(decree).to_string());
         match self.needs(checkpoint.as_deref_mut()) {
             Ok(needs) => host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path))),
@@ -89,6 +91,7 @@ impl RestoreTarget for Restoring<'_> {
         let save_state = self.executor.execute_requests(vote, Vec::new());
         if state.failure().is_none() {
             host.finished(vote);
+            state.add_to_checksum(vote);
         }
         save_state
     }
@@ -114,8 +117,9 @@ impl RestoreTarget for Restoring<'_> {
 }
 
 impl StartTarget for Restoring<'_> {
-    fn identified(&mut self, set: Option<SetId>) {
-        *self.executor.state.set_identity.lock() = set;
+    fn identified(&mut self, directory: Provenance) {
+        *self.executor.state.set_identity.lock() = directory.set();
+        self.provenance = directory;
     }
 
     fn resume(&self) -> Option<Resume> {

@@ -49,12 +49,11 @@ impl Recipient {
     #[must_use]
     pub const fn member(request: &Request) -> Option<Recipient> {
         match *request {
-            Request::Copy { at_least: Some(at_least), is_spare: true, .. } => {
-                Some(Recipient::Spare(at_least))
-            }
-            Request::State(at_least) | Request::Copy { at_least: Some(at_least), .. } => {
-                Some(Recipient::Member(at_least))
-            }
+            Request::Copy { at_least: Some(at_least), is_spare: true, .. }
+            | Request::CopyWithin { at_least, is_spare: true, .. } => Some(Recipient::Spare(at_least)),
+            Request::State(at_least)
+            | Request::Copy { at_least: Some(at_least), .. }
+            | Request::CopyWithin { at_least, .. } => Some(Recipient::Member(at_least)),
             _ => None,
         }
     }
@@ -153,6 +152,19 @@ impl<'a> Executor<'a> {
         Ok(WholeState { decree, configuration, write })
     }
 
+    /// The answer to a member that must not have the state of this replica [V7-45] [V7-47].
+    #[must_use]
+    pub fn refuse_member(self, request: &Request) -> Option<Answer> {
+        let why = match request {
+            _ if self.state.differs() => "it has executed other requests than its set",
+            Request::CopyWithin { set, .. } if *self.state.set_identity.lock() != Some(*set) => {
+                "it belongs to another set"
+            }
+            _ => return None,
+        };
+        Some(Answer::Failed(why.to_owned()))
+    }
+
     /// Writes the answer to [`Request::State`], then the state, and then the promised ballot in the same form. A keep-alive
     /// may stand between any two writes.
     ///
@@ -184,6 +196,7 @@ impl<'a> Executor<'a> {
     #[must_use]
     pub fn state_request(&self, receive_timeout: Duration, watch: &Watch) -> Request {
         Request::copy(Some(self.state.progress.executed()), receive_timeout, watch.is_spare())
+            .within(*self.state.set_identity.lock())
     }
 
     /// Reads the answer, and keeps the state that follows it in a file.

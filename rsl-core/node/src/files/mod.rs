@@ -1,6 +1,7 @@
 //! The files of a running replica, apart from the log that it appends to: saves and copies checkpoints, and deletes old files.
 
 mod journal;
+mod presence;
 mod rate_limit;
 mod room;
 mod scrub;
@@ -24,7 +25,7 @@ pub use watch::Watch;
 
 use rate_limit::RateLimited;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
-use rsl_core_protocol::format::{FileName, Identity};
+use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
@@ -49,6 +50,8 @@ pub struct Files {
     checkpoints: Mutex<Checkpoints>,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
+    /// What the identity file has to hold. The second lock is held while it is written, so that no older contents overtake newer ones.
+    identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
 }
 
 /// The settings for checkpoint files.
@@ -135,7 +138,16 @@ impl Files {
         });
         let checkpoint = AtomicU64::new(checkpoint.map_or(NONE, |decree| decree.0));
         let checkpoints = Mutex::new(Checkpoints { newest, ..Checkpoints::default() });
-        Files { directory, index, settings, timer, checkpoint, checkpoints, scrubbing: Mutex::default() }
+        Files {
+            directory,
+            index,
+            settings,
+            timer,
+            checkpoint,
+            checkpoints,
+            scrubbing: Mutex::default(),
+            identity: Default::default(),
+        }
     }
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
@@ -181,6 +193,18 @@ impl Files {
         }
     }
 
+    /// Sets the contents of the next identity file.
+    pub(crate) fn set_identity(&self, record: DirectoryRecord) {
+        *self.identity.0.lock() = Some(record);
+    }
+
+    /// Writes the identity file with its newest contents.
+    pub fn write_identity(&self) -> io::Result<()> {
+        let _writing = self.identity.1.lock();
+        let record = self.identity.0.lock().clone();
+        record.map_or(Ok(()), |record| self.directory.write_record(&record))
+    }
+
     /// Stores or removes the mark that this replica returns without its history.
     pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
         self.directory.keep_return_mark(mark)
@@ -189,8 +213,14 @@ impl Files {
     /// Deletes the files that are not needed according to the retention settings. The engine trims the index first, so the
     /// logs in it are still needed.
     pub fn clean_up(&self) {
+        if self.directory.reclaim().is_err() {
+            return;
+        }
         for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
-            tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
+            // Two clean-ups may run at once.
+            if failure.error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
+            }
         }
         self.forget_deleted_logs();
     }
@@ -344,16 +374,6 @@ impl Files {
         self.alert(&info);
         Ok(Saved::Done { size: info.size })
     }
-}
-
-/// Writes the identity file. The replica continues if that fails, because it has announced nothing yet that depends
-/// on the file.
-pub fn write_identity(directory: &Directory, file: &Identity) -> bool {
-    let written = directory.write_identity(file);
-    if let Err(error) = &written {
-        tracing::error!(%error, "the identity file cannot be written");
-    }
-    written.is_ok()
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use crate::batch::Batch;
 use crate::engine::{Answer, Apply, Consensus, Effect, Event, Question, Role, StopReason};
 use crate::format::Record;
 use crate::types::{Configuration, Decree, Instant, MemberId};
+use crate::wire::Message;
 
 /// The work of a turn that follows its messages.
 #[derive(Default)]
@@ -102,7 +103,10 @@ impl<C: Consensus> ReplicaNode<C> {
                 }
                 rest.applies.push(apply);
             }
-            Effect::Fetch { fetch, from, request, kind } => {
+            Effect::Fetch { fetch, from, mut request, kind } => {
+                if let Message::FetchVotes(header) | Message::FetchCheckpoint(header) = &mut request {
+                    header.checksum = self.state.fingerprint();
+                }
                 actions.push(Action::Fetch(fetch, from, Box::new(request), kind))
             }
             Effect::CancelFetch(fetch) => actions.push(Action::CancelFetch(fetch)),
@@ -145,6 +149,11 @@ impl<C: Consensus> ReplicaNode<C> {
         // The model of a legacy replica does not watch its connections.
         if let Some(identity) = &mut self.identity {
             identity.machine.enter(&configuration);
+            let members = configuration.members.nodes.iter().map(|node| node.id);
+            identity
+                .generations
+                .enter(members.filter(|member| *member != self.settings.engine.member).collect());
+            self.summaries.enter(&configuration.members);
             self.links.enter(&configuration, self.settings.engine.member);
             self.agree_on_limit(now);
         }

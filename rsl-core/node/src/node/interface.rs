@@ -1,5 +1,6 @@
 //! What enters a node, and what leaves it.
 
+use std::io;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use crate::engine::{
     Apply, BootstrapResult, BootstrapToken, ConnectionId, Destination, Event, Fate, FetchId, FetchKind,
     Origin, PeerLink, Question, QuestionId, ReadToken, Report, Role, StopReason, Write,
 };
-use crate::format::Identity;
 use crate::storage::LogWriteError;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::{Announcement, Message};
@@ -23,8 +23,8 @@ pub enum NodeEvent {
     Engine(Event),
     /// The result of one or more [`Action::Write`].
     Written(Result<Written, LogWriteError>),
-    /// The result of [`Action::StoreIdentity`]: the file, if it is durable.
-    IdentityStored(Option<Box<Identity>>),
+    /// The result of [`Action::StoreIdentity`].
+    IdentityStored(io::Result<()>),
     /// The connection to this member has ended. The packets that waited for it are dropped.
     Reset(MemberId),
     /// The address of this member was resolved, with this packet port.
@@ -56,8 +56,8 @@ pub trait Environment {
 pub enum Action {
     /// Call [`Mark::write`] before the next action. If that fails, drop the later actions and end the node.
     Mark(Mark),
-    /// Write the identity file beside the loop, and answer with [`NodeEvent::IdentityStored`].
-    StoreIdentity(Box<Identity>),
+    /// Call [`Files::write_identity`](crate::files::Files::write_identity) beside the loop, and answer with [`NodeEvent::IdentityStored`].
+    StoreIdentity,
     /// Attach this announcement to all further messages that can carry one, and begin new connections with this greeting.
     Announce(Box<(Announcement, Message)>),
     /// The members of this configuration, except this replica, are the peers from here on.

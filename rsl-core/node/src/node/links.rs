@@ -120,6 +120,12 @@ impl Links {
         limit(link) != before
     }
 
+    /// The incarnation of the process that answers at the address of this member, if it knows summaries.
+    pub(super) fn summarized_process(&self, member: MemberId) -> Option<u64> {
+        let announcement = self.links.get(&member)?.announcement?;
+        announcement.standing.map(|_| announcement.incarnation)
+    }
+
     /// A long message to or from this member has advanced, and an answer may be queued after it.
     pub(super) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
@@ -184,6 +190,8 @@ const fn is_question(kind: Kind) -> bool {
             | Kind::ForwardRepeated
             | Kind::ForwardRefused
             | Kind::Busy
+            | Kind::Summary
+            | Kind::Reminder
     )
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Action;
 use crate::engine::{Consensus, Event, StopReason};
+use crate::files::Files;
 use crate::storage::Directory;
 use crate::types::{Instant, Position};
 
@@ -19,6 +20,10 @@ pub enum Mark {
     Returning(Option<Position>),
     /// No vote has to be learned again.
     Relearned,
+    /// The identity file has new contents, on which the next actions depend.
+    Identity,
+    /// Files were deleted, so the small ones may be missing too.
+    Renew,
 }
 
 impl Mark {
@@ -26,11 +31,20 @@ impl Mark {
     ///
     /// # Errors
     /// When the disk fails. The replica has to stop for this reason.
-    pub fn write(self, directory: &Directory) -> Result<(), StopReason> {
+    pub fn write(self, files: &Files) -> Result<(), StopReason> {
+        let directory = files.directory();
         let written = match self {
             Mark::ForgetVouch => directory.forget_vouch(),
             Mark::Returning(mark) => directory.keep_return_mark(mark),
             Mark::Relearned => directory.finish_relearning(),
+            Mark::Identity => files.write_identity(),
+            Mark::Renew => {
+                // Nothing waits for them, and the replica has to live until it has saved its state.
+                if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {
+                    tracing::debug!(%error, "the small files cannot be written again");
+                }
+                Ok(())
+            }
         };
         written.map_err(|error| StopReason::LogFailed(error.to_string()))
     }

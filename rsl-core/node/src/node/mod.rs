@@ -3,21 +3,29 @@
 mod absences;
 mod appends;
 mod batch_delay;
+mod differences;
 mod effects;
+mod generations;
 mod identity;
 mod interface;
 mod lag;
 mod links;
 mod marks;
 mod pipelining;
+mod presence;
 mod queries;
+mod receive;
 mod reports;
 mod sources;
+mod summaries;
 mod watching;
 
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use self::absences::Absences;
 use self::appends::Appends;
@@ -29,19 +37,20 @@ use self::links::Links;
 pub use self::marks::Mark;
 use self::marks::Marks;
 use self::pipelining::PipeliningSwitch;
+use self::presence::Presence;
 use self::reports::Reports;
 use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
+use self::summaries::Summaries;
 use crate::batch::Written;
 use crate::engine::{
-    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Origin, Output,
-    Parameters, Question, Restart, Role, SaveOutcome, StopReason,
+    Answer, CheckpointInfo, Command, Consensus, Direction, Effect, Event, FetchOutcome, Output, Parameters,
+    Question, Restart, Role, SaveOutcome, StopReason,
 };
 use crate::files::{Files, Schedule};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
-use crate::wire::{Announcement, Kind, Message};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,6 +70,8 @@ pub struct NodeSettings {
     pub scrub_interval: Option<Duration>,
     /// Why the last run has ended, if the replica restarts in place.
     pub last_stop: Option<StopReason>,
+    /// Where the clients of the service reach this member.
+    pub client_address: Option<Bytes>,
 }
 
 impl From<Parameters> for NodeSettings {
@@ -72,6 +83,7 @@ impl From<Parameters> for NodeSettings {
             accept_all_messages: false,
             scrub_interval: None,
             last_stop: None,
+            client_address: None,
         }
     }
 }
@@ -100,6 +112,8 @@ pub struct ReplicaNode<C> {
     /// The peers with which a long message has advanced since the last turn.
     moving: Vec<MemberId>,
     absences: Absences,
+    summaries: Summaries,
+    presence: Presence,
     reports: Reports,
     scrub: Option<Schedule>,
     /// Until this time a replica that has given up leadership leaves elections to the other members [HARD-321].
@@ -113,6 +127,7 @@ pub struct ReplicaNode<C> {
     wants_links: bool,
     /// What the engine was told last.
     has_legacy_peers: bool,
+    awaits_identity: bool,
     /// What the driver was told last. `None` before the first time.
     primary: Option<MemberId>,
     /// The first member set is on its way to the disk. Until it is there, votes would be refused, and the replica would have to copy a
@@ -136,8 +151,16 @@ impl<C: Consensus> ReplicaNode<C> {
         restart.lacks_state = state.progress.lacks_state();
         settings.engine.stores_state = state.stored.is_on();
         let core = open(settings.engine.clone(), restart, random(), now);
-        let identity =
-            started.identity.map(|file| IdentityState::new(file, settings.engine.max_vote_len, random));
+        let open = |record| {
+            IdentityState::new(record, (&core, &started.files), settings.engine.max_vote_len, random, now)
+        };
+        let identity = started.identity.take().map(open);
+        let differs = identity.as_ref().is_some_and(|identity| identity.differs().is_some());
+        state
+            .client_addresses
+            .lock()
+            .extend(settings.client_address.clone().map(|address| (settings.engine.member, address)));
+        state.differs.store(differs, Ordering::Relaxed);
         actions.extend(identity.as_ref().map(|identity| identity.announce(&core)));
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
         let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
@@ -155,17 +178,20 @@ impl<C: Consensus> ReplicaNode<C> {
             links: Links::new(settings.engine.election_delay),
             moving: Vec::new(),
             absences: Absences::new(&settings.engine),
+            summaries: Summaries::default(),
+            presence: Presence::default(),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
             abstains_until: match settings.last_stop {
                 Some(StopReason::Relinquished) => now + settings.engine.election_delay,
                 _ => now,
             },
-            events: refusal.into_iter().collect(),
+            events: refusal.into_iter().chain(differs.then_some(Event::Differs)).collect(),
             arrived: Vec::new(),
             output: Output::default(),
             wants_links: false,
             has_legacy_peers: false,
+            awaits_identity: false,
             primary: None,
             is_persisting: false,
             core,
@@ -177,18 +203,7 @@ impl<C: Consensus> ReplicaNode<C> {
     pub fn handle(&mut self, now: Instant, event: NodeEvent, actions: &mut Vec<Action>) {
         match event {
             NodeEvent::Packet(from, message, announcement) => {
-                let admits = |identity: &mut IdentityState| {
-                    identity.admits(now, &self.core, &from, &message, announcement.as_deref())
-                };
-                if self.identity.as_mut().is_none_or(admits) {
-                    if let (Message::Join(join), Some(announcement)) = (&message, &announcement) {
-                        self.inviters.note(&self.state, &from, join, announcement);
-                    }
-                    self.hear(now, &from, &message, announcement.as_deref());
-                    self.events.push(Event::Message { from, message });
-                } else {
-                    actions.push(Action::Observe(Observation::Stranger(message.header().member)));
-                }
+                self.receive(now, from, message, announcement.as_deref(), actions)
             }
             NodeEvent::Engine(event) => self.queue(now, event),
             NodeEvent::Reset(member) => self.links.ended(now, member),
@@ -197,9 +212,12 @@ impl<C: Consensus> ReplicaNode<C> {
                 tracing::error!(%error, "the log cannot be written: the replica stops");
                 actions.push(Action::Stop(StopReason::LogFailed(error.to_string())));
             }
-            NodeEvent::IdentityStored(file) => {
+            NodeEvent::IdentityStored(written) => {
                 let Some(identity) = &mut self.identity else { return };
-                identity.stored(now, file.map(|file| *file));
+                identity.stored(
+                    now,
+                    written.inspect_err(|error| self.reports.tell_unwritten_identity(now, error)).is_ok(),
+                );
                 *self.state.set_identity.lock() = identity.machine.settled();
                 actions.push(identity.announce(&self.core));
             }
@@ -207,18 +225,6 @@ impl<C: Consensus> ReplicaNode<C> {
                 self.identity.iter_mut().for_each(|identity| identity.machine.moved(member, port));
                 self.wants_links = true;
             }
-        }
-    }
-
-    /// Notes what a message shows about its connection and its sender.
-    fn hear(&mut self, now: Instant, from: &Origin, message: &Message, announcement: Option<&Announcement>) {
-        if from.direction == Direction::Outbound {
-            self.absences.hear(now, message);
-            if self.links.answered(message, announcement) {
-                self.agree_on_limit(now);
-            }
-        } else if message.kind() == Kind::Receipt {
-            self.links.moved(now, message.header().member);
         }
     }
 
@@ -251,6 +257,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             self.events.push(Event::MembersPersisted { members: request.configuration.members, written });
         }
+        self.summaries.held = written.held.unwrap_or(self.summaries.held);
         let Some(through) = written.through else { return };
         let Some(released) = self.appends.written(through, &self.state.progress) else { return };
         self.batch_delay.written(written.took);
@@ -272,11 +279,11 @@ impl<C: Consensus> ReplicaNode<C> {
             return Some(Instant(0));
         }
         let identity = self.identity.as_ref().and_then(|identity| identity.deadline(&self.core));
-        // A sole member may have no timer, and would never say that its application hangs.
+        // A member without a timer would never notice that its application hangs, or that its files are gone.
         let core = self
             .core
             .deadline()
-            .or_else(|| self.state.progress.is_pending().then(|| self.absences.check_at()));
+            .or_else(|| Some(self.absences.check_at()).filter(|_| self.identity.is_some()));
         [core, self.batch_delay.deadline(), self.links.deadline(), identity].into_iter().flatten().min()
     }
 
@@ -292,6 +299,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.handle(now, event, actions));
         self.arrived = arrived;
+        self.take_summaries(now, environment);
         self.note_served_logs();
         self.add_conditions(now, environment);
         self.watch_links(now, environment, actions);
@@ -305,16 +313,22 @@ impl<C: Consensus> ReplicaNode<C> {
             self.accept_messages(now);
         }
         self.publish(now, actions);
+        self.identity.iter_mut().for_each(|identity| identity.update_standing(&self.core, actions));
         self.marks.update(&self.core, self.files.directory(), actions);
         actions
             .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             actions.push(Action::Scrub);
         }
-        self.order_effects(now, actions);
-        if now >= self.absences.check_at() {
+        let is_due = now >= self.absences.check_at();
+        let stop = if is_due { self.check_files(now, actions) } else { None };
+        if is_due {
+            self.check_differences(now, actions);
             self.check_absences(now);
         }
+        self.output.effects.extend(stop.map(Effect::Stop));
+        self.send_summaries(now, is_due, environment, actions);
+        self.order_effects(now, actions);
         if self.state.stored.is_on() {
             *self.state.stored.promised.lock() = (!self.core.must_relearn()).then(|| self.core.promised());
         }
@@ -332,6 +346,10 @@ impl<C: Consensus> ReplicaNode<C> {
         let Some(identity) = &self.identity else { return };
         if let Some(yes) = self.pipelining.may_begin(now, &self.core, &identity.machine, environment) {
             self.events.insert(0, Event::MayPipeline(yes));
+        }
+        let awaits_identity = identity.machine.is_awaited();
+        if mem::replace(&mut self.awaits_identity, awaits_identity) != awaits_identity {
+            self.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
         let has_legacy_peers = environment.has_legacy_peers();
         self.reports.check_legacy_members(now, has_legacy_peers && self.core.is_pipelining());

@@ -3,9 +3,11 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
+use super::differences::Difference;
 use super::{ReplicaNode, Sources};
 use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
 use crate::types::{Instant, MemberId, MemberSet};
+use crate::wire::Message;
 
 impl<C: Consensus> ReplicaNode<C> {
     /// The engine, for its status.
@@ -26,12 +28,24 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
     pub fn unready(&self, now: Instant) -> Option<String> {
         let (lately, progress) = (self.absences.lately(), &self.state.progress);
-        self.core.unready(now).map(|why| why.to_string()).or_else(|| {
+        let own = self.difference().or_else(|| self.presence.problem());
+        own.or_else(|| self.core.unready(now).map(|why| why.to_string())).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
                 format!("its execution lags: {} chosen decrees wait for the application", progress.pending())
             })
         })
+    }
+
+    /// What this replica has executed that it knows to differ from other members, unless a majority agrees with it [V7-47].
+    pub fn difference(&self) -> Option<String> {
+        let own = self.summaries.difference.filter(|found| !matches!(found, Difference::Theirs(..)));
+        own.map(|found| found.to_string())
+    }
+
+    /// Whether files are missing that a restart needs.
+    pub const fn has_lost_files(&self) -> bool {
+        self.presence.has_lost()
     }
 
     /// For how long the oldest chosen decree has waited for the end of its execution.
@@ -40,7 +54,11 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// The learn ports to ask for a state on disk in the next round.
-    pub fn state_sources(&mut self, links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+        // An earlier release gives its state to anybody, and the address of a silent member may belong to another set by now.
+        links.retain(|link| {
+            self.identity.as_ref().is_none_or(|identity| identity.machine.is_of_this_set(link.member))
+        });
         let peers = self.learn_ports(links);
         peers.iter().copied().chain(self.inviters.take().filter(|port| !peers.contains(port))).collect()
     }
@@ -65,6 +83,7 @@ impl<C: Consensus> ReplicaNode<C> {
             version: status.version,
             promised: status.promised,
             at_least: status.log_range.checkpointed_decree,
+            fingerprint: self.state.fingerprint(),
         }
     }
 
@@ -76,7 +95,7 @@ impl<C: Consensus> ReplicaNode<C> {
                     self.events.push(Event::Newcomer(Box::new(*answer)))
                 }
                 _ => {
-                    tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only after all other members have answered it")
+                    tracing::warn!(%member, "a member of the new set does not answer: if its directory is new, it votes only when a majority serves without it, or all other members have answered it")
                 }
             }
         }
@@ -84,5 +103,11 @@ impl<C: Consensus> ReplicaNode<C> {
         // The application is notified of a checkpoint before the engine is, and may add a member at once.
         absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.files.checkpoints().saved == 0);
         absent
+    }
+
+    /// What the new directories among those members have to be told before the change. `None`: ask again after the next turn.
+    pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
+        let has_answers = self.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
+        self.core.introductions().filter(|_| !has_answers)
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::absences::News;
+use super::differences::Difference;
 use crate::engine::Report;
 use crate::types::{Instant, LogLimit, MemberId};
 
@@ -45,6 +46,39 @@ impl Reports {
         if self.said.allows(now, ("other limit", member)).is_some() {
             let (its_mib, own_mib) = (limit >> 20, own >> 20);
             tracing::warn!(%member, its_mib, own_mib, "this member has another max_message_size: the smallest one counts for all");
+        }
+    }
+
+    pub(super) fn tell_outdated(&mut self, now: Instant, member: MemberId) {
+        if self.said.allows(now, ("outdated", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                "this directory is an old one: member {member} knows that this member has voted from another directory, or has had more \
+                 in this one. Check which volume is mounted. The replica learns from the others before it votes"
+            );
+        }
+    }
+
+    pub(super) fn tell_difference(&mut self, now: Instant, difference: Difference) {
+        let key = match difference {
+            Difference::Theirs(member, _) => ("it differs", member),
+            Difference::Undecided(member, _) => ("both differ", member),
+            Difference::Own(_) => ("differs", MemberId::EMPTY),
+        };
+        if self.said.allows(now, key).is_some() {
+            tracing::error!(alert = true, "{difference}");
+        }
+    }
+
+    pub(super) fn tell_lost_files(&mut self, now: Instant, problem: &str) {
+        if self.said.allows(now, ("lost files", MemberId::EMPTY)).is_some() {
+            tracing::error!(alert = true, "this replica could not restart: {problem}");
+        }
+    }
+
+    pub(super) fn tell_unwritten_identity(&mut self, now: Instant, error: &std::io::Error) {
+        if self.said.allows(now, ("identity file", MemberId::EMPTY)).is_some() {
+            tracing::error!(%error, "the identity file cannot be written");
         }
     }
 

@@ -75,6 +75,7 @@ pub struct Sources {
     pub promised: Ballot,
     /// Older checkpoints are rejected.
     pub(super) at_least: Decree,
+    pub(super) fingerprint: u64,
 }
 
 /// What to do about the checkpoint of a peer.
@@ -104,7 +105,8 @@ impl Sources {
         if decree < self.at_least {
             Offer::TooOld
         } else if decree > Decree::ZERO || size > 0 {
-            let request = Message::FetchCheckpoint(self.header(decree));
+            let request =
+                Message::FetchCheckpoint(Header { checksum: self.fingerprint, ..self.header(decree) });
             Offer::Copy(Box::new(request), CheckpointInfo { decree, size })
         } else if has_own() {
             Offer::Same(CheckpointInfo { decree, size })

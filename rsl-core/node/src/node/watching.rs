@@ -47,6 +47,8 @@ impl<C: Consensus> ReplicaNode<C> {
     pub(super) fn check_absences(&mut self, now: Instant) {
         // One that is no member is not missed, and one that waits for an operator says so at once.
         let is_told = self.core.role() == Role::Inactive
+            || self.difference().is_some()
+            || self.presence.has_lost()
             || self.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
         let unready = self.unready(now).filter(|_| !is_told);
         let serves_set = self.core.role() == Role::Primary && unready.is_none();

@@ -2,24 +2,29 @@
 
 mod admission;
 mod callbacks;
+mod checksums;
 mod progress;
 mod result;
 mod stored;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::admission::{Admission, Grouping, Stopwatch};
 pub use self::callbacks::{CallbackLock, Inside};
+pub(crate) use self::checksums::{Checksums, Comparison};
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
 pub use self::stored::Stored;
 use crate::engine::{Command, StopReason, Write};
 use crate::execution::ExecutionOrder;
 use crate::start::Started;
-use crate::types::{Configuration, ProtocolVersion, SetId};
+use crate::types::{Configuration, MemberId, ProtocolVersion, SetId};
+use crate::wire::{Header, Vote};
 
 /// The part of a node that any thread may use. Nothing in it waits for an event: the driver wakes whoever has work.
 #[derive(Debug)]
@@ -38,6 +43,11 @@ pub struct NodeState {
     pub configuration: Mutex<Configuration>,
     /// The identity of the set, after the members have agreed on it.
     pub set_identity: Mutex<Option<SetId>>,
+    /// Where the clients reach the members, as these have said themselves.
+    pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
+    pub(crate) checksums: Mutex<Checksums>,
+    /// The replica has executed other requests than a majority.
+    pub(crate) differs: AtomicBool,
     allows_saving: AtomicBool,
     /// Why the application cannot continue.
     failure: OnceLock<String>,
@@ -55,6 +65,9 @@ impl NodeState {
             stored: Stored::default(),
             configuration: Mutex::new(Configuration::empty(0)),
             set_identity: Mutex::new(None),
+            client_addresses: Mutex::default(),
+            checksums: Mutex::default(),
+            differs: AtomicBool::new(false),
             allows_saving: AtomicBool::new(true),
             failure: OnceLock::new(),
         }
@@ -78,6 +91,28 @@ impl NodeState {
     /// Like [`Admission::submit`], and while the state is missing: its copy might contain the request, which would have no answer.
     pub fn forward(&self, write: Write) -> Result<(), Refused> {
         if self.progress.lacks_state() { Err(Refused::NotForwarded) } else { self.admission.forward(write) }
+    }
+
+    /// Called when a decree is executed and its callers have their answers.
+    pub(crate) fn add_to_checksum(&self, vote: &Vote) {
+        let checksum = if vote.request_count() > 0 { vote.checksum_of_requests() } else { 0 };
+        self.checksums.lock().add(vote.decree(), checksum);
+    }
+
+    /// Whether the replica has stopped, because it has executed other requests than a majority [V7-47].
+    pub fn differs(&self) -> bool {
+        self.differs.load(Ordering::Relaxed)
+    }
+
+    /// What a request for votes or a checkpoint has in place of its checksum: the fingerprint of the set, or 0 as with legacy.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.set_identity.lock().map_or(0, SetId::fingerprint)
+    }
+
+    /// Whether the sender of this request may have votes or a checkpoint. One of another set may not [V7-45].
+    pub fn serves(&self, request: &Header) -> bool {
+        let own = self.fingerprint();
+        !self.differs() && (own == 0 || request.checksum == 0 || request.checksum == own)
     }
 
     /// Whether the replica is primary, and the application has been notified of the end of every earlier term.

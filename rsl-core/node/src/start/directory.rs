@@ -6,12 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{OtherMember, Start, StartError, StartJournal};
-use crate::files::write_identity;
-use rsl_core_protocol::format::{IDENTITY_FILE, Identity, JournalKey};
+use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey};
 use rsl_core_protocol::types::{DirectoryId, Node};
 use rsl_core_storage::{
     Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
-    give_up_damaged_journal,
+    give_up_damaged_journal, read_lineage, read_record,
 };
 
 /// Deletes old checkpoints if the disk is too full for the small files and the journal of a start.
@@ -106,27 +105,32 @@ pub(super) fn open_identity(
     directory: &Directory,
     found: IdentityAtStart,
     random: &mut dyn FnMut() -> u64,
-) -> Result<Identity, StartError> {
+) -> Result<DirectoryRecord, StartError> {
     let path = directory.path().join(IDENTITY_FILE);
+    let (disk, failed) = (&**directory.disk(), |source| DirectoryError::Io { path: path.clone(), source });
+    let mut lineage = None;
     let known = match found {
         IdentityAtStart::Absent => None,
-        IdentityAtStart::Kept(known) => Some(known),
+        IdentityAtStart::NewSet(_) => {
+            lineage = read_lineage(disk, directory.path()).map_err(failed)?;
+            None
+        }
+        IdentityAtStart::Kept(_) => read_record(disk, directory.path()).map_err(failed)?,
         damaged @ IdentityAtStart::Damaged(_) => {
             tracing::warn!(path = %path.display(), "{damaged}");
             None
         }
-        unreadable => {
-            let source = io::Error::other(unreadable.to_string());
-            return Err(DirectoryError::Io { path, source }.into());
-        }
+        unreadable => return Err(failed(io::Error::other(unreadable.to_string())).into()),
     };
     let current =
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-    let Some(known) = known else {
+    let Some(mut record) = known else {
         let file = current(random_directory_id(random));
-        write_identity(directory, &file);
-        return Ok(file);
+        let record = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
+        write_identity(directory, &record);
+        return Ok(record);
     };
+    let known = record.identity;
     if known.member != node.id {
         let other = OtherMember { path, found: known.member, own: node.id };
         return Err(StartError::OtherMember(Box::new(other)));
@@ -141,9 +145,17 @@ pub(super) fn open_identity(
             "the directory was last used at another address: if this is a copy, stop this replica; if the member has moved, \
              the configuration has to name its new address"
         );
-        write_identity(directory, &file);
+        record.identity = file;
+        write_identity(directory, &record);
     }
-    Ok(file)
+    Ok(record)
+}
+
+/// The replica continues if that fails, because nothing depends on the file yet, and it writes the file again before anything does.
+fn write_identity(directory: &Directory, record: &DirectoryRecord) {
+    if let Err(error) = directory.write_record(record) {
+        tracing::error!(%error, "the identity file cannot be written");
+    }
 }
 
 fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {

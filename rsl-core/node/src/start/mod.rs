@@ -12,18 +12,19 @@ pub use errors::{OtherMember, StartError};
 
 use crate::files::{FileSettings, Files, Timer};
 use rsl_core_protocol::engine::Recovered;
-use rsl_core_protocol::format::{Identity, JournalKey, JournalMark, Progress};
-use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion, SetId};
+use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress};
+use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
-    Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, RestoreError,
-    RestoreSettings, RestoreTarget, Restored, Resume, data_directory, restore_or_learn, restore_or_repair,
+    Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, Provenance,
+    RestoreError, RestoreSettings, RestoreTarget, Restored, Resume, data_directory, restore_or_learn,
+    restore_or_repair,
 };
 
 /// The application, as a start calls it.
 pub trait StartTarget: RestoreTarget {
-    /// Reports the set that the directory belongs to, before any other call.
-    fn identified(&mut self, set: Option<SetId>);
+    /// Reports the history that the directory belongs to, before any other call.
+    fn identified(&mut self, directory: Provenance);
 
     /// What has followed from the position of its state on disk. `None` if its state is in memory.
     fn resume(&self) -> Option<Resume>;
@@ -91,7 +92,7 @@ pub struct Started<J> {
     /// The journal, and the name of this run in it. The directory has noted both.
     pub journal: Option<(Arc<J>, JournalKey)>,
     /// The contents of the identity file.
-    pub identity: Option<Identity>,
+    pub identity: Option<DirectoryRecord>,
     /// The initial state of the engine.
     pub recovered: Recovered,
     /// The accepted votes between the last executed decree and the newest vote.
@@ -129,12 +130,15 @@ impl Start<'_> {
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
         let found = IdentityAtStart::read(&**self.disk, directory.path());
-        let is_first = matches!(found, IdentityAtStart::Absent);
+        let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
         let identity = self
             .has_identity
             .then(|| directory::open_identity(self.node, &directory, found, random))
             .transpose()?;
-        target.identified(identity.and_then(|identity| identity.claim.settled));
+        let mut provenance = Provenance::default();
+        provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);
+        provenance.is_unused = directory.progress().is_ok_and(|progress| progress == Progress::default());
+        target.identified(provenance);
 
         let restored = self.restore(&directory, target)?;
         let resume = target.resume();

@@ -27,7 +27,7 @@ use super::report::Report;
 use super::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
-use crate::wire::{Doubt, Header, InquiryResponse, Join, Named, Prepare, PrimaryCookie};
+use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie};
 
 pub(super) use rule::Circumstances;
 pub use wait::Wait;
@@ -41,13 +41,22 @@ const MAX_CALLERS: usize = 64;
 /// The answer of another member to an inquiry of this run.
 #[derive(Clone, Copy, Debug)]
 struct Answer {
+    /// The number of the inquiry.
+    number: u64,
     newest: Newest,
     promised: Ballot,
     version: ProtocolVersion,
     /// `None`: the member is sound.
     doubt: Option<Doubt>,
-    /// When the member has last answered.
-    heard_at: Instant,
+    /// How long this replica had waited when the member has last answered.
+    heard_at: Duration,
+}
+
+/// When an operator has vouched. The others may have got further since their earlier answers, so they are asked again.
+#[derive(Clone, Copy, Debug)]
+struct Vouched {
+    waited: Duration,
+    asked: u64,
 }
 
 /// A directory that may have lost something, and what it has found out.
@@ -59,7 +68,7 @@ struct Loss {
     proved: Progress,
     /// The first configuration that began after the loss, if a primary has said so.
     known_from: Option<u32>,
-    is_vouched: bool,
+    vouched: Option<Vouched>,
     /// The highest configuration that this directory has heard of. The mark keeps it.
     heard_of: u32,
     /// The configuration that the answers are about.
@@ -67,7 +76,11 @@ struct Loss {
     /// How long this replica has listened in it, and when it last did.
     listened: Duration,
     listened_at: Option<Instant>,
+    /// For how long it has asked the others. It asks nobody during a transfer, so their silence means nothing then.
+    waited: Duration,
     answers: BTreeMap<MemberId, Answer>,
+    /// The newest vote of a primary, under its own ballot, in its first answer.
+    primary: Option<Position>,
     /// The number of the last inquiry.
     asked: u64,
     /// Sound members count only with an answer to this inquiry or a later one.
@@ -92,24 +105,31 @@ impl Loss {
             && disk.promised == Ballot::EMPTY
             && disk.checkpoint.is_none_or(|checkpoint| checkpoint.decree == Decree::ZERO)
             && disk.logs.iter().all(|log| log.len == 0);
-        (is_empty || mark.is_some()).then(|| Loss {
+        (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
+    }
+
+    /// Its inquiries count from `asked`.
+    fn new(mark: Option<Position>, configuration: u32, asked: u64, now: Instant) -> Loss {
+        Loss {
             is_marked: mark.is_some(),
             proved: Progress::default(),
             known_from: mark.and_then(Promise::known_from),
-            is_vouched: false,
-            configuration: disk.voting_configuration.number,
+            vouched: None,
+            configuration,
             listened: Duration::ZERO,
+            waited: Duration::ZERO,
             listened_at: None,
             heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
             answers: BTreeMap::new(),
-            asked: run,
-            valid_from: run,
+            primary: None,
+            asked,
+            valid_from: asked,
             callers: BTreeMap::new(),
             prepare: None,
             ends_at: None,
             report_at: now + REPORT_AFTER,
             reported: None,
-        })
+        }
     }
 }
 
@@ -150,10 +170,22 @@ impl Admission {
         }
     }
 
+    /// Another member shows that the directory has lost something, and that it has held the decree `held`.
+    pub(super) fn begin_loss(&mut self, cx: &Context, held: Decree) {
+        let number = cx.configuration.number;
+        let mark = Some(Promise::all_lost(number));
+        // The loss is older than this run, so the answers to earlier inquiries would count too.
+        let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
+        loss.proved.chosen = loss.proved.chosen.max(held);
+        loss.proved.configuration = loss.proved.configuration.max(number);
+    }
+
     pub(super) const fn on_vouched(&mut self) {
         self.relearn = None;
-        if let Some(loss) = &mut self.loss {
-            loss.is_vouched = true;
+        if let Some(loss) = &mut self.loss
+            && loss.vouched.is_none()
+        {
+            loss.vouched = Some(Vouched { waited: loss.waited, asked: loss.asked });
         }
     }
 
@@ -193,14 +225,20 @@ impl Admission {
         let header = &status.header;
         let newest = cx.newest_in(header);
         let (promised, version) = (status.max_ballot, header.version);
-        let answer = Answer { newest, promised, version, doubt, heard_at: cx.now };
         let first = cx.run;
         let Some(loss) = self.loss.as_mut().filter(|loss| (first..=loss.asked).contains(&number)) else {
             return;
         };
+        let answer = Answer { number, newest, promised, version, doubt, heard_at: loss.waited };
+        let leads = status.state == Role::Primary as u32 && promised.member == header.member;
+        loss.note_primary(
+            header.member,
+            Some(newest.position).filter(|vote| leads && vote.ballot == promised),
+        );
         let known = loss.answers.get(&header.member).copied();
         // The first answer of a sound member is enough, so that a primary under load cannot outrun this replica.
         if let Some(first) = loss.answers.get_mut(&header.member)
+            && loss.vouched.is_none_or(|vouched| first.number > vouched.asked)
             && first.doubt.or(doubt).is_none()
             && !newest.is_behind(&first.newest)
         {
@@ -245,20 +283,13 @@ impl Admission {
         }
     }
 
-    /// An invitation that names this run says that its configuration began after the loss.
-    pub(super) fn note_invitation(&mut self, cx: &Context, join: &Join) {
-        if let Some(loss) = self.loss.as_mut().filter(|_| join.known_run() == cx.run) {
-            loss.known_from.get_or_insert(join.header.configuration);
-            loss.is_marked = true;
-        }
-    }
-
     /// The answers so far are about another configuration.
     pub(super) fn forget_answers(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         if let Some(loss) = self.loss.as_mut().filter(|loss| loss.configuration != number) {
             loss.answers.clear();
-            loss.prepare = None;
+            loss.vouched.iter_mut().for_each(|vouched| vouched.waited = Duration::ZERO);
+            (loss.prepare, loss.primary, loss.waited) = (None, None, Duration::ZERO);
             loss.configuration = number;
             // A sole founder has listened for callers since its start.
             if number > 1 || cx.configuration.members.nodes.len() > 1 {
@@ -281,12 +312,18 @@ impl Admission {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Option<RareBranch> {
-        self.loss.iter_mut().for_each(|loss| loss.listen(cx.now));
+        self.loss.iter_mut().for_each(|loss| loss.listen(cx, circumstances.is_learning));
         let durable = cx.durable_acceptor_state().newest;
         self.relearn.take_if(|missing| durable.covers(*missing));
         if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
             match self.judge_loss(cx, window, circumstances) {
-                Ok(reason) => return Some(reason),
+                Ok(reason) => {
+                    self.loss
+                        .iter()
+                        .filter(|_| reason == RareBranch::Vouched)
+                        .for_each(|loss| loss.report_given_up(cx, window));
+                    return Some(reason);
+                }
                 Err(wait) => self.report_wait(cx, wait),
             }
         }

@@ -19,6 +19,8 @@ use crate::types::{Decree, Instant, MemberId, Position};
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// The longest pause, as a multiple of the first one.
 const MAX_PAUSE_FACTOR: u32 = 64;
+/// The same for a replica that is no member. A report disturbs nothing there, and its own disk may be what has failed.
+const IDLE_PAUSE_FACTOR: u32 = 4;
 /// The operator is informed after this many reports that proved wrong.
 const REPORT_AFTER: u32 = 4;
 /// The most entries in each table. Non-members can add entries too.
@@ -131,7 +133,8 @@ impl Claims {
         let known = self.ignored.get(&(member, subject));
         let known = known.filter(|backoff| cx.now.since(backoff.until) < first * MAX_PAUSE_FACTOR);
         let times = known.map_or(1, |backoff| backoff.times.saturating_add(1));
-        let pause = known.map_or(first, |backoff| (backoff.pause * 2).min(first * MAX_PAUSE_FACTOR));
+        let factor = if cx.role == Role::Inactive { IDLE_PAUSE_FACTOR } else { MAX_PAUSE_FACTOR };
+        let pause = known.map_or(first, |backoff| (backoff.pause * 2).min(first * factor));
         self.ignored.insert((member, subject), Backoff { times, pause, until: cx.now + pause });
         if self.ignored.len() > MAX_ENTRIES {
             let oldest = self.ignored.iter().min_by_key(|(_, backoff)| backoff.until).map(|(key, _)| *key);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::format::Progress;
 use crate::types::{Ballot, Decree, Instant, MemberId, MemberSet, Position, ProtocolVersion};
-use crate::wire::{StatusResponse, Vote};
+use crate::wire::{Message, StatusResponse, Vote};
 
 /// One replica's consensus. The methods are those of [`Engine`]. A core that lacks a feature leaves its methods out.
 #[rustfmt::skip]
@@ -75,6 +75,8 @@ pub trait Consensus: Sized + Send {
 
     /// The proposed members that would not take part.
     fn absent_from(&self, _: &MemberSet, _: &[Probe]) -> Vec<(MemberId, Absence)> { Vec::new() }
+    /// What the new directories among them have to be told before the change.
+    fn introductions(&self) -> Option<Vec<(MemberId, Message)>> { Some(Vec::new()) }
 
     /// [`recover`](Self::recover) with options.
     fn start(settings: Settings, disk: Recovered, options: Options, seed: u64, now: Instant) -> Self {
@@ -170,7 +172,7 @@ impl Consensus for Engine {
     forward! { &self:
         deadline -> Option<Instant>, version -> ProtocolVersion, status -> Status, role -> Role, is_primary -> bool,
         promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool,
-        waits_for -> Option<Wait>,
+        waits_for -> Option<Wait>, introductions -> Option<Vec<(MemberId, Message)>>,
     }
 
     forward! { &mut self:

@@ -98,6 +98,8 @@ pub(super) struct Context {
     pub(super) now: Instant,
     /// The replica has ended. The engine refuses commands and ignores messages.
     pub(super) stopped: bool,
+    /// It has executed other requests than a majority, and stays inactive.
+    pub(super) differs: bool,
     /// What this replica does at present.
     pub(super) role: Role,
     /// The protocol version of the messages that this replica sends. Never falls while the process runs [PROTO-43].
@@ -130,6 +132,11 @@ pub(super) struct Context {
 impl Context {
     pub(super) fn is_member(&self) -> bool {
         self.configuration.members.contains(self.settings.member)
+    }
+
+    /// Whether an inactive replica has to start.
+    pub(super) fn may_participate(&self) -> bool {
+        self.is_member() && !self.differs
     }
 
     /// The size of a majority of the voting members.

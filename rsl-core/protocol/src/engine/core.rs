@@ -109,6 +109,7 @@ impl Engine {
                 run,
                 now,
                 stopped: false,
+                differs: false,
                 role: Role::Inactive,
                 accepted: disk.accepted,
                 promised: disk.promised,

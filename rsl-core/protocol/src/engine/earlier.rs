@@ -59,6 +59,7 @@ pub struct Options {
     pub stores_state: bool,
     pub watches_execution: bool,
     pub lacks_state: bool,
+    pub waits_for_all_founders: bool,
 }
 
 /// An [`Event`] for [`Engine::step`].
@@ -127,7 +128,7 @@ same_fields! {
         join_messages_interval max_checkpoint_interval max_log_len log_len_randomize_percent max_cache_len
         max_vote_len promote_while_catching_up remote_bootstrap use_global_accept_flag;
     Options: majority_timeout steps_down_in_place window spare_logs prefers_to_lead fast_failover read_lease
-        saves_in_turn stores_state watches_execution
+        saves_in_turn stores_state watches_execution waits_for_all_founders
 }
 
 impl From<Settings> for Parameters {
@@ -165,6 +166,7 @@ macro_rules! same_variants {
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
                 Event::Reset(_) | Event::VoteLimit(_) | Event::HeartbeatInterval(_) => {}
                 Event::SourceSilent(_) | Event::ServesFrom(_) => {}
+                Event::AwaitsIdentity(_) | Event::Outdated(_) | Event::Differs => {}
             }
             None
         }

@@ -20,7 +20,7 @@ use crate::wire::{Named, Prepare, PrimaryCookie, Vote};
 impl Engine {
     /// Lets an inactive replica start when it is a member of the configuration [PROTO-59] [PROTO-162].
     pub(super) fn enter_configuration(&mut self) {
-        if self.cx.role != Role::Inactive || self.cx.stopped {
+        if self.cx.role != Role::Inactive || self.cx.stopped || self.cx.differs {
             return;
         }
         self.bootstrap.persist_members(&self.cx, &mut self.out);
@@ -103,8 +103,24 @@ impl Engine {
         Circumstances {
             is_at_start,
             has_cached_votes: !self.acceptor.cache().is_empty(),
+            is_learning: self.learner.is_busy(),
             silence: self.subscription.silence(&self.cx),
         }
+    }
+
+    /// The directory has lost something although its own files do not show it.
+    pub(super) fn on_outdated(&mut self, held: Decree) {
+        RareBranch::Outdated.reached();
+        self.admission.begin_loss(&self.cx, held);
+        if self.cx.role != Role::Inactive && self.cx.is_member() {
+            self.initialize();
+        }
+    }
+
+    pub(super) fn on_differs(&mut self) {
+        self.cx.differs = true;
+        self.learner.abandon_transfer(&mut self.out);
+        self.deactivate();
     }
 
     fn end_loss(&mut self, reason: RareBranch) {

@@ -148,6 +148,13 @@ pub enum Event {
     FastFailoverOff,
     /// The longest pause between two votes from now on.
     HeartbeatInterval(Duration),
+    /// Whether requests and changes wait in the queue of a primary, because a majority does not know the identity of the set yet.
+    AwaitsIdentity(bool),
+    /// Another member remembers a later directory of this one, or more of this directory, which has held this decree. So this one has
+    /// lost something [V7-46].
+    Outdated(Decree),
+    /// This replica has executed other requests than a majority. It never participates again [V7-47].
+    Differs,
 }
 
 /// What the application or the host requests.

@@ -154,7 +154,7 @@ impl Membership {
     }
 
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
-        self.invites_members(cx).then_some(self.invite_at)
+        (self.invites_members(cx) && !cx.differs).then_some(self.invite_at)
     }
 
     /// Sends invitations to the members of a new configuration [PROTO-150] [WIRE-105].

@@ -105,6 +105,7 @@
 //! | InquiryResponse | `note_inquiry_answer`, `on_response` | admission, lagging |
 //! | Busy, TakeOver, TransferRequest, PreferredTransferRequest, Subscribe | `on_signal` | receive |
 //! | Receipt | `note_traffic` | leadership/traffic |
+//! | Summary, Reminder | none: the node around the engine takes them | |
 //! | Heartbeat, HeartbeatResponse, Chosen, Forward and its three answers | `on_subscriber_message` | receive |
 //! | ReconfigurationDecision, DefunctConfiguration, Join | `on_decision`, `on_defunct`, `on_join` | reconfiguring |
 //! | JoinRequest | `on_join_request` | membership |
@@ -210,7 +211,7 @@ pub use effect::{
     FetchId, FetchKind, Output, Question, QuestionId, RequestToken, SaveRequest, StopReason,
 };
 pub use forwarding::{Fate, Write};
-pub use identity::{IdentityAlert, SetIdentity, Step, View};
+pub use identity::{IdentityAlert, Sender, SetIdentity, Step, View};
 pub use input::{
     Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
 };

@@ -75,6 +75,8 @@ pub(super) struct Proposer {
     draining: bool,
     /// This primary gets nothing done. It proposes nothing and gives no signs of life, so that the others may elect a successor.
     is_stalled: bool,
+    /// Nothing from the queue is proposed before the history has its identity [V7-26].
+    awaits_identity: bool,
     /// The mean length of the last votes with requests.
     usual_len: u64,
     /// The writes are slowed, so votes do not grow beyond that length. Larger ones would undo it.
@@ -123,6 +125,14 @@ impl Proposer {
 
     pub(super) const fn set_stalled(&mut self, yes: bool) {
         self.is_stalled = yes;
+    }
+
+    pub(super) const fn await_identity(&mut self, yes: bool) {
+        self.awaits_identity = yes;
+    }
+
+    pub(super) const fn awaits_identity(&self) -> bool {
+        self.awaits_identity
     }
 
     /// Returns whether the writes were slowed before.

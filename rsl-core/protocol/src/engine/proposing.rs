@@ -50,7 +50,10 @@ impl Engine {
     pub(super) fn takes_queued(&self) -> bool {
         // A primary that has taken its last request sends no heartbeats, so nobody would report to it.
         let is_braked = self.pace.holds_requests() && !self.proposer.is_draining();
-        self.proposer.has_queued_votes() && !self.handover.holds_requests() && !is_braked
+        self.proposer.has_queued_votes()
+            && !self.handover.holds_requests()
+            && !is_braked
+            && !self.proposer.awaits_identity()
     }
 
     /// A primary proposes the next vote, if none is outstanding [PROTO-102]. A replica that has lost leadership
@@ -187,7 +190,7 @@ impl Engine {
     /// When an idle primary has to propose an empty vote, so that the others see it [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
         let since = self.proposer.idle_since()?;
-        if self.lacks_fence() || self.handover.needs_vote() {
+        if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
         (!self.needs_no_vote()).then(|| since + self.cx.settings.heartbeat_interval)

@@ -64,6 +64,8 @@ impl Engine {
                     self.leadership.note_traffic(header.member);
                 }
             }
+            // The node around the engine takes these.
+            Named::Summary(..) | Named::Reminder(..) => {}
             Named::Unknown(_) => {
                 let what = "a message was dropped: it is malformed, or of a later release";
                 self.out.warn_about(&self.cx, &from, message.header().member, what);
@@ -163,6 +165,8 @@ impl Engine {
             | Named::ReadIndexQuery(..)
             | Named::Inquiry(..)
             | Named::Receipt(..)
+            | Named::Summary(..)
+            | Named::Reminder(..)
             | Named::Unknown(_)
             | leadership_signal!()
             | subscriber_message!() => {}
@@ -264,6 +268,9 @@ impl Engine {
     fn on_inquiry(&mut self, from: &Origin, query: &Header, number: u64) {
         if !self.may_answer(query) {
             return;
+        }
+        if from.direction == Direction::Learn {
+            self.admission.note_introduction(&self.cx, number, query.configuration);
         }
         let (state, after) = if from.direction == Direction::Learn {
             (self.cx.durable_acceptor_state(), None)

@@ -174,7 +174,7 @@ impl Engine {
     /// set that this replica belongs to [DEC-17] [HARD-309]. A member of a working set ignores an
     /// invitation that the votes of its primary contradict [HARD-391].
     pub(super) fn on_join(&mut self, from: &Origin, join: &Join) {
-        self.admission.note_invitation(&self.cx, join);
+        self.admission.note_introduction(&self.cx, join.known_run(), join.header.configuration);
         let number = join.header.configuration;
         let own = self.cx.configuration.number;
         if number <= own {

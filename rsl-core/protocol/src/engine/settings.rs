@@ -78,6 +78,8 @@ pub struct Parameters {
     pub saves_in_turn: bool,
     /// The application keeps its state on disk. So a checkpoint is quick, and is of use only where it was saved.
     pub stores_state: bool,
+    /// A new set begins only when all its founders have answered.
+    pub waits_for_all_founders: bool,
 }
 
 impl Parameters {

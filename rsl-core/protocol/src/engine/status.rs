@@ -186,6 +186,13 @@ impl Engine {
         Message::inquiry(version, 0)
     }
 
+    /// The messages for the learn ports of the members that have answered that question from a new directory. Each lets its receiver
+    /// vote in the next configuration, whatever fails meanwhile. `None` until a vote is chosen that was proposed after the answers.
+    #[must_use]
+    pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
+        self.admission.introductions(&self.cx)
+    }
+
     /// The proposed members that would not take part, as this primary sees it. A member without a probe was not asked.
     #[must_use]
     pub fn absent_from(&self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {

@@ -98,7 +98,7 @@ impl Engine {
             Event::Vouched => self.admission.on_vouched(),
             Event::Newcomer(answer) => {
                 if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {
-                    self.admission.on_newcomer(&self.cx, &answer);
+                    self.admission.on_newcomer(&self.cx, &self.proposer, &answer);
                 }
             }
             Event::Traffic(member) => self.leadership.note_traffic(member),
@@ -111,6 +111,7 @@ impl Engine {
             Event::StateArrived => self.cx.lacks_state = false,
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
+            Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes),
             Event::SavesAside => self.checkpoints.on_saves_aside(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // The events below have effects, and a stopped engine has none.
@@ -118,6 +119,8 @@ impl Engine {
             Event::Message { from, message } => self.receive(from, message.into(), &mut deferred.messages),
             Event::Command(command) => deferred.commands.push(command),
             Event::Reset(member) => self.send_again(member),
+            Event::Outdated(held) => self.on_outdated(held),
+            Event::Differs => self.on_differs(),
             Event::Appended { through } => {
                 self.cx.log.appended(through);
                 // The vote after the state to save may be durable by this append. Save before the next proposal puts
@@ -253,7 +256,7 @@ impl Engine {
     fn on_messages(&mut self, messages: Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
         for (from, message) in messages {
-            if self.cx.stopped || self.cx.configuration.number != configuration {
+            if self.cx.stopped || self.cx.differs || self.cx.configuration.number != configuration {
                 break;
             }
             self.on_message(from, message);
@@ -357,7 +360,9 @@ impl Engine {
                 Role::Secondary | Role::Preparing if !accepts => false,
                 Role::Secondary => true,
                 Role::Preparing => !self.acceptor.cache().is_empty(),
-                Role::Inactive => self.cx.is_member() || self.bootstrap.wants_members_persisted(&self.cx),
+                Role::Inactive => {
+                    self.cx.may_participate() || self.bootstrap.wants_members_persisted(&self.cx)
+                }
                 Role::Initializing => false,
             }
     }

@@ -1,21 +1,26 @@
-//! The identity file: the set, member and addresses that a data directory belongs to. Legacy directories do not
-//! have it.
+//! The identity file: what a data directory knows about itself, its history and the directories of the other members. Legacy
+//! directories do not have it.
 
 use std::net::Ipv4Addr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::types::{DirectoryId, MemberId, ProtocolVersion, SetClaim};
+use crate::types::{Decree, DirectoryId, Fork, MemberId, ProtocolVersion, SetClaim, SetId};
 use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The layout that this version of the library writes. Later ones may add fields before the checksum.
-const FORMAT: u16 = 1;
-/// The size of all fields that this version of the library knows.
+/// The layout with an [`Identity`] alone, and the one with a [`DirectoryRecord`]. Later ones may add fields before the checksum.
+const IDENTITY: u16 = 1;
+const RECORD: u16 = 2;
+/// The size of the first layout, and the place of its directory id.
 const SIZE: usize = 215;
+const DIRECTORY: std::ops::Range<usize> = 10..26;
+/// The most forks and members in a record. Earlier releases take a file of more than 4 KiB for damaged.
+const MAX_FORKS: usize = 16;
+const MAX_MEMBERS: usize = 32;
 
-/// The contents of the identity file [V7-25].
+/// The set, member and addresses that a directory belongs to: the part of the file that every release reads [V7-25].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
@@ -70,43 +75,35 @@ impl Identity {
         Identity { directory, member, claim, settled_at: 0, ip, rsl_port, learn_port }
     }
 
-    /// The bytes of the file.
+    /// The bytes of a file that has nothing else.
     #[must_use]
     pub fn encode(&self) -> Bytes {
+        seal(self.fields(IDENTITY))
+    }
+
+    fn fields(&self, layout: u16) -> BytesMut {
         let mut out = BytesMut::with_capacity(SIZE);
         out.put_slice(MAGIC);
-        out.put_u16_le(FORMAT);
+        out.put_u16_le(layout);
         out.put_slice(&self.directory.to_bytes());
-        put_member_id(self.member, ProtocolVersion::V6, &mut out).expect("version 6 can encode every id");
+        put_member(self.member, &mut out);
         put_claim(&self.claim, &mut out);
         out.put_u64_le(self.settled_at);
         out.put_slice(&self.ip.octets());
         out.put_u16_le(self.rsl_port);
         out.put_u16_le(self.learn_port);
-        let sum = checksum(&out);
-        out.put_u64_le(sum);
-        assert_eq!(out.len(), SIZE, "size of an identity file");
-        out.freeze()
+        assert_eq!(out.len() + 8, SIZE, "size of an identity");
+        out
     }
 
-    /// Decodes the file. The checksum is the last field in every layout.
+    /// Decodes this part of the file. The checksum is the last field in every layout.
     ///
     /// # Errors
-    /// If the file is damaged.
+    /// If the file is damaged, or holds only a [`Lineage`].
     pub fn decode(bytes: &Bytes) -> Result<Identity, IdentityError> {
-        let mut reader = Reader::new(bytes);
-        if reader.array::<8>("magic")? != *MAGIC {
-            return Err(IdentityError::Magic);
-        }
-        reader.skip("fields", SIZE as u64 - 8)?;
-        let (fields, sum) = bytes.split_at(bytes.len() - 8);
-        let expected = checksum(fields);
-        let found = sum.first_chunk::<8>().map_or(0, |sum| u64::from_le_bytes(*sum));
-        if expected != found {
-            return Err(DecodeError::BadChecksum { expected, found }.into());
-        }
-        let mut reader = Reader::new(bytes);
-        reader.skip("magic and format", 10)?;
+        let fields = unseal(bytes)?;
+        let mut reader = Reader::new(&fields);
+        reader.skip("magic and layout", DIRECTORY.start as u64)?;
         let directory = DirectoryId::from_bytes(reader.array("directory id")?);
         Ok(Identity {
             directory: directory.ok_or(IdentityError::NoDirectory)?,
@@ -118,4 +115,181 @@ impl Identity {
             learn_port: reader.u16("learn port")?,
         })
     }
+}
+
+/// What a directory remembers of the directory of another member [V7-46].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberRecord {
+    /// That member.
+    pub member: MemberId,
+    /// The highest generation that it has announced.
+    pub generation: u64,
+    /// A chosen decree that its log has held in that generation.
+    pub held: Decree,
+    /// The process that has said so. What it announces about its own start does not contradict that.
+    pub incarnation: u64,
+}
+
+/// The whole identity file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DirectoryRecord {
+    /// Whom the directory belongs to.
+    pub identity: Identity,
+    /// Where its history has left earlier ones, the oldest first.
+    pub forks: Vec<Fork>,
+    /// It rises whenever the member gets its right to vote back, so an earlier directory of the member has a lower one [V7-46].
+    pub generation: u64,
+    /// The other members.
+    pub members: Vec<MemberRecord>,
+    /// Among these decrees, the replica has executed other requests than a majority has [V7-47].
+    pub differs: Option<(Decree, Decree)>,
+}
+
+impl From<Identity> for DirectoryRecord {
+    fn from(identity: Identity) -> DirectoryRecord {
+        DirectoryRecord { identity, forks: Vec::new(), generation: 0, members: Vec::new(), differs: None }
+    }
+}
+
+impl DirectoryRecord {
+    /// Its history, if that has an identity.
+    #[must_use]
+    pub fn lineage(&self) -> Option<Lineage> {
+        self.identity.claim.settled.map(|set| Lineage { set, forks: self.forks.clone() })
+    }
+
+    /// The bytes of the file.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        if *self == self.identity.into() { self.identity.encode() } else { seal(self.fields()) }
+    }
+
+    fn fields(&self) -> BytesMut {
+        let mut out = self.identity.fields(RECORD);
+        let (first, last) = self.differs.unwrap_or_default();
+        let forks = &self.forks[self.forks.len().saturating_sub(MAX_FORKS)..];
+        let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
+        for number in [self.generation, first.0, last.0, forks.len() as u64, members.len() as u64] {
+            out.put_u64_le(number);
+        }
+        for fork in forks {
+            out.put_slice(&fork.parent.to_bytes());
+            out.put_u64_le(fork.decree.0);
+        }
+        for known in members {
+            put_member(known.member, &mut out);
+            [known.generation, known.held.0, known.incarnation]
+                .iter()
+                .for_each(|number| out.put_u64_le(*number));
+        }
+        out
+    }
+
+    /// Decodes the file.
+    ///
+    /// # Errors
+    /// Like [`Identity::decode`].
+    pub fn decode(bytes: &Bytes) -> Result<DirectoryRecord, IdentityError> {
+        let mut record = DirectoryRecord::from(Identity::decode(bytes)?);
+        if bytes.len() == SIZE {
+            return Ok(record);
+        }
+        let rest = bytes.slice(SIZE - 8..bytes.len() - 8);
+        let mut reader = Reader::new(&rest);
+        record.generation = reader.u64("generation")?;
+        let differs = (Decree(reader.u64("decree")?), Decree(reader.u64("decree")?));
+        record.differs = Some(differs).filter(|(_, last)| *last > Decree::ZERO);
+        let (forks, members) = (reader.u64("number of forks")?, reader.u64("number of members")?);
+        for _ in 0..forks {
+            let (parent, decree) = (SetId::from_bytes(reader.array("parent")?), Decree(reader.u64("fork")?));
+            record.forks.extend(parent.map(|parent| Fork { parent, decree }));
+        }
+        for _ in 0..members {
+            record.members.push(MemberRecord {
+                member: reader.member_id(ProtocolVersion::V6)?,
+                generation: reader.u64("generation")?,
+                held: Decree(reader.u64("decree")?),
+                incarnation: reader.u64("incarnation")?,
+            });
+        }
+        Ok(record)
+    }
+}
+
+/// A history and its ancestors. A tool writes it in place of the identity file, without a directory id, so any member may start on a
+/// copy. Earlier releases take such a file for damaged, and replace it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lineage {
+    /// The history.
+    pub set: SetId,
+    /// Where it has left earlier ones, the oldest first.
+    pub forks: Vec<Fork>,
+}
+
+impl Lineage {
+    /// The history `set`, which continues this one after `decree`.
+    #[must_use]
+    pub fn fork(mut self, set: SetId, decree: Decree) -> Lineage {
+        self.forks.push(Fork { parent: self.set, decree });
+        // A directory that has lost the end of its log has less in common with the older ones, too.
+        self.forks.iter_mut().for_each(|fork| fork.decree = fork.decree.min(decree));
+        Lineage { set, ..self }
+    }
+
+    /// The record of a directory in this history.
+    #[must_use]
+    pub fn record(&self, identity: Identity) -> DirectoryRecord {
+        let claim = SetClaim { settled: Some(self.set), proposal: None };
+        DirectoryRecord { forks: self.forks.clone(), ..Identity { claim, ..identity }.into() }
+    }
+
+    /// The bytes of the file.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let directory = DirectoryId::from_bytes(STAND_IN).expect("it is not zero");
+        let nobody = Identity::new(directory, MemberId::EMPTY, Ipv4Addr::UNSPECIFIED, 0, 0);
+        let mut fields = self.record(nobody).fields();
+        fields[DIRECTORY].fill(0);
+        seal(fields)
+    }
+
+    /// The history in an identity file of any kind. `None` if it has no identity yet.
+    ///
+    /// # Errors
+    /// If the file is damaged.
+    pub fn decode(bytes: &Bytes) -> Result<Option<Lineage>, IdentityError> {
+        let mut fields = BytesMut::from(&unseal(bytes)?[..]);
+        fields[DIRECTORY].copy_from_slice(&STAND_IN);
+        Ok(DirectoryRecord::decode(&seal(fields))?.lineage())
+    }
+}
+
+/// Takes the place of the directory id while a [`Lineage`] passes through the code for records.
+const STAND_IN: [u8; 16] = [1; 16];
+
+fn put_member(member: MemberId, out: &mut BytesMut) {
+    put_member_id(member, ProtocolVersion::V6, out).expect("version 6 can encode every id");
+}
+
+fn seal(mut fields: BytesMut) -> Bytes {
+    let sum = checksum(&fields);
+    fields.put_u64_le(sum);
+    fields.freeze()
+}
+
+/// Verifies a file, and returns it without its checksum.
+fn unseal(bytes: &Bytes) -> Result<Bytes, IdentityError> {
+    let mut reader = Reader::new(bytes);
+    if reader.array::<8>("magic")? != *MAGIC {
+        return Err(IdentityError::Magic);
+    }
+    reader.skip("fields", SIZE as u64 - 8)?;
+    let (fields, sum) = bytes.split_at(bytes.len() - 8);
+    let expected = checksum(fields);
+    let found = sum.first_chunk::<8>().map_or(0, |sum| u64::from_le_bytes(*sum));
+    if expected != found {
+        return Err(DecodeError::BadChecksum { expected, found }.into());
+    }
+    Ok(bytes.slice_ref(fields))
 }

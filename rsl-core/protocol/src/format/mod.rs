@@ -26,7 +26,7 @@ mod stream;
 
 pub use body::{BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout};
 pub use checkpoint::{CheckpointHeader, HeaderEncodeError, HeaderError};
-pub use identity::{Identity, IdentityError};
+pub use identity::{DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
 pub use journal::{FileNote, journal_id};
 pub use names::{

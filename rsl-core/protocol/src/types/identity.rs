@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::Ballot;
+use super::{Ballot, Decree};
 
 /// Declares an identifier of 16 random bytes, written as 32 hexadecimal digits.
 macro_rules! identifier {
@@ -51,14 +51,37 @@ macro_rules! identifier {
 }
 
 identifier! {
-    /// The identity of a replica set. A primary draws it once, and then all members have it in their
-    /// directories.
+    /// The identity of a replica set, and so of its history. A set that is founded, restored or recovered gets a new one.
     SetId
 }
 identifier! {
     /// The identity of a data directory. It is drawn when the directory is first used. A copy of the directory
     /// has the same one.
     DirectoryId
+}
+
+impl SetId {
+    /// An identity that several machines can compute from the same two checksums.
+    #[must_use]
+    pub const fn derived(first: u64, second: u64) -> SetId {
+        SetId(((first as u128) << 64 | second as u128 | 1).to_be_bytes())
+    }
+
+    /// Half as many bits, for a field of a legacy message. It is never 0.
+    #[must_use]
+    pub fn fingerprint(self) -> u64 {
+        let (halves, _) = self.0.as_chunks::<8>();
+        halves.iter().fold(0, |sum, half| sum ^ u64::from_le_bytes(*half)).max(1)
+    }
+}
+
+/// Where a recovered history has left an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fork {
+    /// The earlier history.
+    pub parent: SetId,
+    /// The last decree that both have in common.
+    pub decree: Decree,
 }
 
 /// The text is not an identifier.

@@ -13,7 +13,7 @@ mod version;
 
 pub use ballot::{Ballot, Position};
 pub use decree::Decree;
-pub use identity::{DirectoryId, IdentifierError, SetClaim, SetId, SetProposal};
+pub use identity::{DirectoryId, Fork, IdentifierError, SetClaim, SetId, SetProposal};
 pub use log_limit::LogLimit;
 pub use member_id::{MAX_MEMBER_ID, MemberId, MemberIdError};
 pub use members::{

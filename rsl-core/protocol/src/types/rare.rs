@@ -93,6 +93,12 @@ branches! {
     SentAgain,
     /// A connection is replaced, because its questions get no answer.
     Redialed,
+    /// A directory votes because a primary has got later decrees chosen without it.
+    AdmittedAsServed,
+    /// Another member remembers more of a directory than that has.
+    Outdated,
+    /// A running replica finds that its files were deleted.
+    FilesDeleted,
 }
 
 thread_local! {

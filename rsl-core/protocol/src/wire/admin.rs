@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
 use super::{DecodeError, EncodeError};
-use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
 /// The first bytes. No message of the learn port begins so.
 pub const MAGIC: &[u8; 8] = b"RSLADMIN";
@@ -53,6 +53,17 @@ pub enum Request {
         /// The longest pause of the source, in milliseconds.
         pause_ms: u32,
         /// Another source is at work already. A primary refuses if it would have to stop executing.
+        is_spare: bool,
+    },
+    /// The [`Copy`](Request::Copy) of a member whose set has an identity. A replica of another set refuses it [V7-45].
+    CopyWithin {
+        /// That identity, which follows the other fields.
+        set: SetId,
+        /// The decree of a `State`.
+        at_least: Decree,
+        /// As in a `Copy`.
+        pause_ms: u32,
+        /// As in a `Copy`.
         is_spare: bool,
     },
 }
@@ -180,6 +191,17 @@ impl Request {
         }
     }
 
+    /// The same copy for a member of this set.
+    #[must_use]
+    pub fn within(self, set: Option<SetId>) -> Request {
+        match (self, set) {
+            (Request::Copy { at_least: Some(at_least), pause_ms, is_spare }, Some(set)) => {
+                Request::CopyWithin { set, at_least, pause_ms, is_spare }
+            }
+            (request, _) => request,
+        }
+    }
+
     /// Its bytes.
     ///
     /// # Errors
@@ -225,6 +247,13 @@ impl Request {
                     Ok(())
                 })
             }
+            Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(9, |out| {
+                out.put_u64_le(at_least.0);
+                out.put_u32_le(*pause_ms);
+                out.put_u8((*is_spare).into());
+                out.put_slice(&set.to_bytes());
+                Ok(())
+            }),
         }
     }
 
@@ -254,6 +283,7 @@ impl Request {
                         pause_ms: reader.u32("pause")?,
                         is_spare: reader.u8("spare")? != 0,
                     }
+                    .within(reader.array("set").ok().and_then(SetId::from_bytes))
                 } else {
                     at_least.map_or(Request::Backup, Request::State)
                 }
@@ -383,6 +413,16 @@ mod tests {
             assert!(Request::decode(&bytes.slice(..bytes.len() - 1)).is_err());
             assert_eq!(bytes[HEAD..], [&earlier.encode().unwrap()[HEAD..], &[0xE2, 4, 0, 0, 1]].concat());
         }
+    }
+
+    /// [V7-45]
+    #[test]
+    fn the_identity_of_the_set_follows_the_fields_of_a_copy() {
+        let copy = Request::copy(Some(Decree(9)), Duration::from_secs(5), true);
+        let within = copy.clone().within(SetId::from_bytes([7; 16]));
+        let bytes = within.encode().unwrap();
+        assert_eq!(bytes[HEAD..], [&copy.encode().unwrap()[HEAD..], &[7; 16]].concat());
+        assert_eq!(Request::decode(&bytes), Ok(within));
     }
 
     #[test]

@@ -20,6 +20,10 @@ const PASSED: u16 = 8;
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane.
 const LANE: u16 = 32;
+/// The size of a standing. It comes last, and is too short for earlier releases to take it for a lane.
+const STANDING: u16 = 16;
+/// The generation of a directory that may not vote.
+const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
 const MAX_SIZE: u16 = 1024;
 /// The role of a primary in a StatusResponse [WIRE-96].
@@ -53,6 +57,22 @@ pub struct Announcement {
     pub passed: Option<Decree>,
     /// The sender's end of a lane that it offers or accepts on this connection.
     pub lane: Option<LaneAddress>,
+    /// Whether its directory may vote. Earlier releases send none, and know no [summaries](super::Named::Summary).
+    pub standing: Option<Standing>,
+}
+
+/// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Its directory is new or may have lost something, and it knows that.
+    InDoubt,
+    /// It votes.
+    Sound {
+        /// The generation of its directory.
+        generation: u64,
+        /// The newest decree in the directory when this process started.
+        began_with: Decree,
+    },
 }
 
 /// What the other end of a lane needs to connect to this one. Each kind of lane has its own format.
@@ -100,6 +120,7 @@ impl Announcement {
             learn_port,
             passed: None,
             lane: None,
+            standing: None,
         }
     }
 
@@ -124,8 +145,11 @@ impl Announcement {
     /// The bytes of the trailer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let passed = self.passed.or(self.lane.map(|_| NOT_PASSED));
-        let size = SIZE + passed.map_or(0, |_| PASSED) + self.lane.map_or(0, |_| LANE);
+        let passed = self.passed.or((self.lane.is_some() || self.standing.is_some()).then_some(NOT_PASSED));
+        let size = SIZE
+            + passed.map_or(0, |_| PASSED)
+            + self.lane.map_or(0, |_| LANE)
+            + self.standing.map_or(0, |_| STANDING);
         let mut out = BytesMut::with_capacity(size.into());
         out.put_slice(MAGIC);
         out.put_u16_le(size);
@@ -142,6 +166,14 @@ impl Announcement {
         }
         if let Some(lane) = self.lane {
             out.put_slice(&lane.0);
+        }
+        if let Some(standing) = self.standing {
+            let (generation, began_with) = match standing {
+                Standing::InDoubt => (IN_DOUBT, Decree::ZERO),
+                Standing::Sound { generation, began_with } => (generation, began_with),
+            };
+            out.put_u64_le(generation);
+            out.put_u64_le(began_with.0);
         }
         let sum = checksum(&out);
         out.put_u64_le(sum);
@@ -181,6 +213,11 @@ impl Announcement {
         let (rsl_port, learn_port) = (reader.u16("rsl port")?, reader.u16("learn port")?);
         let passed = reader.u64("passed decree").ok().map(Decree).filter(|&passed| passed != NOT_PASSED);
         let lane = reader.array("lane").ok().map(LaneAddress);
+        let standing = match (reader.u64("generation"), reader.u64("decree").map(Decree)) {
+            (Ok(IN_DOUBT), Ok(_)) => Some(Standing::InDoubt),
+            (Ok(generation), Ok(began_with)) => Some(Standing::Sound { generation, began_with }),
+            _ => None,
+        };
         Ok(directory.map(|directory| Announcement {
             highest_version,
             features,
@@ -193,6 +230,7 @@ impl Announcement {
             learn_port,
             passed,
             lane,
+            standing,
         }))
     }
 }

@@ -72,4 +72,33 @@ bodies! {
         /// Each batch, with the index of its first request in that vote.
         pub batches: Vec<(BatchId, u32)>,
     }
+
+    /// What a member tells each of the others about once a second while it executes requests.
+    #[non_exhaustive]
+    pub struct Summary {
+        /// The incarnation in its announcement.
+        pub incarnation: u64,
+        /// The generation of its directory [V7-46].
+        pub generation: u64,
+        /// A chosen decree that its log holds durably. 0 while it may not vote.
+        pub held: Decree,
+        /// Its running checksum of the executed requests after some decrees, in ascending order [V7-47].
+        pub checksums: Vec<(Decree, u64)>,
+        /// Its files were deleted, and it wants to copy a checkpoint of this decree or a later one. Otherwise 0.
+        pub wants_checkpoint: Decree,
+        /// Where the clients of its service reach it.
+        pub client_address: Option<Bytes>,
+    }
+
+    /// What a member remembers of the directory of the receiver [V7-46].
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Reminder {
+        /// The incarnation in the announcement that it answers.
+        pub incarnation: u64,
+        /// The highest generation that the receiver has announced.
+        pub generation: u64,
+        /// A chosen decree that its log has held in that generation.
+        pub held: Decree,
+    }
 }

@@ -19,7 +19,7 @@
 //! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they send. The other
 //! messages have a fixed layout: send a parcel beside them.
 
-use super::bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement};
+use super::bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, Summary};
 use super::numbered::{self, InquiryResponse, ReadIndexResponse};
 use super::traits::{INQUIRY_RESPONSE, PARCEL, PROMPT_QUERY};
 use super::{
@@ -38,7 +38,7 @@ macro_rules! messages {
     ) => {
         /// A message as what it means.
         ///
-        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`Receipt`](Named::Receipt)), the decree and
+        /// Of the header of a parcel ([`Heartbeat`](Named::Heartbeat) to [`Reminder`](Named::Reminder)), the decree and
         /// the ballot's member do not travel. Its receiver compares `ballot.id`.
         #[derive(Clone, Debug, PartialEq, Eq)]
         #[non_exhaustive]
@@ -242,6 +242,10 @@ messages! {
         7 => ForwardRefused(BatchId): PARCEL,
         /// A long message between the two members advances. Its sender cannot see that once the bytes are in buffers on the way.
         8 => Receipt(()): PARCEL,
+        /// How far the sender is, and a checksum of what it has executed.
+        9 => Summary(Summary): PARCEL,
+        /// Answers the status query of a directory that is in doubt, or that has less than the sender remembers.
+        10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
     }
     others {
         /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, length_u32, member_set_size, put_primary_cookie};
 use super::header::{CHECKSUM_FIELD, LINKED, put_header, read_header};
-use super::{DecodeError, EncodeError, Header, MessageId, PrimaryCookie, message_checksum};
+use super::{DecodeError, EncodeError, Header, MessageId, PrimaryCookie, checksum, message_checksum};
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, Position, ProtocolVersion};
 
 /// An immutable vote with its encoded form.
@@ -315,6 +315,12 @@ impl Vote {
             (request, rest) = after.split_at(u32::from_le_bytes(*length) as usize);
             Some(request)
         })
+    }
+
+    /// A checksum of the requests alone, which a re-proposal does not change.
+    #[must_use]
+    pub fn checksum_of_requests(&self) -> u64 {
+        checksum(&self.0.encoded[self.0.requests_at..])
     }
 
     /// The complete encoded message, checksum included.

@@ -99,10 +99,12 @@ impl Checker {
     }
 
     /// A replica votes. If it has forgotten a vote of this configuration, any other member may be a primary that still counts
-    /// that, so it must have heard from all of them [HARD-395].
+    /// that. So it must have heard from all of them, or two more decrees must have been chosen without it [HARD-395].
     pub(super) fn check_return(&mut self, node: usize, configuration: u32) -> Check {
         let facts = &mut self.facts[node];
-        if std::mem::take(&mut facts.forgot_in) != configuration {
+        if std::mem::take(&mut facts.forgot_in) != configuration
+            || self.history.last_chosen() > facts.forgot_at.next()
+        {
             return Ok(());
         }
         let members = self.history.configurations().filter(|(number, ..)| *number == configuration);
@@ -120,7 +122,8 @@ impl Checker {
         let tokens = std::mem::take(&mut self.facts[node].tokens);
         let owed = self.history.last_chosen_with(member(node));
         let forgot_in = self.facts[node].forgot_in.max(self.facts[node].acked_in);
-        self.facts[node] = Facts { tokens, owed, forgot_in, ..Facts::default() };
+        self.facts[node] =
+            Facts { tokens, owed, forgot_in, forgot_at: self.history.last_chosen(), ..Facts::default() };
         self.history.forgotten(member(node));
     }
 }

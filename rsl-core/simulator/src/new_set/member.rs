@@ -16,7 +16,7 @@ use crate::service::Store;
 use crate::start::file_settings;
 use crate::tools::{NEW, Workstation};
 use crate::world::Check;
-use rsl_core_node::files::{Files, StoppedTimer, write_identity};
+use rsl_core_node::files::{Files, StoppedTimer};
 use rsl_core_node::start::{Start, StartError, Started};
 use rsl_core_node::{
     Action, Appended, Due, Environment, NodeEvent, NodeSettings, Notification, Observation, Performed,
@@ -26,15 +26,15 @@ use rsl_core_protocol::engine::{
     Answer, ConnectionId, Destination, Direction, Engine, Event, Origin, Parameters, PeerLink, Question,
 };
 use rsl_core_protocol::types::{Decree, Instant, MemberSet, ProtocolVersion, SetId};
-use rsl_core_protocol::wire::{Announcement, Message};
+use rsl_core_protocol::wire::{Announcement, Message, Vote, VoteContent};
 use rsl_core_storage::LogWriter;
 
 /// The time between two turns of a member.
 const TICK: Duration = Duration::from_millis(50);
 
-pub(super) struct Member {
+pub(crate) struct Member {
     node: ReplicaNode<Engine>,
-    machine: Machine,
+    pub(crate) machine: Machine,
     files: Arc<Files>,
     log: LogWriter,
     sockets: Sockets,
@@ -108,6 +108,8 @@ impl Member {
         machine.state.restored(&started, version);
         let mut engine = Parameters::from(plan.settings.clone());
         (engine.member, engine.version) = (member(own), version);
+        // Without fast fail-over, votes are the only signs of a primary.
+        engine.heartbeat_interval = engine.heartbeat_interval.min(engine.election_delay / 3);
         let settings = NodeSettings {
             engine,
             pipelining: plan.node.pipelining,
@@ -115,6 +117,7 @@ impl Member {
             accept_all_messages: true,
             scrub_interval: None,
             last_stop: None,
+            client_address: None,
         };
         let mut actions = Vec::new();
         let node =
@@ -165,12 +168,8 @@ impl Member {
         let files = &*self.files;
         for action in std::mem::take(&mut self.actions) {
             match action {
-                Action::Mark(mark) => {
-                    mark.write(files.directory()).map_err(|why| fails(format!("{why:?}")))?
-                }
-                Action::StoreIdentity(file) => self.mailbox.push(NodeEvent::IdentityStored(
-                    write_identity(files.directory(), &file).then_some(file),
-                )),
+                Action::Mark(mark) => mark.write(files).map_err(|why| fails(format!("{why:?}")))?,
+                Action::StoreIdentity => self.mailbox.push(NodeEvent::IdentityStored(files.write_identity())),
                 Action::Announce(identity) => self.announcement = Some(identity.0),
                 Action::Send(to, message) => self
                     .outgoing
@@ -237,8 +236,13 @@ impl Member {
     }
 }
 
-/// Runs the set until it has a primary, which must have the history up to `proved`.
-pub(super) fn run(set: &mut [Member], history: &History, proved: Decree, patience: Duration) -> Check {
+/// Runs the set until it has a primary, which must have the history up to `proved`. Returns the time.
+pub(super) fn run(
+    set: &mut [Member],
+    history: &History,
+    proved: Decree,
+    patience: Duration,
+) -> Result<Instant, Violation> {
     let mut now = Instant(0);
     while now < Instant(0) + patience {
         now = now + TICK;
@@ -248,12 +252,70 @@ pub(super) fn run(set: &mut [Member], history: &History, proved: Decree, patienc
             if set[own].check_calls(history, proved)? {
                 let executed = set[own].machine.state.progress.executed();
                 let text = || format!("it serves with {executed}, and its source had executed {proved}");
-                return if executed < proved { Err(fails(text())) } else { Ok(()) };
+                if let Some((stored, _)) = set
+                    .iter()
+                    .filter_map(|member| member.machine.view())
+                    .find(|(at, _)| *at > executed.next())
+                {
+                    return Err(fails(format!(
+                        "it serves with {executed}, and a member has a state of {stored}"
+                    )));
+                }
+                return if executed < proved { Err(fails(text())) } else { Ok(now) };
             }
         }
     }
     let reasons: Vec<_> = set.iter().map(|member| member.node.unready(now)).collect();
     Err(fails(format!("it elects no primary: {reasons:?}")))
+}
+
+/// Beyond the fault model: one member gets a request that the others never see, in a vote with a correct checksum. Within seconds of
+/// its execution that member must stop, and the others must stay ready [V7-47].
+pub(super) fn make_differ(set: &mut [Member], mut now: Instant, request: &[u8], patience: Duration) -> Check {
+    let Some(odd) = set.iter().position(|member| !member.node.core().is_primary()) else { return Ok(()) };
+    let (until, history) = (now + patience, &History::default());
+    let (mut forged, mut executed_at) = (None, None);
+    while now < until {
+        now = now + TICK;
+        for own in 0..set.len() {
+            set[own].turn(now)?;
+            deliver(set, own)?;
+            set[own].check_calls(history, Decree::ZERO)?;
+            for event in &mut set[odd].sockets.arrived {
+                let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
+                if vote.link().is_some() && forged.is_none() {
+                    // The next vote would not fit it, and this set has no transfers.
+                    return Ok(());
+                } else if vote.decree() == *forged.get_or_insert(vote.decree().next()) {
+                    let content = VoteContent {
+                        requests: vec![Bytes::copy_from_slice(request)],
+                        ..VoteContent::default()
+                    };
+                    *vote = Vote::new(*vote.header(), &content).map_err(fails)?;
+                }
+            }
+        }
+        let has_executed =
+            |member: &Member| forged.is_some_and(|decree| member.machine.state.progress.finished() >= decree);
+        executed_at = executed_at.or(set.iter().all(has_executed).then_some(now));
+        if executed_at.is_some_and(|at| now.since(at) > Duration::from_secs(6)) {
+            let stopped: Vec<usize> =
+                (0..set.len()).filter(|own| set[*own].machine.state.differs()).collect();
+            let unready: Vec<usize> =
+                (0..set.len()).filter(|own| set[*own].node.unready(now).is_some()).collect();
+            let text = || {
+                format!(
+                    "member {odd} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready"
+                )
+            };
+            return if stopped == [odd] && unready == [odd] {
+                Ok(())
+            } else {
+                Err(Violation::new("V7-47", text()))
+            };
+        }
+    }
+    Err(fails("its members execute nothing"))
 }
 
 /// Carries the messages of one member to the others.

@@ -81,6 +81,12 @@ pub(crate) enum Fault {
     Holes { node: usize, down: Duration },
     /// The replica dies, and comes back without some of its files.
     Lose { node: usize, loss: Loss, down: Duration },
+    /// The directory of a node is put back after this time, as it is now. `is_late`: the volume is not mounted meanwhile.
+    OldDirectory { node: usize, is_late: bool, lasts: Duration },
+    /// The operator restores a backup at one member while the others run, and empties its directory after this time.
+    RestoreOne { node: usize, lasts: Duration },
+    /// The logs are deleted while the replica runs, and perhaps the checkpoints too.
+    DeleteFiles { node: usize, checkpoints: bool },
     /// The process stands still, and then handles all that has piled up in one turn.
     Freeze { node: usize, lasts: Duration },
     /// Messages between these nodes and the others are stopped.
@@ -117,6 +123,9 @@ impl Fault {
         | Fault::Harm { node, .. }
         | Fault::Holes { node, .. }
         | Fault::Lose { node, .. }
+        | Fault::OldDirectory { node, .. }
+        | Fault::RestoreOne { node, .. }
+        | Fault::DeleteFiles { node, .. }
         | Fault::StoreFails { node, .. }
         | Fault::LoseStore { node, .. }
         | Fault::Freeze { node, .. }

@@ -16,6 +16,7 @@ pub(crate) struct NodePlan {
     /// Requests go to the engine at once, in any role. With the right timing the batching lets that happen too, but too seldom for
     /// many votes in flight.
     pub(crate) skips_batching: bool,
+    pub(crate) waits_for_all_founders: bool,
 }
 
 impl Plan {
@@ -36,6 +37,7 @@ impl Plan {
             queue_limit: rng.pick(&[16 << 10, 1 << 30, 1 << 30]),
             execution_limit: rng.pick(&[1, 2048, 1 << 30, 1 << 30]),
             skips_batching: rng.chance(500),
+            waits_for_all_founders: rng.chance(150) && self.liar.is_none(),
         };
         self
     }

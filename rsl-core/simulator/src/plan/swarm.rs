@@ -191,7 +191,7 @@ impl Plan {
         .with_service()
     }
 
-    /// Adds slow links, non-voting members, checked changes, handovers and checkpoints on demand.
+    /// Adds slow links, non-voting members, checked changes, handovers, checkpoints on demand, and slips of the operator.
     fn with_operations(mut self) -> Plan {
         let (rng, nodes, delay) =
             (&mut Rng::new(self.seed, 14), self.models.len(), self.settings.election_delay);
@@ -212,6 +212,15 @@ impl Plan {
         }
         for _ in 0..rng.pick(&[0, 0, 0, 4]) {
             self.faults.push((rng.between(delay, self.safety), Fault::Checkpoint { node: rng.index(nodes) }));
+        }
+        for _ in 0..rng.pick(&[0, 0, 0, 1, 3]) {
+            let (node, lasts) = (rng.index(nodes), rng.between(delay, delay * 8));
+            let fault = match rng.below(5) {
+                0 => Fault::RestoreOne { node, lasts },
+                1 => Fault::DeleteFiles { node, checkpoints: rng.chance(500) },
+                kind => Fault::OldDirectory { node, is_late: kind > 2, lasts },
+            };
+            self.faults.push((rng.between(delay, self.safety), fault));
         }
         self.faults.sort_by_key(|(at, _)| *at);
         self

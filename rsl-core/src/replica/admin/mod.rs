@@ -124,9 +124,14 @@ impl Administration {
     fn send_state(&self, request: &Request, recipient: Recipient, into: &mut dyn Write) -> io::Result<()> {
         let shared = self.replica.run();
         let host = MachineHost::new(&shared, &*self.machine, self.files.directory().path());
+        if let Some(refusal) =
+            host.executor().refuse_member(request).filter(|_| recipient != Recipient::Backup)
+        {
+            return send(&refusal, into);
+        }
         let serve = |into: &mut dyn Write| host.executor().serve_state(recipient, into);
         match request {
-            Request::Copy { pause_ms, .. } => {
+            Request::Copy { pause_ms, .. } | Request::CopyWithin { pause_ms, .. } => {
                 keep_alive::kept_alive(Duration::from_millis((*pause_ms).into()), into, serve)
             }
             // An earlier release would take a keep-alive for damage.

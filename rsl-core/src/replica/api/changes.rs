@@ -14,19 +14,21 @@ use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
 use crate::settings::without_stand_ins;
-use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
+use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
-use crate::wire::{Announcement, StatusResponse};
+use crate::wire::{Announcement, Message, StatusResponse};
 
-/// The change does not wait longer. A member that is not known then needs an answer from all others before it votes.
+/// The change does not wait longer for an answer, or for the vote between the question and the introduction.
 const PATIENCE: Duration = Duration::from_secs(1);
+const LOOK: Duration = Duration::from_millis(1);
 
 impl Replica {
     /// Proposes another member set [API-90..92]. After `Ok`, exactly one `notify_configuration_changed` or
     /// `abort_change_configuration` returns the cookie.
     ///
     /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for
-    /// them. One that answers votes as soon as it has caught up. Any other one needs an answer from all members first [HARD-395].
+    /// them. One that answers votes as soon as it has caught up. Any other one needs a majority that serves without it, or an answer
+    /// from all members [HARD-395].
     ///
     /// # Errors
     /// `InvalidParameter` for the reasons of [`propose_members`](Self::propose_members), which the log names; `NotPrimary`, or
@@ -90,10 +92,16 @@ impl Replica {
                     return Err(ChangeRefused::OtherFamily(node.id, ip));
                 }
             }
-            change.review(&shared, self.probe(&change, &shared), |members, probes| {
-                // The loop cannot ask itself, from the handler of a log line.
+            // The loop cannot ask itself, from the handler of a log line.
+            let introduce = |members, probes| {
                 self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
-            })?;
+            };
+            let probes = self.probe(&change, &shared);
+            change.review(&shared, probes.clone(), introduce)?;
+            let told = self.deliver_introductions(&change, &shared);
+            change
+                .without_untold(&probes, &told)
+                .map_or(Ok(()), |probes| change.review(&shared, probes, introduce))?;
         }
         change.submit(&shared, &self.last_change, cookie, || self.status())?;
         shared.mailbox.wake();
@@ -106,14 +114,36 @@ impl Replica {
             let peers = self.replicas_information().into_iter();
             peers.filter(|peer| peer.connected).map(|peer| peer.member).collect()
         });
+        let question = Engine::question_for_newcomers(shared.progress.version());
+        Replica::ask_all(change, shared, asked.into_iter().map(|node| (node, question.clone())).collect())
+    }
+
+    /// Tells the new directories that they may vote in the next configuration. Returns the members that have taken that.
+    fn deliver_introductions(&self, change: &Change, shared: &Shared) -> Vec<MemberId> {
+        let until = Instant::now() + PATIENCE;
+        let introductions = loop {
+            match self.ask(LoopMessage::Introductions) {
+                Some(None) if Instant::now() < until => std::thread::sleep(LOOK),
+                found => break found.flatten().unwrap_or_default(),
+            }
+        };
+        let known =
+            introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
+        let answers = Replica::ask_all(change, shared, known.collect());
+        answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
+    }
+
+    /// Sends each of these members its question, all at once.
+    fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
         let until = Instant::now() + PATIENCE;
         let (sender, receiver) = mpsc::channel();
-        for node in &asked {
+        let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
+        for (node, question) in asked {
             // The application has resolved the members that stay.
             let resolved = shared.resolved.lock().get(&node.id).filter(|_| change.keeps(node)).cloned();
             let (node, sender, tls) =
                 (resolved.unwrap_or_else(|| Node::clone(node)), sender.clone(), shared.tls.clone());
-            let (version, span) = (shared.progress.version(), shared.span.clone());
+            let span = shared.span.clone();
             // A look-up of a name has no timeout, so the thread is not joined. The receiver may be gone by then.
             let own = shared.config.local_ip(&shared.node);
             let body = move || {
@@ -121,7 +151,7 @@ impl Replica {
                 let is_reached =
                     |server: &SocketAddrV4| !node.ip.is_unspecified() || reaches(own, real_ip(*server.ip()));
                 let answer = span
-                    .in_scope(|| ask_at(node.id, learn_addresses(&node).filter(is_reached), version, &tls));
+                    .in_scope(|| ask_at(node.id, learn_addresses(&node).filter(is_reached), &question, &tls));
                 let _ = sender.send((node.id, answer));
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
@@ -132,7 +162,7 @@ impl Replica {
         drop(sender);
         let answer = || receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
         let mut answers: std::collections::BTreeMap<_, _> = std::iter::from_fn(answer).collect();
-        asked.iter().map(|node| (node.id, answers.remove(&node.id).flatten())).collect()
+        members.into_iter().map(|member| (member, answers.remove(&member).flatten())).collect()
     }
 }
 
@@ -149,21 +179,21 @@ fn literal_address(node: &Node) -> Option<IpAddr> {
 #[cfg(feature = "replicated")]
 pub(crate) fn ask_one(
     node: &Node,
-    version: ProtocolVersion,
+    version: crate::types::ProtocolVersion,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
-    ask_at(node.id, learn_addresses(node), version, tls)
+    ask_at(node.id, learn_addresses(node), &Engine::question_for_newcomers(version), tls)
 }
 
 fn ask_at(
     member: MemberId,
     servers: impl Iterator<Item = SocketAddrV4>,
-    version: ProtocolVersion,
+    question: &Message,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
     let asked = try_each(&servers.collect::<Vec<_>>(), PATIENCE, |server, limit| {
         let timeouts = LearnTimeouts { connect: limit, send: limit, receive: limit };
-        status_with(server, &Engine::question_for_newcomers(version), timeouts, tls)
+        status_with(server, question, timeouts, tls)
     });
     asked?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
 }

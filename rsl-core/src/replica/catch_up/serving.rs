@@ -113,6 +113,10 @@ impl LearnSource for LearnFiles {
         self.administration.answer(request, caller, into)
     }
 
+    fn serves(&self, request: &Header) -> bool {
+        self.shared.serves(request)
+    }
+
     fn span(&self) -> tracing::Span {
         self.shared.span.clone()
     }

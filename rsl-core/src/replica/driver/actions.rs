@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use super::{Driver, Turned};
 use crate::engine::{Consensus, Destination, Question, Role};
-use crate::format::Identity;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
-use crate::replica::files::write_identity;
 use crate::replica::shared::{Cookie, LoopMessage};
 use crate::types::Instant;
 use crate::wire::Message;
@@ -28,8 +26,8 @@ impl<C: Consensus> Driver<C> {
 
     fn perform_one(&mut self, now: Instant, action: Action, turned: &mut Turned) {
         match action {
-            Action::Mark(mark) => turned.stop = mark.write(self.files.directory()).err(),
-            Action::StoreIdentity(file) => self.store_identity(file),
+            Action::Mark(mark) => turned.stop = mark.write(&self.files).err(),
+            Action::StoreIdentity => self.store_identity(),
             Action::Announce(both) => {
                 self.announcement = Some(both.0);
                 if let Err(error) = self.net.announce(both.0, &both.1) {
@@ -119,15 +117,11 @@ impl<C: Consensus> Driver<C> {
     }
 
     /// Writes the identity file on a separate thread, because the loop never waits for the disk.
-    fn store_identity(&self, file: Box<Identity>) {
+    fn store_identity(&self) {
         let (files, shared) = (Arc::clone(&self.files), Arc::clone(&self.shared));
-        let body = move || {
-            let written = write_identity(files.directory(), &file).then_some(file);
-            shared.mailbox.post(LoopMessage::Identity(written));
-        };
+        let body = move || shared.mailbox.post(LoopMessage::Identity(files.write_identity()));
         if let Err(error) = self.transfers.native("identity", body) {
-            tracing::warn!(%error, "cannot create a thread to write the identity file");
-            self.shared.mailbox.post(LoopMessage::Identity(None));
+            self.shared.mailbox.post(LoopMessage::Identity(Err(crate::limits::explain_thread(error))));
         }
     }
 

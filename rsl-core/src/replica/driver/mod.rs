@@ -185,7 +185,7 @@ impl<C: Consensus> Driver<C> {
     fn read(&mut self, message: LoopMessage) -> Option<StopReason> {
         match message {
             LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),
-            LoopMessage::Identity(file) => return self.give(NodeEvent::IdentityStored(file)),
+            LoopMessage::Identity(written) => return self.give(NodeEvent::IdentityStored(written)),
             LoopMessage::Logged(result) => return self.give(NodeEvent::Written(result)),
             LoopMessage::LearnQuery { from, message, answer } => {
                 self.callers.learn_queries.insert(from.connection, answer);
@@ -222,6 +222,7 @@ impl<C: Consensus> Driver<C> {
             LoopMessage::Introduce(members, probes, done) => {
                 drop(done.send(self.node.introduce(&members, &probes)))
             }
+            LoopMessage::Introductions(asker) => drop(asker.send(self.node.introductions())),
             LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.heard_links()))),
             LoopMessage::CopyState { cookie, caller } => {
                 let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.heard_links()));
@@ -264,6 +265,8 @@ impl<C: Consensus> Driver<C> {
             execution_lag,
             is_pipelining: self.node.core().is_pipelining(),
             unready: self.node.unready(now),
+            differs: self.node.difference().is_some(),
+            has_lost_files: self.node.has_lost_files(),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),
             net: self.net.stats(),

@@ -9,7 +9,7 @@ use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
 use crate::storage::tools::{self, BackupFile, Stage};
 use crate::storage::{Disk, OsDisk};
-use crate::types::{Decree, MemberSet};
+use crate::types::{Decree, MemberSet, SetId};
 
 /// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. It keeps the
 /// permissions of the file that it replaces, and a symbolic link is followed. Returns the decree of the state.
@@ -77,6 +77,20 @@ fn writable(mut permissions: fs::Permissions) -> fs::Permissions {
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
 pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Result<(), BackupError> {
+    restore_with_token(backup, own, members, "").map(drop)
+}
+
+/// Like [`restore_directory`], and returns the identity of the new set. Two restores of one backup for the same member ids have the
+/// same identity, unless their tokens differ.
+///
+/// # Errors
+/// The same.
+pub fn restore_with_token(
+    backup: &Path,
+    own: &Path,
+    members: MemberSet,
+    token: &str,
+) -> Result<SetId, BackupError> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    tools::restore_directory(&disk, backup, own, crate::settings::without_stand_ins(members))
+    tools::restore_with_token(&disk, backup, own, crate::settings::without_stand_ins(members), token)
 }

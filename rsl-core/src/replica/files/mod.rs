@@ -5,7 +5,7 @@ mod copying;
 mod timer;
 
 pub use crate::node::files::receive_state;
-pub(crate) use crate::node::files::{FileSettings, Files, reserve_for, write_identity};
-pub use backup::{BackupError, restore_directory, write_backup, write_state_backup};
+pub(crate) use crate::node::files::{FileSettings, Files, reserve_for};
+pub use backup::{BackupError, restore_directory, restore_with_token, write_backup, write_state_backup};
 pub use copying::Copying;
 pub(crate) use timer::SystemTimer;

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use super::health::PeerHealth;
 use super::reading::LoopReading;
 use crate::engine::{Absence, Event, Origin, Probe, Status, StopReason};
-use crate::format::Identity;
 use crate::node::{Cookie, Refused, Written};
 use crate::runtime::ThreadGroup;
 use crate::storage::LogWriteError;
@@ -42,8 +41,8 @@ pub(crate) enum LoopMessage {
     },
     /// The resolver has found an address.
     Resolved(Node),
-    /// The identity file was written. `None` means that writing failed.
-    Identity(Option<Box<Identity>>),
+    /// Writing the identity file has ended.
+    Identity(std::io::Result<()>),
     /// Adopt a first member set [PROTO-159].
     Bootstrap {
         /// The members.
@@ -57,6 +56,8 @@ pub(crate) enum LoopMessage {
     Sources(Sender<Vec<std::net::SocketAddrV4>>),
     /// Proposed members with their answers, and the channel for those that would not take part.
     Introduce(Arc<MemberSet>, Vec<Probe>, Sender<Vec<(MemberId, Absence)>>),
+    /// The channel for what the new directories among them have to be told, once that is known.
+    Introductions(Sender<Option<Vec<(MemberId, Message)>>>),
     /// Copy a checkpoint for the application [XFER-26].
     CopyState {
         /// StateCopied returns this cookie.

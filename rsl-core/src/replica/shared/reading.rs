@@ -68,6 +68,10 @@ pub(crate) struct LoopReading {
     pub(crate) is_pipelining: bool,
     /// Why the replica does not take part, or is far behind.
     pub(crate) unready: Option<String>,
+    /// It has executed other requests than another member, and no majority agrees with it.
+    pub(crate) differs: bool,
+    /// Files that a restart needs were deleted.
+    pub(crate) has_lost_files: bool,
     /// For how long the oldest chosen decree has waited for the end of its execution.
     pub(crate) execution_lag: Duration,
     pub(crate) health: Vec<PeerHealth>,

@@ -167,6 +167,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     engine.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
     engine.fast_failover = config.fast_failover;
     engine.watches_execution = config.watch_execution;
+    engine.waits_for_all_founders = config.wait_for_all_founders;
     engine.read_lease = config.read_lease;
     engine.saves_in_turn = config.save_in_turn;
     NodeSettings {
@@ -176,6 +177,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
         accept_all_messages: config.accept_all_messages,
         scrub_interval: config.repair_damage.then_some(config.scrub_interval),
         last_stop: shared.last_stop.clone(),
+        client_address: setup.client_address.clone(),
     }
 }
 

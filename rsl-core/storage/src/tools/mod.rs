@@ -13,7 +13,7 @@ use std::path::Path;
 pub use backup::{BackupFile, Exactly, Stage};
 pub use checks::{journal_problem, plan_start, start_refusal, without_history};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
-pub use restore::{BackupError, restore_directory, restored_members};
+pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
 
 use crate::directory::sync_name;
 use crate::format::FileName;

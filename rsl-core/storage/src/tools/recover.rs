@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::Usable;
 use super::checks::{journal_problem, refusal};
-use crate::format::Identity;
+use crate::format::{Identity, Lineage};
 use crate::types::{DirectoryId, Node, SetId};
-use crate::{Directory, Disk, Preallocation, Survivor, data_directory, read_identity};
+use crate::{Directory, Disk, Preallocation, Survivor, data_directory, read_lineage};
 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
@@ -47,7 +47,7 @@ pub enum NoChoice {
 /// # Errors
 /// When there is none, or they belong to different sets.
 pub fn choose_survivor<'a>(disk: &dyn Disk, survivors: &'a [Survivor]) -> Result<&'a Survivor, NoChoice> {
-    let set_of = |survivor: &Survivor| read_identity(disk, survivor.path()).ok().flatten()?.claim.settled;
+    let set_of = |survivor: &Survivor| Some(read_lineage(disk, survivor.path()).ok().flatten()?.set);
     let sets: Vec<SetId> = survivors.iter().filter_map(set_of).collect();
     if let Some(other) = sets.iter().find(|set| **set != sets[0]) {
         return Err(NoChoice::DifferentSets(sets[0], *other));
@@ -85,13 +85,16 @@ impl NewSet<'_> {
             .map(|node| self.unused_directory(&**disk, node))
             .collect::<io::Result<Vec<_>>>()?;
         let set = SetId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
+        let parent = read_lineage(&**disk, from.path()).ok().flatten();
+        let fork = from.start().accepted.decree();
+        let lineage = parent.map_or(Lineage { set, forks: Vec::new() }, |parent| parent.fork(set, fork));
         let staged = |node: &Node| self.stage.join(node.id.to_string());
         for node in self.nodes {
             from.make_member(disk, &staged(node), self.nodes)?;
             let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
             let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
             let opened = Directory::open(Arc::clone(disk), &staged(node)).map_err(io::Error::other)?;
-            opened.assign_set(&identity, set, self.now)?;
+            opened.write_record(&lineage.record(identity.claiming(identity.claim, self.now)))?;
         }
         for (node, directory) in self.nodes.iter().zip(&directories) {
             disk.rename(&staged(node), directory)?;

@@ -5,10 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::create_directories;
-use crate::format::{CheckpointHeader, FileName};
-use crate::rewrite::{PendingChange, rewrite};
-use crate::types::{MemberSet, Node};
-use crate::{CheckpointReader, DirectoryError, Disk, RewriteError, StoredPosition};
+use crate::format::{CheckpointHeader, FileName, IDENTITY_FILE, Lineage};
+use crate::history::checksum_of;
+use crate::identity::{SCRATCH, checksum_of_ids, write_lineage};
+use crate::rewrite::{PendingChange, changed_header, rewrite};
+use crate::types::{MemberSet, Node, SetId};
+use crate::{
+    CheckpointError, CheckpointReader, DirectoryError, Disk, RewriteError, StoredPosition, read_identity,
+};
 
 /// Why a backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
@@ -41,8 +45,7 @@ pub fn restored_members(backup: &CheckpointHeader, nodes: Vec<Node>) -> MemberSe
     MemberSet { nodes, cookie }
 }
 
-/// Makes the data directory `own` of a member of a new set. Every member is made from the same backup, with the same members. The
-/// new set gets an identity of its own, so that it cannot be taken for the old one.
+/// [`restore_with_token`] without a token.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -52,6 +55,21 @@ pub fn restore_directory(
     own: &Path,
     members: MemberSet,
 ) -> Result<(), BackupError> {
+    restore_with_token(disk, backup, own, members, "").map(drop)
+}
+
+/// Makes the data directory `own` of a member of a new set, and returns the identity of that set. It follows from the backup, the
+/// ids of the members and the token. So each machine can restore its own directory, and no other set is taken for this one [V7-45].
+///
+/// # Errors
+/// When the directory has files already, or the backup is damaged.
+pub fn restore_with_token(
+    disk: &Arc<dyn Disk>,
+    backup: &Path,
+    own: &Path,
+    members: MemberSet,
+    token: &str,
+) -> Result<SetId, BackupError> {
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |error| BackupError::Io { path, error }
@@ -65,16 +83,30 @@ pub fn restore_directory(
     }
     let name = FileName::Checkpoint(state.header().executed).to_string();
     create_directories(&**disk, own).map_err(failed(own))?;
-    // The root of a volume has the first entry. An interrupted run leaves the second, which is overwritten unless it may be the backup.
-    let is_tolerated =
-        |entry: &str| entry == "lost+found" || (entry == format!("{name}.tmp") && !backup.ends_with(entry));
+    let reading = checksum_of(&mut state).map_err(|error| unreadable(CheckpointError::Io(error)))?;
+    let next_vote = state.header().next_vote.encoded();
+    let set = SetId::derived(
+        reading.value(),
+        checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes),
+    );
+    // The root of a volume has the first entry. An interrupted run leaves the others, which are overwritten unless they may be the backup.
+    let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
+    let is_tolerated = |entry: &str| {
+        let is_left = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)
+            || (entry == IDENTITY_FILE && was_interrupted);
+        entry == "lost+found" || (is_left && !backup.ends_with(entry))
+    };
     if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
         return Err(BackupError::NotEmpty(own.to_owned()));
     }
+    changed_header(state.header(), None, members.clone())?;
+    // It comes first, so that the state is never there without it.
+    write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
     let target = own.join(name);
     // A member without a log does not vote while a change of members is undecided, and no member of this set has a log [HARD-395].
     rewrite(disk, backup, &target, None, members, PendingChange::Drop).map_err(|error| match error {
         RewriteError::Io(error) => failed(&target)(error),
         error => error.into(),
-    })
+    })?;
+    Ok(set)
 }

@@ -2,7 +2,8 @@
 //!
 //! | evidence | why nothing is missing |
 //! |---|---|
-//! | the primary knew this run before it proposed the configuration | nobody has voted there before the loss |
+//! | a primary knew this run before the configuration began | nobody has voted there before the loss |
+//! | a primary has answered, and has then got two more decrees chosen | a majority without this member refuses all from before the loss |
 //! | all other voting members have answered, and every majority has a sound one | what was chosen, or still can be, is in an answer |
 //! | it is non-voting, and a sound majority has answered | no later configuration, where it may have voted, has begun |
 //! | nobody has a history | the set or the configuration is new |
@@ -14,7 +15,7 @@ use super::wait::Wait;
 use super::{Admission, Answer, Loss};
 use crate::engine::context::Context;
 use crate::engine::window::LogWindow;
-use crate::types::{Ballot, Instant, MemberId, RareBranch};
+use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 
 /// How long a replica listens before it acts on the silence of others. The members of a set call an absent one more often.
 const LISTENING: Duration = Duration::from_millis(500);
@@ -28,14 +29,71 @@ pub(in crate::engine) struct Circumstances {
     pub(in crate::engine) is_at_start: bool,
     /// Votes have arrived, so somebody leads.
     pub(in crate::engine) has_cached_votes: bool,
+    /// A transfer runs.
+    pub(in crate::engine) is_learning: bool,
     /// How long a live primary may be silent.
     pub(in crate::engine) silence: Duration,
 }
 
 impl Loss {
-    pub(super) fn listen(&mut self, now: Instant) {
-        let last = self.listened_at.replace(now).unwrap_or(now);
-        self.listened += now.since(last).min(LISTENING_STEP);
+    pub(super) fn listen(&mut self, cx: &Context, is_learning: bool) {
+        let step = cx.now.since(self.listened_at.replace(cx.now).unwrap_or(cx.now));
+        self.listened += step.min(LISTENING_STEP);
+        if !is_learning {
+            self.waited += step.min(cx.settings.initialize_retry_interval);
+        }
+    }
+
+    /// Whether a member is given up that has last answered when this replica had waited for so long.
+    fn is_gone(&self, cx: &Context, heard_at: Duration) -> bool {
+        self.waited.saturating_sub(heard_at)
+            >= cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval)
+    }
+
+    /// Takes the answer of a member: with its newest vote if it leads. The first of a term counts, so that the goal does not move.
+    pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
+        match (self.primary, newest) {
+            (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
+            (_, Some(newest)) => self.primary = Some(newest),
+            (Some(first), None) if first.ballot.member == member => self.primary = None,
+            (_, None) => {}
+        }
+    }
+
+    /// The primary that has answered has got a decree chosen that is beyond every vote and every Prepare from before the loss. An
+    /// earlier primary may have proposed the decree after its newest vote, so it is the second one after that.
+    fn is_served(&self, cx: &Context) -> bool {
+        self.primary
+            .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
+    }
+
+    /// A primary answers, so that will be the case soon.
+    fn will_be_served(&self, cx: &Context) -> bool {
+        let answer = self.primary.and_then(|first| self.answers.get(&first.ballot.member));
+        answer.is_some_and(|answer| !self.is_gone(cx, answer.heard_at))
+    }
+
+    /// Says what the word of the operator costs, as far as this replica knows.
+    pub(super) fn report_given_up(&self, cx: &Context, window: &LogWindow) {
+        let held = cx.accepted.decree();
+        if self.is_short(cx) {
+            tracing::warn!(
+                "this replica gives up the decrees after {held} up to {}, which its directory has held",
+                self.proved.chosen
+            );
+        }
+        for member in cx.peers.keys() {
+            match self.answers.get(member).map(|answer| answer.newest) {
+                Some(newest) if window.is_ahead(cx, &newest) => tracing::warn!(
+                    "this replica gives up the decrees after {held} up to {}: member {member} had them, and no longer answers",
+                    newest.position.decree
+                ),
+                Some(_) => {}
+                None => tracing::warn!(
+                    "this replica gives up whatever member {member} has after decree {held}: it does not answer"
+                ),
+            }
+        }
     }
 
     /// When the next turn is due for that.
@@ -80,6 +138,7 @@ impl Loss {
             |owner: MemberId| self.answers.get(&owner).is_some_and(|answer| answer.doubt.is_none());
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
         cx.configuration.number <= 1
+            && !cx.settings.waits_for_all_founders
             && cx.accepted.ballot() == Ballot::EMPTY
             && cx.voters().filter(|member| self.answers.contains_key(member)).count() >= cx.others_needed()
             && cx.peers.keys().filter(|member| self.answers.contains_key(member)).count()
@@ -123,51 +182,76 @@ impl Admission {
         if loss.known_from.is_some_and(|first| first <= cx.configuration.number) {
             return Ok(RareBranch::AdmittedAsKnown);
         }
-        let is_silent = |member: &MemberId| !loss.answers.contains_key(member);
+        if loss.is_served(cx) && !loss.is_short(cx) {
+            return Ok(RareBranch::AdmittedAsServed);
+        }
+        let judged = loss.judge_answers(cx, window, circumstances);
+        judged
+            .map_err(|wait| if loss.will_be_served(cx) && !loss.is_short(cx) { Wait::Learning } else { wait })
+    }
+}
+
+impl Loss {
+    /// The evidence that needs no primary.
+    fn judge_answers(
+        &self,
+        cx: &Context,
+        window: &LogWindow,
+        circumstances: Circumstances,
+    ) -> Result<RareBranch, Wait> {
+        let is_silent = |member: &MemberId| !self.answers.contains_key(member);
         let silent: Vec<MemberId> = cx.voters().filter(is_silent).collect();
-        let has_all = silent.is_empty() && !loss.answers.is_empty();
-        // With an operator's word, nobody waits for what only a silent member holds. Nobody does for a non-voting member.
+        let has_all = silent.is_empty() && !self.answers.is_empty();
+        // With an operator's word, nobody waits for what only a member holds that is gone. Nobody does for a non-voting member.
         let counts = |(member, answer): &(&MemberId, &Answer)| {
-            (!loss.is_vouched && cx.is_voter(**member)) || cx.now.since(answer.heard_at) < cx.election_delay
+            (self.vouched.is_none() && cx.is_voter(**member)) || !self.is_gone(cx, answer.heard_at)
         };
-        if loss.answers.iter().filter(counts).any(|(_, answer)| window.is_ahead(cx, &answer.newest)) {
-            return Err(if has_all || loss.is_vouched { Wait::Learning } else { Wait::Answers { silent } });
+        if self.answers.iter().filter(counts).any(|(_, answer)| window.is_ahead(cx, &answer.newest)) {
+            return Err(if has_all || self.vouched.is_some() {
+                Wait::Learning
+            } else {
+                Wait::Answers { silent }
+            });
         }
-        let has_listened = loss.listened >= LISTENING;
-        if loss.is_vouched {
-            return (has_all || has_listened).then_some(RareBranch::Vouched).ok_or(Wait::Learning);
+        let has_listened = self.listened >= LISTENING;
+        if let Some(vouched) = self.vouched {
+            let is_fresh =
+                |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.asked);
+            let has_asked = cx.peers.keys().all(is_fresh) || self.is_gone(cx, vouched.waited);
+            let is_done = has_asked && has_listened && !circumstances.is_learning;
+            return is_done.then_some(RareBranch::Vouched).ok_or(Wait::Learning);
         }
-        if loss.is_short(cx) {
-            return Err(Wait::History { decree: loss.proved.chosen });
+        if self.is_short(cx) {
+            return Err(Wait::History { decree: self.proved.chosen });
         }
         if cx.accepted.reconfiguration().is_some() {
             // The change may be chosen, and the answers say nothing about the next configuration.
             return Err(Wait::Change);
         }
-        let mut lost = loss.members_with(|answer| answer.doubt.is_some());
+        let mut lost = self.members_with(|answer| answer.doubt.is_some());
         lost.retain(|member| cx.is_voter(*member));
         if !cx.votes && cx.voting_peers - silent.len() - lost.len() >= cx.quorum() {
             return Ok(RareBranch::FollowsWithoutVote);
         }
-        let is_whole = loss.holds_all(cx);
+        let is_whole = self.holds_all(cx);
         if cx.votes && silent.is_empty() && lost.len() + usize::from(!is_whole) < cx.quorum() {
             return Ok(if is_whole { RareBranch::RelearnedAll } else { RareBranch::Returned });
         }
-        if !loss.sees_no_history(cx, window, circumstances.is_at_start) {
+        if !self.sees_no_history(cx, window, circumstances.is_at_start) {
             return Err(if silent.is_empty() {
                 Wait::SoundMembers { lost }
             } else {
                 Wait::Answers { silent }
             });
         }
-        if loss.heard_of > cx.configuration.number || loss.is_called_by_stranger(cx, circumstances.silence) {
+        if self.heard_of > cx.configuration.number || self.is_called_by_stranger(cx, circumstances.silence) {
             return Err(Wait::OtherSet);
         }
         // A non-voting member may be the last witness of a history.
         let silent: Vec<MemberId> = cx.peers.keys().copied().filter(is_silent).collect();
         match (silent.is_empty(), has_listened) {
             (true, true) => Ok(RareBranch::BeganWithAll),
-            (false, true) if !circumstances.has_cached_votes && loss.founders_suffice(cx) => {
+            (false, true) if !circumstances.has_cached_votes && self.founders_suffice(cx) => {
                 Ok(RareBranch::BeganWithMajority)
             }
             (false, true) if cx.configuration.number > 1 => Err(Wait::Answers { silent }),

@@ -19,7 +19,7 @@ pub enum Wait {
     },
     /// It would found a set, but a member of an existing set calls it.
     OtherSet,
-    /// It needs an answer from every other member.
+    /// No primary answers it, so it needs an answer from every other member.
     Answers {
         /// Those that have not answered.
         silent: Vec<MemberId>,
@@ -61,7 +61,7 @@ impl fmt::Display for Wait {
             ),
             Wait::Answers { silent } => write!(
                 f,
-                "its directory is new or has lost something, so it needs an answer from every other member; it waits for {}",
+                "its directory is new or has lost something, so it needs a primary that serves without it, or an answer from every other member; it waits for {}",
                 list(silent)
             ),
             Wait::SoundMembers { lost } if lost.is_empty() => {

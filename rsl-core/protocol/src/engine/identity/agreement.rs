@@ -9,22 +9,24 @@
 //!    ballot.
 //! 4. When a majority has accepted, the identity is settled, and every other member adopts it.
 //!
-//! Legacy members accept nothing and count for no majority. Within one configuration this is safe, because two
-//! majorities have a member in common. Two more rules make the identity survive a change of configuration. The
-//! proposer waits for all members for a while. And a member without a proposal remembers one that it learns of,
-//! so that it can tell a new member.
+//! Within one configuration this is safe, because two majorities have a member in common. The primary proposes no request and no
+//! change until a majority has adopted the identity, so nothing is acknowledged in a history without one. A member without a proposal
+//! remembers one that it learns of, so that it can tell a new member.
+//!
+//! Legacy members accept nothing and count for no majority. Beside them requests do not wait. The proposer then waits for all members
+//! for a while, so that the identity survives a change of configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Step, View};
 use crate::engine::Prng;
-use crate::types::{Ballot, Instant, MemberId, SetClaim, SetId, SetProposal};
+use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal};
 
 /// The pause after the first question to the members. It doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// How long the proposer waits for members that do not answer.
+/// Beside legacy members: how long the proposer waits for members that do not answer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a member announced in a status message.
@@ -67,13 +69,18 @@ pub(super) struct Agreement {
     claim: SetClaim,
     /// The other members of the configuration, with their last announcements.
     members: BTreeMap<MemberId, Option<SetClaim>>,
+    /// Those of them that have no vote, and those whose last status message had no announcement.
+    non_voting: BTreeSet<MemberId>,
+    legacy: BTreeSet<MemberId>,
+    /// The identity was settled before this run, or a majority has adopted it.
+    is_widely_known: bool,
     /// The attempt of this replica, if it is a primary.
     round: Option<Round>,
     /// When to ask the members again.
     ask_at: Instant,
     /// The pause after that question.
     pause: Duration,
-    /// This replica has accepted a proposal, and the proposer does not know that yet.
+    /// This replica has accepted a proposal or adopted the identity, and the proposer does not know that yet.
     has_news: bool,
 }
 
@@ -84,6 +91,9 @@ impl Agreement {
             prng: Prng::new(seed),
             claim,
             members: BTreeMap::new(),
+            non_voting: BTreeSet::new(),
+            legacy: BTreeSet::new(),
+            is_widely_known: claim.settled.is_some(),
             round: None,
             ask_at: Instant::default(),
             pause: FIRST_PAUSE,
@@ -102,8 +112,9 @@ impl Agreement {
             "a settled identity never changes"
         );
         self.claim = claim;
-        self.has_news =
-            self.round.is_none() && claim.settled.is_none() && claim.proposal.is_some_and(|own| own.accepted);
+        self.has_news = self.round.is_none()
+            && (claim.settled.is_some() || claim.proposal.is_some_and(|own| own.accepted));
+        self.count_adopters();
         if let Some(round) = &mut self.round {
             let own =
                 claim.proposal.is_some_and(|proposal| proposal.accepted && proposal.ballot == round.ballot);
@@ -119,9 +130,30 @@ impl Agreement {
     }
 
     /// Starts again in another configuration. The answers from the last one no longer count.
-    pub(super) fn enter(&mut self, others: impl Iterator<Item = MemberId>) {
-        self.members = others.map(|id| (id, self.members.get(&id).copied().flatten())).collect();
+    pub(super) fn enter<'a>(&mut self, others: impl Iterator<Item = &'a Node> + Clone) {
+        self.members =
+            others.clone().map(|node| (node.id, self.members.get(&node.id).copied().flatten())).collect();
+        self.non_voting = others.filter(|node| !node.is_voting()).map(|node| node.id).collect();
+        self.legacy.retain(|member| self.members.contains_key(member));
         self.round = None;
+    }
+
+    /// Whether these other members and this replica are a majority of the voters.
+    fn is_majority<'a>(&self, others: impl Iterator<Item = &'a MemberId>) -> bool {
+        let voters = others.filter(|member| !self.non_voting.contains(member)).count();
+        2 * (voters + 1) > self.members.len() - self.non_voting.len() + 1
+    }
+
+    fn count_adopters(&mut self) {
+        let has_adopted =
+            |claim: &Option<SetClaim>| claim.is_some_and(|claim| claim.settled == self.claim.settled);
+        let adopters = self.members.iter().filter(|(_, claim)| has_adopted(claim)).map(|(member, _)| member);
+        self.is_widely_known |= self.claim.settled.is_some() && self.is_majority(adopters);
+    }
+
+    /// Whether a primary has to hold its requests.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.is_widely_known && self.legacy.is_empty()
     }
 
     pub(super) fn is_member(&self, member: MemberId) -> bool {
@@ -136,6 +168,12 @@ impl Agreement {
             None if matches!(word.kind, Kind::Invitation) => {}
             None => return None,
         }
+        if word.claim.is_none() && self.is_member(word.member) {
+            self.legacy.insert(word.member);
+        } else {
+            self.legacy.remove(&word.member);
+        }
+        self.count_adopters();
         if let Some(round) = &mut self.round {
             // A member that has accepted under a ballot has promised that ballot too.
             let accepted = word.claim.and_then(|claim| claim.proposal);
@@ -189,7 +227,9 @@ impl Agreement {
 
     /// Whether to ask the members: the identity is not settled, or a member that could know it does not.
     fn wants_answers(&self) -> bool {
-        self.claim.settled.is_none() || self.members.values().flatten().any(|claim| claim.settled.is_none())
+        self.claim.settled.is_none()
+            || self.is_awaited()
+            || self.members.values().flatten().any(|claim| claim.settled.is_none())
     }
 
     /// The next step of a primary.
@@ -209,11 +249,15 @@ impl Agreement {
                 return Some(Step::Store(claim));
             }
         }
+        if self.is_awaited() {
+            // The last legacy member may have gone during a long pause.
+            self.ask_at = self.ask_at.min(now + FIRST_PAUSE);
+        }
         if !self.wants_answers() || now < self.ask_at {
             return None;
         }
         self.ask_at = now + self.pause;
-        self.pause = (2 * self.pause).min(LONGEST_PAUSE);
+        self.pause = if self.is_awaited() { FIRST_PAUSE } else { (2 * self.pause).min(LONGEST_PAUSE) };
         Some(Step::Ask)
     }
 
@@ -221,7 +265,7 @@ impl Agreement {
     fn decide(&mut self, now: Instant) -> Option<SetClaim> {
         let round = self.round.as_ref()?;
         let proposed = self.claim.proposal.filter(|_| round.proposed);
-        let agrees = |claim: &&SetClaim| match proposed {
+        let agrees = |claim: &SetClaim| match proposed {
             None => true,
             Some(own) => {
                 claim.settled == Some(own.set)
@@ -231,10 +275,9 @@ impl Agreement {
             }
         };
         let legacy = round.answers.values().filter(|answer| answer.is_none()).count();
-        let agreeing = round.answers.values().flatten().filter(agrees).count();
-        let all = legacy + agreeing == self.members.len() || now.since(round.since) >= PATIENCE;
-        // This replica counts in both numbers.
-        if !all || 2 * (agreeing + 1) <= self.members.len() + 1 {
+        let agreeing = || round.answers.iter().filter(|(_, claim)| claim.as_ref().is_some_and(agrees));
+        let all = legacy + agreeing().count() == self.members.len() || now.since(round.since) >= PATIENCE;
+        if !(all || self.is_awaited()) || !self.is_majority(agreeing().map(|(member, _)| member)) {
             return None;
         }
         if let Some(own) = proposed {

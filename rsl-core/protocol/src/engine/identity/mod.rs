@@ -11,18 +11,19 @@ mod strangers;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use agreement::{Agreement, Kind, Word};
 pub use strangers::IdentityAlert;
 use strangers::Strangers;
 
-use super::{Origin, PeerLink, Role};
+use super::{Direction, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
-use crate::wire::{Announcement, Message};
+use crate::wire::{Announcement, Message, Standing};
 
 /// The pause after a claim could not be stored.
-const STORE_PAUSE: Duration = Duration::from_secs(30);
+const STORE_PAUSE: Duration = Duration::from_secs(1);
 
 /// What this state machine needs to know about the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +54,17 @@ pub enum Step {
     Ask,
 }
 
+/// Whom a message comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    /// Nothing says that it is another one than the member that it names.
+    Member,
+    /// A stranger that asks for a status. It gets an answer, so that it learns the reason [PROTO-48].
+    Asker,
+    /// A stranger. The message is dropped.
+    Stranger,
+}
+
 /// The identity of a replica and of its set [V7-26] [V7-27].
 #[derive(Debug)]
 pub struct SetIdentity {
@@ -65,6 +77,8 @@ pub struct SetIdentity {
     configuration: u32,
     /// The ports on which the other members listen for packets.
     ports: BTreeMap<MemberId, u16>,
+    /// Their addresses in the configuration.
+    addresses: BTreeMap<MemberId, Ipv4Addr>,
     /// This replica has been primary or secondary in this run.
     has_worked: bool,
     /// A claim that has to be stored before the next step.
@@ -87,6 +101,7 @@ impl SetIdentity {
             strangers: Strangers::default(),
             configuration: 0,
             ports: BTreeMap::new(),
+            addresses: BTreeMap::new(),
             has_worked: false,
             unstored: None,
             storing: false,
@@ -106,12 +121,44 @@ impl SetIdentity {
         self.agreement.claim().settled
     }
 
+    /// Whether a primary has to hold its requests, because a majority does not know the identity of the set yet.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.agreement.is_awaited()
+    }
+
+    /// Announces this standing from here on.
+    pub const fn set_standing(&mut self, standing: Standing) {
+        self.announcement.standing = Some(standing);
+    }
+
+    /// Whether an empty directory would fetch records from the sender of this message. It has to [adopt](Self::adopt) its identity first.
+    #[must_use]
+    pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
+        let header = message.header();
+        match message {
+            Message::StatusResponse(_) => {
+                from.direction == Direction::Outbound && self.ports.contains_key(&header.member)
+            }
+            Message::Join(_) => header.configuration > self.configuration,
+            _ => false,
+        }
+    }
+
+    /// The directory belongs to this set. The caller stores that before the first record.
+    pub fn adopt(&mut self, now: Instant, set: SetId) {
+        self.unstored = None;
+        self.announcement.claim = SetClaim { settled: Some(set), proposal: None };
+        self.agreement.stored(now, self.announcement.claim);
+    }
+
     /// The engine works in this configuration from here on.
     pub fn enter(&mut self, configuration: &Configuration) {
         let others = configuration.members.nodes.iter().filter(|node| node.id != self.member);
         self.configuration = configuration.number;
-        self.ports = others.map(|node| (node.id, node.rsl_port)).collect();
-        self.agreement.enter(self.ports.keys().copied());
+        self.ports = others.clone().map(|node| (node.id, node.rsl_port)).collect();
+        self.addresses = others.clone().map(|node| (node.id, node.ip)).collect();
+        self.agreement.enter(others);
         self.strangers.enter(|member| self.ports.contains_key(&member));
     }
 
@@ -133,6 +180,18 @@ impl SetIdentity {
         message: &Message,
         announcement: Option<&Announcement>,
     ) -> bool {
+        self.judge(now, view, from, message, announcement) != Sender::Stranger
+    }
+
+    /// Like [`admits`](Self::admits), but tells the queries of strangers from those of members.
+    pub fn judge(
+        &mut self,
+        now: Instant,
+        view: View,
+        from: &Origin,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) -> Sender {
         if view.works() && !self.has_worked {
             self.has_worked = true;
             self.strangers.work();
@@ -144,30 +203,40 @@ impl SetIdentity {
             self.strangers.hear(from, member, announcement, port);
         }
         if let Message::StatusResponse(response) = message
-            && matches!(response.state, 1 | 2)
             && !self.has_worked
             && port.is_some()
         {
             let theirs = announcement.and_then(|announcement| announcement.claim.settled);
-            self.strangers.compare(now, member, own, theirs);
+            self.strangers.compare(now, member, own, theirs.filter(|_| matches!(response.state, 1 | 2)));
         }
         // In another configuration the member may listen elsewhere.
         let port = port.filter(|_| header.configuration == self.configuration);
         let admitted = member == self.member || self.strangers.admits(now, from, member, own, port);
+        if !admitted {
+            return if matches!(message, Message::StatusQuery(_)) { Sender::Asker } else { Sender::Stranger };
+        }
+        // Another set may call this address, with the same member ids.
+        let is_member = || {
+            from.direction == Direction::Outbound
+                || self.addresses.get(&member) == Some(from.address.ip())
+                || announcement.is_some_and(|word| self.strangers.has_reached(member, word.incarnation))
+        };
         let kind = match message {
-            Message::StatusQuery(_) if header.configuration == self.configuration => Kind::Query,
+            Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {
+                Kind::Query
+            }
             Message::StatusResponse(response) if header.configuration == self.configuration => {
                 Kind::Answer(response.max_ballot)
             }
             Message::Join(_) => Kind::Invitation,
-            _ => return admitted || matches!(message, Message::StatusQuery(_)),
+            _ => return Sender::Member,
         };
-        if admitted && member != self.member && self.unstored.is_none() && !self.storing {
+        if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            self.unstored = self.agreement.hear(&Word { member, claim, kind }, view.promised);
+            let heard = self.agreement.hear(&Word { member, claim, kind }, view.promised);
+            self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
-        // Every sender of a status query gets an answer [PROTO-48].
-        admitted || kind == Kind::Query
+        Sender::Member
     }
 
     /// Whether all other members of the configuration have announced this feature.
@@ -188,6 +257,12 @@ impl SetIdentity {
     #[must_use]
     pub fn is_known(&self, member: MemberId) -> bool {
         self.strangers.is_known(member, self.settled())
+    }
+
+    /// Whether the member has announced the identity that this replica has. Then it is a source for a state on disk.
+    #[must_use]
+    pub fn is_of_this_set(&self, member: MemberId) -> bool {
+        self.strangers.announced_set(member) == Some(self.settled())
     }
 
     /// The latest time for the next call of [`step`](Self::step), even without a message.
@@ -211,8 +286,11 @@ impl SetIdentity {
     /// The claim is on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
         self.storing = false;
-        self.agreement.stored(now, claim);
-        self.announcement.claim = claim;
+        // An identity that was adopted meanwhile has been stored after this claim.
+        if self.settled().is_none() {
+            self.agreement.stored(now, claim);
+            self.announcement.claim = claim;
+        }
     }
 
     /// The claim could not be stored. Nobody has been told about it yet, so nothing is lost. A later step tries

@@ -60,14 +60,14 @@ impl fmt::Display for IdentityAlert {
             IdentityAlert::OtherSet { member, address, theirs, own } => write!(
                 f,
                 "member {member} at {address} runs on the directory of another replica set: its messages are dropped. Its \
-                 set is {theirs}, this one is {own}. Stop it and start it on its own directory; if that is lost, on an \
-                 empty one"
+                 set is {theirs}, this one is {own}. Stop it and start it on its own directory; if that is lost, move \
+                 this one aside"
             ),
             IdentityAlert::Outsider { member, theirs, own } => write!(
                 f,
                 "this replica takes no part: its directory belongs to replica set {own}, member {member} and the set it \
-                 works in to {theirs}. Stop this replica and start it on its own directory; if that is lost, on an empty \
-                 one"
+                 works in to {theirs}. If the set is being restored, continue with the other members. Otherwise stop this \
+                 replica and keep its directory: it may have requests that the set lacks (see docs/RECOVERY.md)"
             ),
             IdentityAlert::Elsewhere { member, listens, configured } => write!(
                 f,
@@ -153,7 +153,7 @@ impl Strangers {
     fn is_there(&self, from: &Origin, member: MemberId, known: Known, port: Option<u16>) -> bool {
         from.direction == Direction::Outbound
             || port.is_none_or(|port| port == known.listens.port())
-            || self.reached.get(&member) == Some(&known.incarnation)
+            || self.has_reached(member, known.incarnation)
     }
 
     /// This replica participates, so it belongs to the set.
@@ -223,6 +223,16 @@ impl Strangers {
         self.members.get(&member).copied().flatten().is_some_and(|known| known.features & feature != 0)
     }
 
+    /// Whether this process answers at the configured address of the member.
+    pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
+        self.reached.get(&member) == Some(&incarnation)
+    }
+
+    /// The identity in the last announcement of the member. `None` if there was no announcement.
+    pub(super) fn announced_set(&self, member: MemberId) -> Option<Option<SetId>> {
+        self.members.get(&member).copied().flatten().map(|known| known.settled)
+    }
+
     /// Whether nothing indicates that the member belongs to another set.
     pub(super) fn is_known(&self, member: MemberId, own: Option<SetId>) -> bool {
         let settled = self.members.get(&member).copied().flatten().and_then(|known| known.settled);
@@ -237,7 +247,8 @@ impl Strangers {
         };
         let last = self.alerted.get(&(member, kind));
         let is_due = last.is_none_or(|last| now.since(*last) >= ALERT_PAUSE);
-        if is_due && (last.is_some() || self.alerted.len() < MAX_ALERTS) {
+        // An anonymous question names nobody. The other messages of its sender do.
+        if is_due && !member.is_empty() && (last.is_some() || self.alerted.len() < MAX_ALERTS) {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
         }

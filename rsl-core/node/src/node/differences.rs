@@ -1,0 +1,124 @@
+//! The last line of defence: which members have executed other requests than this one, and what follows from that [V7-47].
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use crate::shared::{Checksums, Comparison};
+use crate::types::{Decree, Instant, MemberId, MemberSet};
+
+/// The other members get this long to agree with this one, before a difference counts as undecided.
+const GRACE: Duration = Duration::from_secs(2);
+/// A member that differs is forgotten when it has been silent for so long. It repeats its checksums more often.
+const SILENCE: Duration = Duration::from_secs(15);
+
+/// The first and the last of some decrees.
+pub(super) type Decrees = (Decree, Decree);
+
+/// What is known of one process of another member.
+#[derive(Debug)]
+struct Peer {
+    incarnation: u64,
+    heard_at: Instant,
+    sample: Vec<(Decree, u64)>,
+    /// Where it has executed the same, and where something else. The second is final, and has the time when it was found.
+    same: Option<Decrees>,
+    different: Option<(Decrees, Instant)>,
+}
+
+/// A difference, and whose it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Difference {
+    /// A majority agrees with this replica.
+    Theirs(MemberId, Decrees),
+    /// No majority is known to agree or to disagree with it.
+    Undecided(MemberId, Decrees),
+    /// A majority disagrees with it.
+    Own(Decrees),
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Difference::Theirs(member, (first, last)) => {
+                write!(
+                    f,
+                    "member {member} has executed other requests than a majority, in the decrees {first} to {last}"
+                )
+            }
+            Difference::Undecided(member, (first, last)) => write!(
+                f,
+                "member {member} and this replica have executed different requests in the decrees {first} to {last}, and no majority \
+                 shows which are right"
+            ),
+            Difference::Own((first, last)) => write!(
+                f,
+                "this replica has executed other requests than a majority, in the decrees {first} to {last}: it neither serves nor \
+                 votes, and keeps its files"
+            ),
+        }?;
+        f.write_str(" (see docs/RECOVERY.md, \"Members that differ\")")
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Differences {
+    peers: BTreeMap<MemberId, Peer>,
+}
+
+impl Differences {
+    pub(super) fn hear(
+        &mut self,
+        now: Instant,
+        member: MemberId,
+        incarnation: u64,
+        sample: Vec<(Decree, u64)>,
+    ) {
+        let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
+        let (same, different) = known.map_or((None, None), |known| (known.same, known.different));
+        self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
+    }
+
+    /// Whether any member is known to differ.
+    pub(super) fn exist(&self) -> bool {
+        self.peers.values().any(|peer| peer.different.is_some())
+    }
+
+    /// Compares with the last samples of the others. This replica may have executed more since they have arrived.
+    pub(super) fn compare(&mut self, now: Instant, own: &Checksums) {
+        self.peers.retain(|_, peer| peer.different.is_none() || now.since(peer.heard_at) < SILENCE);
+        for peer in self.peers.values_mut().filter(|peer| peer.different.is_none()) {
+            match own.compare(&peer.sample) {
+                Some(Comparison::Same(first, last)) => {
+                    let (from, to) = peer.same.unwrap_or((first, last));
+                    peer.same = Some((from.min(first), to.max(last)));
+                }
+                Some(Comparison::Different(first, last)) => peer.different = Some(((first, last), now)),
+                None => {}
+            }
+        }
+    }
+
+    /// The gravest difference.
+    pub(super) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
+        let different = |member: MemberId| self.peers.get(&member)?.different;
+        let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
+        if members.has_majority(|member| different(member).is_some()) {
+            return differing()
+                .map(|(_, (decrees, _))| decrees)
+                .min_by_key(|(_, last)| *last)
+                .map(Difference::Own);
+        }
+        let judge = |(other, ((first, last), since)): (MemberId, (Decrees, Instant))| {
+            let agrees = |peer: &Peer| {
+                peer.different.is_none() && peer.same.is_some_and(|(from, to)| from <= first && last <= to)
+            };
+            if members.has_majority(|member| member == own || self.peers.get(&member).is_some_and(agrees)) {
+                Some(Difference::Theirs(other, (first, last)))
+            } else {
+                (now.since(since) >= GRACE).then_some(Difference::Undecided(other, (first, last)))
+            }
+        };
+        differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))
+    }
+}

@@ -1,0 +1,158 @@
+//! The summaries and reminders between the nodes of a set: when they leave, and what follows from those that arrive.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::differences::{Difference, Differences};
+use super::{Action, Environment, ReplicaNode};
+use crate::engine::{Consensus, Destination, Effect, Event, Origin, Role};
+use crate::types::{Decree, Instant, MemberId, MemberSet};
+use crate::wire::{Message, Named, Summary};
+
+/// A summary is repeated after this time although nothing has changed, because it may have been lost.
+const REPEAT: Duration = Duration::from_secs(10);
+/// Longer lists and addresses are no summaries of this release.
+const MAX_CHECKSUMS: usize = 256;
+const MAX_CLIENT_ADDRESS: usize = 4096;
+
+/// The last summary for one member.
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    /// The process that it was for.
+    incarnation: u64,
+    /// The last executed decree and the held one.
+    decrees: (Decree, Decree),
+    at: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Summaries {
+    /// Those that have arrived, and the reminders. A turn checks their senders.
+    pub(super) arrived: Vec<(Origin, Message)>,
+    /// A member has answered, perhaps from a new process.
+    pub(super) has_answer: bool,
+    /// A chosen decree that the log holds durably.
+    pub(super) held: Decree,
+    /// The members that vote on the next decree.
+    pub(super) members: Arc<MemberSet>,
+    sent: BTreeMap<MemberId, Sent>,
+    differences: Differences,
+    pub(super) difference: Option<Difference>,
+}
+
+impl Summaries {
+    pub(super) fn enter(&mut self, members: &Arc<MemberSet>) {
+        self.sent.retain(|member, _| members.contains(*member));
+        self.members = Arc::clone(members);
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// Takes the summaries and reminders that have arrived. A member is known by its id and its address together.
+    pub(super) fn take_summaries(&mut self, now: Instant, environment: &impl Environment) {
+        if self.summaries.arrived.is_empty() {
+            return;
+        }
+        let links = environment.links();
+        for (from, message) in mem::take(&mut self.summaries.arrived) {
+            let member = message.header().member;
+            let is_peer = links.iter().any(|link| link.member == member && link.ip == *from.address.ip());
+            let Some(identity) = self.identity.as_mut().filter(|_| is_peer) else { continue };
+            match Named::from(message) {
+                Named::Summary(_, summary) if summary.checksums.len() <= MAX_CHECKSUMS => {
+                    identity.generations.note_summary(member, &summary);
+                    self.take_summary(now, member, summary);
+                }
+                Named::Reminder(_, reminder)
+                    if reminder.incarnation == identity.machine.announcement().incarnation
+                        && identity.generations.is_outdated_by(&reminder) =>
+                {
+                    self.reports.tell_outdated(now, member);
+                    self.events.insert(0, Event::Outdated(reminder.held));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn take_summary(&mut self, now: Instant, member: MemberId, summary: Summary) {
+        let (own, mut addresses) = (self.settings.engine.member, self.state.client_addresses.lock());
+        addresses.retain(|known, _| {
+            *known != member && (*known == own || self.summaries.members.contains(*known))
+        });
+        // A copy, because the address would keep the whole receive buffer.
+        let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
+        addresses.extend(address.map(|address| (member, address.to_vec().into())));
+        drop(addresses);
+        if summary.wants_checkpoint > Decree::ZERO && self.core.role() == Role::Secondary {
+            self.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
+        }
+        self.summaries.differences.hear(now, member, summary.incarnation, summary.checksums);
+    }
+
+    /// Sends a summary to each process that has had none. `is_due`: also to all others, if there is news for them.
+    pub(super) fn send_summaries(
+        &mut self,
+        now: Instant,
+        is_due: bool,
+        environment: &impl Environment,
+        actions: &mut Vec<Action>,
+    ) {
+        let has_answer = mem::take(&mut self.summaries.has_answer);
+        let Some(identity) = self.identity.as_ref().filter(|_| is_due || has_answer) else { return };
+        if self.core.must_relearn() {
+            self.summaries.held = Decree::ZERO;
+        } else if !self.appends.are_pending()
+            && !self.output.effects.iter().any(|effect| matches!(effect, Effect::Append { .. }))
+        {
+            // The newest record does not count: a start drops a torn one.
+            self.summaries.held = self.core.passed().min(self.core.accepted().previous());
+        }
+        let checksums = self.state.checksums.lock();
+        let decrees = (checksums.last(), self.summaries.held);
+        let wants_checkpoint = self.presence.has_lost().then(|| self.core.status().copy_at).flatten();
+        let is_urgent = wants_checkpoint.is_some() || self.summaries.differences.exist();
+        for link in environment.links().into_iter().filter(|link| link.connected) {
+            let Some(incarnation) = self.links.summarized_process(link.member) else { continue };
+            let has_had_it = |sent: &Sent| {
+                let has_news = is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT;
+                sent.incarnation == incarnation && !(is_due && has_news)
+            };
+            if self.summaries.sent.get(&link.member).is_some_and(has_had_it) {
+                continue;
+            }
+            let mut summary = Summary::default();
+            (summary.incarnation, summary.generation) =
+                (identity.machine.announcement().incarnation, identity.generations.own());
+            (summary.held, summary.checksums) = (self.summaries.held, checksums.sample());
+            summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
+            summary.client_address =
+                self.settings.client_address.clone().filter(|address| !address.is_empty());
+            self.summaries.sent.insert(link.member, Sent { incarnation, decrees, at: now });
+            actions.push(Action::Send(
+                Destination::Peer(link.member),
+                Named::Summary(identity.header(&self.core), summary).into(),
+            ));
+        }
+    }
+
+    /// Compares the checksums, says what differs, and stops a replica that differs from a majority.
+    pub(super) fn check_differences(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let Some(identity) = &mut self.identity else { return };
+        let Summaries { differences, difference, members, .. } = &mut self.summaries;
+        differences.compare(now, &self.state.checksums.lock());
+        let own = self.settings.engine.member;
+        *difference =
+            identity.differs().map(Difference::Own).or_else(|| differences.judge(now, own, members));
+        let Some(difference) = *difference else { return };
+        self.reports.tell_difference(now, difference);
+        if let (Difference::Own(decrees), None) = (difference, identity.differs()) {
+            identity.note_difference(decrees, actions);
+            self.state.differs.store(true, Ordering::Relaxed);
+            self.events.insert(0, Event::Differs);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The running checksum of the requests that a replica has executed since its start [V7-47].
+//!
+//! Members start from different checkpoints, so their sums differ. But the sum grows by the same amount between two decrees at all that
+//! have executed the same. Each keeps it at the same decrees: the newest ones, and rounder and rounder ones before.
+
+use std::collections::VecDeque;
+
+use crate::types::Decree;
+
+/// So many are kept of the decrees that are an odd multiple of each power of two.
+const KEPT: usize = 32;
+/// About so many are sent, so that the message fits into one Ethernet frame.
+const SENT: usize = 64;
+
+/// The sums after some of the executed decrees.
+#[derive(Debug, Default)]
+pub(crate) struct Checksums {
+    /// The decree after which the sum was 0.
+    first: Decree,
+    /// The last decree, and the sum after it.
+    last: (Decree, u64),
+    /// By the number of trailing zeroes of the decree, each in ascending order.
+    levels: Vec<VecDeque<(Decree, u64)>>,
+}
+
+/// What the checksums of two members show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    /// Both have executed the same from the first of these decrees to the last.
+    Same(Decree, Decree),
+    /// They have executed something else in at least one of these decrees.
+    Different(Decree, Decree),
+}
+
+impl Checksums {
+    /// The state after `decree` was loaded.
+    pub(crate) fn restart(&mut self, decree: Decree) {
+        *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
+    }
+
+    /// Adds the next decree, with the checksum of its requests.
+    pub(crate) fn add(&mut self, decree: Decree, checksum: u64) {
+        if decree <= self.last.0 {
+            return;
+        } else if !decree.follows(self.last.0) {
+            return self.restart(decree);
+        }
+        // The factor is odd and depends on the decree, so the same requests in another order give another sum.
+        let mixed =
+            (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1);
+        self.last = (decree, self.last.1.wrapping_add(mixed));
+        let level = decree.0.trailing_zeros() as usize;
+        if self.levels.len() <= level {
+            self.levels.resize_with(level + 1, VecDeque::new);
+        }
+        let kept = &mut self.levels[level];
+        if kept.len() == KEPT {
+            kept.pop_front();
+        }
+        kept.push_back(self.last);
+    }
+
+    /// The last decree.
+    pub(crate) const fn last(&self) -> Decree {
+        self.last.0
+    }
+
+    /// The sums for another member, in ascending order: the first, and of each level the oldest and the newest ones.
+    pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
+        let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
+        let each = (SENT / levels().count().max(1)).max(2) - 1;
+        let mut sums = vec![(self.first, 0)];
+        sums.extend(levels().flat_map(|kept| kept.iter().rev().take(each).chain(kept.front())));
+        sums.sort_unstable();
+        sums.dedup();
+        sums
+    }
+
+    fn after(&self, decree: Decree) -> Option<u64> {
+        if decree == self.first {
+            return Some(0);
+        }
+        let kept = self.levels.get(decree.0.trailing_zeros() as usize)?;
+        kept.binary_search_by_key(&decree, |(decree, _)| *decree).ok().map(|place| kept[place].1)
+    }
+
+    /// Compares with the sample of another member. `None` if they have no two decrees in common.
+    pub(crate) fn compare(&self, theirs: &[(Decree, u64)]) -> Option<Comparison> {
+        let mut common = theirs
+            .iter()
+            .filter_map(|(decree, sum)| Some((*decree, self.after(*decree)?.wrapping_sub(*sum))));
+        let (first, offset) = common.next()?;
+        let mut last = first;
+        for (decree, found) in common {
+            if decree <= last {
+                return None;
+            } else if found != offset {
+                return Some(Comparison::Different(last.next(), decree));
+            }
+            last = decree;
+        }
+        (last > first).then(|| Comparison::Same(first.next(), last))
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    /// A member that has started after `first`, and has executed up to `last`, with other requests in the decree `wrong`.
+    fn member(first: u64, last: u64, wrong: u64) -> Checksums {
+        let mut checksums = Checksums::default();
+        checksums.restart(Decree(first));
+        (first + 1..=last)
+            .for_each(|decree| checksums.add(Decree(decree), decree * 7 + u64::from(decree == wrong)));
+        checksums
+    }
+
+    /// [V7-47]
+    #[test]
+    fn members_with_other_starts_and_ends_find_the_decrees_that_differ() {
+        let compare = |own: &Checksums, other: &Checksums| own.compare(&other.sample());
+        assert_eq!(
+            compare(&member(0, 40, 0), &member(7, 40, 0)),
+            Some(Comparison::Same(Decree(8), Decree(40)))
+        );
+        assert_eq!(
+            compare(&member(0, 40, 0), &member(7, 40, 40)),
+            Some(Comparison::Different(Decree(40), Decree(40)))
+        );
+        assert_eq!(compare(&member(0, 40, 0), &member(40, 90, 50)), None);
+        for (first, last, wrong) in
+            [(0, 100_000, 1), (1234, 100_000, 9000), (77, 99_000, 98_990), (0, 100_900, 99_000)]
+        {
+            let (sound, odd) = (member(0, 100_000, 0), member(first, last, wrong));
+            let named = |found| matches!(found, Some(Comparison::Different(from, to)) if (from.0..=to.0).contains(&wrong));
+            assert!(named(compare(&sound, &odd)) || named(compare(&odd, &sound)), "{first} {last} {wrong}");
+            assert!(matches!(compare(&sound, &member(first, last, 0)), Some(Comparison::Same(..))));
+            assert!(odd.sample().len() <= SENT + 1);
+        }
+    }
+
+    #[test]
+    fn the_order_of_the_requests_counts() {
+        let (mut one, mut other) = (Checksums::default(), Checksums::default());
+        for (decree, first, second) in [(1, 5, 6), (2, 6, 5)] {
+            one.add(Decree(decree), first);
+            other.add(Decree(decree), second);
+        }
+        assert_ne!(one.last, other.last);
+    }
+}

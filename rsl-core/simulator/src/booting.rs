@@ -1,0 +1,149 @@
+//! A node's machine starts its replica: the faults of a start, and what the operator does when it fails.
+
+use std::time::Duration;
+
+use super::disk::Crash;
+use super::network::End;
+use super::plan::at_least;
+use super::service::Store;
+use super::soundness::Standing;
+use super::start::{NoStart, Start};
+use super::world::{Check, Event, World};
+use super::written::Written;
+use rsl_core_protocol::types::Instant;
+
+/// The longest time until a replica connects again to a member that was down.
+const RECONNECT: Duration = Duration::from_millis(250);
+
+impl World<'_> {
+    pub(super) fn start(&mut self, node: usize) -> Check {
+        if self.nodes[node].process.is_some() || self.absent.contains(&node) {
+            return Ok(());
+        }
+        self.count_deleted_files(node);
+        let healed = self.is_healed();
+        if self.awaits_call(node) && self.rng.chance(if healed { 950 } else { 700 }) {
+            // Healing starts all that are down.
+            if healed {
+                self.after(Duration::from_millis(500), Event::Start(node));
+            }
+            return Ok(());
+        }
+        if self.plan.upgrades && !healed && self.rng.chance(300) {
+            self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
+        }
+        let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
+        let is_listed = self.gets_founding_list(node);
+        let known = &mut self.nodes[node];
+        known.disk.set_now(self.now.since(Instant(0)));
+        // A power failure in the middle of an old restart is left out: what that had begun to overwrite is lost [HARD-371].
+        if !healed && !self.plan.models[node] && self.rng.chance(40) {
+            known.disk.arm(self.rng.below(12));
+        }
+        let fails_to_load = !healed && can_spare && self.rng.chance(150);
+        known.has_suffered |= fails_to_load;
+        known.written = Written::default();
+        self.trace.explain(|| {
+            known.disk.describe().iter().map(|file| format!("node {node} finds {file}")).collect()
+        });
+        known.store.restart();
+        if !healed && self.rng.chance(self.plan.service.dies_in_load) {
+            known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
+        }
+        let start = Start {
+            node,
+            plan: &self.plan,
+            version: known.version,
+            disk: &known.disk,
+            store: &known.store,
+            has_lost_store: known.has_lost_store,
+            last_stop: known.last_stop.take(),
+            faulty: known.conditions.full_disk > self.now,
+            refuses_saves: known.conditions.refuses_saves > self.now,
+            fails_to_load,
+            is_listed,
+            has_suffered: known.has_suffered,
+            standing: known.standing,
+            now: self.now,
+        };
+        let version = known.version;
+        match start.run(&mut self.rng, &mut self.checker) {
+            Ok((process, actions)) => {
+                let known = &mut self.nodes[node];
+                known.disk.disarm();
+                known.disk.holes_are_cut();
+                known.incarnation += 1;
+                let end = End { node, incarnation: known.incarnation };
+                let status = process.core().status();
+                self.counts.relearned += u64::from(process.relearns);
+                self.counts.repaired += u64::from(process.is_repaired);
+                if process.relearns || process.is_repaired {
+                    known.standing = Standing::Lost;
+                }
+                if self.plan.journal.is_some() && !process.must_relearn() {
+                    self.checker.journal_has_all(node);
+                }
+                (known.is_stranded, known.needs_progress) = (false, false);
+                known.process = Some(process);
+                self.counts.starts += 1;
+                self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
+                    format!(
+                        "node {node} starts in version {version}: accepted {}, promised {}, executed {}",
+                        status.accepted, status.promised, status.executed
+                    )
+                });
+                self.perform(end, actions)?;
+                self.work(end)?;
+                self.watch_alarm(end);
+                self.wake(end, self.now);
+                for other in (0..self.nodes.len()).filter(|other| *other != node) {
+                    let pause = self.rng.between(Duration::ZERO, RECONNECT);
+                    self.end(other)
+                        .into_iter()
+                        .for_each(|other| self.after(pause, Event::Greet(other, node)));
+                }
+                Ok(())
+            }
+            Err(NoStart::Disk) => {
+                self.trace.note(self.now, &[2, node as u64], || format!("node {node} fails to start"));
+                let crash = if self.rng.chance(500) { Crash::Power } else { Crash::Kill };
+                self.nodes[node].disk.crash(crash, &mut self.rng);
+                self.nodes[node].store.crash(&mut self.rng);
+                self.counts.crashes += 1;
+                let pause = self.rng.millis(10, 500);
+                self.start_after(node, pause);
+                Ok(())
+            }
+            Err(NoStart::Refused(text)) => {
+                self.trace.note(self.now, &[23, node as u64], || text);
+                self.counts.refused += 1;
+                let known = &mut self.nodes[node];
+                known.disk.disarm();
+                known.disk.crash(Crash::Kill, &mut self.rng);
+                if known.disk.is_wounded() {
+                    if !known.disk.repair() {
+                        known.standing = Standing::Lost;
+                    }
+                } else if !fails_to_load {
+                    self.nodes[node].is_stranded = !self.wipe(node);
+                }
+                let pause = self.rng.millis(100, 5_000);
+                self.after(pause, Event::Start(node));
+                Ok(())
+            }
+            Err(NoStart::NoSource) => {
+                self.nodes[node].is_stranded = true;
+                self.nodes[node].disk.disarm();
+                Ok(())
+            }
+            Err(NoStart::Store) => {
+                self.counts.refused += 1;
+                self.empty_store(node);
+                self.nodes[node].disk.disarm();
+                self.after(Duration::from_millis(100), Event::Start(node));
+                Ok(())
+            }
+            Err(NoStart::Violation(violation)) => Err(violation),
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! What operators do by mistake: an old directory returns, a backup is restored beside living members, files are deleted.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::checker::Violation;
+use super::disk::{Crash, Loss, SimDisk};
+use super::plan::{member, node};
+use super::process::DIRECTORY;
+use super::soundness::{Standing, nodes_of};
+use super::tools::{NEW, NoSet, Workstation};
+use super::world::{Check, Event, World};
+use rsl_core_protocol::format::{DirectoryRecord, FileName};
+use rsl_core_protocol::types::{Decree, MemberSet};
+use rsl_core_storage::{Disk as _, Listing, read_record};
+
+/// The pause between two looks whether the other members would notice an old directory.
+const LOOK: Duration = Duration::from_millis(300);
+
+/// What has been done to the directory of a node.
+#[derive(Debug, Default)]
+pub(super) struct Slips {
+    /// The directory as it was, and the configuration at that time.
+    shelved: Option<(SimDisk, u32)>,
+    /// It has a backup of this decree, and so belongs to another set. Its messages may arrive for a long time.
+    restored: Option<Decree>,
+    was_restored: bool,
+    /// Its files were deleted while it ran, and whether it has noticed. That ends when it has replaced them.
+    deleted: Option<bool>,
+}
+
+impl Slips {
+    pub(super) const fn has_deleted_files(&self) -> bool {
+        self.deleted.is_some()
+    }
+
+    /// The node gets another directory.
+    pub(super) const fn forget_directory(&mut self) {
+        (self.restored, self.deleted) = (None, None);
+    }
+}
+
+fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
+    read_record(disk, Path::new(DIRECTORY)).ok().flatten()
+}
+
+impl World<'_> {
+    fn present_configuration(&self) -> (u32, MemberSet) {
+        let (number, _, members) =
+            self.checker.history.configurations().next_back().expect("a set has a configuration");
+        (number, members.clone())
+    }
+
+    /// Keeps a copy of the disk of a node. If the volume is late, the node runs on an empty one meanwhile.
+    pub(super) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
+        if !self.is_sound(node)
+            || !self.may_lose(node)
+            || self.nodes[node].disk.has_been_harmed()
+            || self.plan.exceeds_model
+        {
+            return;
+        }
+        let down = self.rng.millis(10, 500);
+        self.crash(node, Crash::Kill, down);
+        let copy = SimDisk::with_directory(Path::new(DIRECTORY));
+        copy.copy_from(&self.nodes[node].disk, Path::new(""), Path::new(""));
+        if !is_late || self.wipe(node) {
+            self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
+            self.after(lasts, Event::PutBack(node));
+        }
+    }
+
+    /// Ends a restore, or puts an old directory back. GUARANTEES says when that is noticed; until then the copy stays on its shelf.
+    pub(super) fn put_back(&mut self, node: usize) {
+        self.undo_restore(node);
+        let (number, members) = self.present_configuration();
+        let Some((copy, _)) =
+            self.nodes[node].slips.shelved.take().filter(|(_, then)| *then == number && !self.is_healed())
+        else {
+            return;
+        };
+        let has = (record_of(&copy).map_or(0, |record| record.generation), copy.highest_decree());
+        let remembers = |other: &usize| {
+            let known = record_of(&self.nodes[*other].disk)
+                .and_then(|record| record.members.into_iter().find(|known| known.member == member(node)));
+            *other == node || known.is_some_and(|known| (known.generation, known.held) > has)
+        };
+        if !nodes_of(&members).iter().all(remembers)
+            || !self.may_lose(node)
+            || !self.leaves_a_witness(node, 1)
+        {
+            self.nodes[node].slips.shelved = Some((copy, number));
+            return self.after(LOOK, Event::PutBack(node));
+        }
+        let down = self.rng.millis(10, 2_000);
+        self.crash(node, Crash::Kill, down);
+        self.nodes[node].disk = copy;
+        self.nodes[node].slips.forget_directory();
+        self.note_loss(node, Loss::Disk);
+        self.note_identity_loss();
+        self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
+    }
+
+    /// A damaged identity file takes the generation, so the others may take the directory for an old one.
+    pub(super) fn note_generation_loss(&mut self, node: usize) {
+        if self.nodes[node].standing == Standing::Sound && record_of(&self.nodes[node].disk).is_none() {
+            self.nodes[node].standing = Standing::Lost;
+        }
+    }
+
+    /// Replaces the directory of a node by one that is restored from a backup of a running member, for the same members.
+    pub(super) fn restore_one(&mut self, own: usize, lasts: Duration) -> Check {
+        let ((_, members), mut station) = (self.present_configuration(), Workstation::new(self.rng.bits()));
+        let knows_its_set = |other: &super::world::Node| {
+            record_of(&other.disk).is_some_and(|record| record.lineage().is_some())
+        };
+        // A directory without an identity would take that of the restored one.
+        let is_ready = self.nodes.iter().all(knows_its_set)
+            && members.voters().count() > 2
+            && members.contains(node(own).id);
+        let is_alone = !self.plan.exceeds_model
+            && (0..self.nodes.len()).all(|other| self.is_sound(other) && !self.was_restored(other));
+        if !is_ready || !is_alone || !self.may_lose(own) {
+            return Ok(());
+        }
+        let running: Vec<usize> = (0..self.nodes.len()).collect();
+        let decree = match self.make_from_backup(&mut station, &running, &members) {
+            Ok(Some(source)) => source.proved,
+            Ok(None) | Err(NoSet::Refused(_)) => return Ok(()),
+            Err(NoSet::Violation(violation)) => return Err(violation),
+        };
+        let down = self.rng.millis(10, 500);
+        self.crash(own, Crash::Kill, down);
+        if self.wipe(own) {
+            let made = Path::new(NEW).join(member(own).to_string());
+            self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
+            (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
+            self.after(lasts, Event::PutBack(own));
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_restored(&self, node: usize) -> bool {
+        self.nodes[node].slips.restored.is_some()
+    }
+
+    pub(super) fn was_restored(&self, node: usize) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.slips.was_restored)
+    }
+
+    /// The operator follows the message of the replica, and gives it an empty directory.
+    pub(super) fn undo_restore(&mut self, node: usize) {
+        if self.is_restored(node) {
+            self.crash(node, Crash::Kill, Duration::from_millis(100));
+            self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
+            self.nodes[node].slips.forget_directory();
+            self.note_loss(node, Loss::Disk);
+            if self.plan.service.stores_state {
+                self.empty_store(node);
+            }
+        }
+    }
+
+    /// Deletes files under a running replica.
+    pub(super) fn delete_files(&mut self, node: usize, checkpoints: bool) {
+        let known = &self.nodes[node];
+        let may_lose = self.is_sound(node) && self.may_lose(node) && self.leaves_a_witness(node, 1);
+        let is_plain =
+            self.plan.journal.is_none() && !known.disk.has_been_harmed() && !self.plan.exceeds_model;
+        if known.process.is_none() || !may_lose || !is_plain {
+            return;
+        }
+        let Ok(listing) = Listing::read(&known.disk, Path::new(DIRECTORY)) else { return };
+        let logs = listing.logs.into_iter().map(FileName::Log);
+        for name in
+            logs.chain(listing.checkpoints.into_iter().filter(|_| checkpoints).map(FileName::Checkpoint))
+        {
+            // On a failing disk the file stays.
+            let _ = known.disk.remove(&Path::new(DIRECTORY).join(name.to_string()));
+        }
+        let _ = known.disk.sync_dir(Path::new(DIRECTORY));
+        (self.nodes[node].slips.deleted, self.nodes[node].has_suffered) = (Some(false), true);
+        self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
+    }
+
+    /// Before a start: what a replica has not replaced in its last run is lost.
+    pub(super) fn count_deleted_files(&mut self, node: usize) {
+        if self.nodes[node].slips.deleted.take().is_none() {
+            return;
+        }
+        // All logs were deleted, so one that continues a checkpoint is whole.
+        let files = Listing::read(&self.nodes[node].disk, Path::new(DIRECTORY)).unwrap_or_default();
+        let newest = files.checkpoints.last().zip(files.logs.first());
+        if newest.is_none_or(|(checkpoint, log)| *log > checkpoint.next()) {
+            self.note_loss(node, Loss::AllLogs);
+        }
+    }
+
+    /// After a turn of a node.
+    pub(super) fn watch_slips(&mut self, node: usize) -> Check {
+        self.check_identity_is_known()?;
+        let known = &mut self.nodes[node];
+        let Some(process) = &known.process else { return Ok(()) };
+        let has_lost = process.node.has_lost_files();
+        if has_lost && known.slips.deleted.is_none() && !known.has_suffered {
+            return Err(Violation::new(
+                "HARD-399",
+                format!("node {node} misses files that nobody has deleted"),
+            ));
+        }
+        known.slips.deleted =
+            known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
+        if let Some(difference) = process.node.difference() {
+            return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
+        }
+        if known.slips.restored.is_some_and(|backup| process.core().status().accepted.decree > backup.next())
+        {
+            return Err(Violation::new(
+                "V7-45",
+                format!("node {node} continues the old history after a restore"),
+            ));
+        }
+        Ok(())
+    }
+}
