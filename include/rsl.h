@@ -1051,6 +1051,13 @@ struct Options {
           m_sharedCallbacks(false) {}
 };
 
+// The id of a replica set. All zeroes mean that there is none.
+struct RSLSetId {
+    unsigned char m_bytes[RSL_SET_ID_SIZE];
+
+    RSLSetId() : m_bytes() {}
+};
+
 // A state that the service keeps on its own disk; see SetRSLStateOnDisk.
 class StateOnDisk {
 public:
@@ -1060,6 +1067,10 @@ public:
     // it cannot, it calls FailRSLReplica. Called before each LoadState, after that of a copied state, and when a checkpoint is due.
     // A LoadState that is not atomic first stores ~0ull: after a crash the replica then knows that the state is only a part of one.
     virtual unsigned long long MakeDurable() = 0;
+
+    // Called after each MakeDurable. A service that stores GetRSLSetId with every sequence number, in the same transaction, returns
+    // the stored id. Initialize then fails when the state belongs to another set.
+    virtual RSLSetId GetStoredRSLSetId() { return RSLSetId(); }
 };
 
 // A log file that is served.
@@ -1096,6 +1107,7 @@ namespace Extensions {
 using RslDetail_::GetMetrics;
 using RslDetail_::LogFile;
 using RslDetail_::Options;
+using RslDetail_::RSLSetId;
 using RslDetail_::ServeMetrics;
 using RslDetail_::StateOnDisk;
 }
@@ -1338,7 +1350,15 @@ public:
     // GetCurrentSequenceNumber in AfterExecuteReplicatedRequests. LoadState(NULL) then means "continue with what is committed". The
     // comment of rsl_machine_set_state_on_disk has the rest.
     bool SetRSLStateOnDisk(Extensions::StateOnDisk* state) {
-        return rsl_machine_set_state_on_disk(m_rsl_.Handle(this), state == NULL ? NULL : &RslPrivate_::OnMakeDurable, state) == RSL_OK;
+        return rsl_machine_set_state_on_disk_with_id(m_rsl_.Handle(this), state == NULL ? NULL : &RslPrivate_::OnMakeDurable, state) ==
+               RSL_OK;
+    }
+
+    // The id of the set; zeroes until its members have agreed on one. Every callback may call it, also during Initialize.
+    Extensions::RSLSetId GetRSLSetId() {
+        Extensions::RSLSetId id;
+        rsl_machine_get_set_id(m_rsl_.Handle(this), id.m_bytes);
+        return id;
     }
 
     // Ends this machine alone, because the service cannot continue: it logs the reason, aborts, and calls ShutDown. The process
@@ -1658,9 +1678,17 @@ private:
             });
             return done;
         }
-        static uint64_t RSL_CALL OnMakeDurable(void* state) {
+        static uint64_t RSL_CALL OnMakeDurable(void* ctx, uint8_t* set_id) {
+            RslDetail_::StateOnDisk* state = static_cast<RslDetail_::StateOnDisk*>(ctx);
             uint64_t seq = 0;
-            Guarded("MakeDurable", [&] { seq = static_cast<RslDetail_::StateOnDisk*>(state)->MakeDurable(); });
+            bool done = false;
+            Guarded("MakeDurable", [&] {
+                seq = state->MakeDurable();
+                done = true;
+            });
+            if (done) {
+                Guarded("GetStoredRSLSetId", [&] { memcpy(set_id, state->GetStoredRSLSetId().m_bytes, RSL_SET_ID_SIZE); });
+            }
             return seq;
         }
         static void RSL_CALL OnSaved(void* ctx, uint64_t seq, const char* file) {

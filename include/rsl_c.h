@@ -96,13 +96,16 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 10
+#define RSL_ABI_MINOR 11
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1
 
 // With RSL_REQ_EXCLUSIVE: the last request that this machine takes.
 #define RSL_REQ_LAST 2
+
+// The length of the id of a set in bytes.
+#define RSL_SET_ID_SIZE 16
 
 // Takes the primary cookie; valid inside can_become_primary only.
 typedef struct rsl_cookie_sink rsl_cookie_sink;
@@ -379,6 +382,10 @@ typedef struct rsl_spawn {
 // cannot, it calls rsl_machine_fail. Called before each load_state, after that of a copied state, and in place of try_save_state
 // when a checkpoint is due. Nothing is executed meanwhile.
 typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
+
+// As rsl_make_durable_fn. It also writes the id that is stored with the sequence number to set_id, which has RSL_SET_ID_SIZE bytes.
+// They are zeroes at the call, and stay so if no id is stored. Since ABI 1.11.
+typedef uint64_t (RSL_CALL *rsl_make_durable_with_id_fn)(void *ctx, uint8_t *set_id);
 
 // What a primary knows of one member.
 typedef struct rsl_health {
@@ -794,10 +801,21 @@ rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *mac
 // - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
 //   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
 //
+// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
+//
 // RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
                                                   rsl_make_durable_fn make_durable,
                                                   void *ctx);
+
+// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a
+// sequence number, in the same transaction. A start then fails when the state belongs to another set. The later of the two calls
+// counts.
+//
+// RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+rsl_status RSL_CALL rsl_machine_set_state_on_disk_with_id(struct rsl_machine *machine,
+                                                          rsl_make_durable_with_id_fn make_durable,
+                                                          void *ctx);
 
 // Ends the machine: chosen decrees finish, what waits is aborted with RSL_SHUTTING_DOWN, shut_down is called, all threads
 // end and ports close. The aborts and shut_down run on this thread. Then, if the machine was initialised without rsl_spawn,
@@ -937,6 +955,11 @@ rsl_status RSL_CALL rsl_machine_set_accept_messages(struct rsl_machine *machine,
 
 // The last executed decree; inside execute_replicated the one being executed. Waits for nothing. 0 before initialize.
 uint64_t RSL_CALL rsl_machine_current_sequence(const struct rsl_machine *machine);
+
+// Writes the id of the set to set_id. It is all zeroes before initialize, in a replay, and until the members have agreed on one.
+// Every callback may call it, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
+rsl_status RSL_CALL rsl_machine_get_set_id(const struct rsl_machine *machine,
+                                           uint8_t *set_id);
 
 // The last decree known here to be chosen. Waits for nothing. 0 before initialize.
 uint64_t RSL_CALL rsl_machine_highest_passed_sequence(const struct rsl_machine *machine);

@@ -48,6 +48,10 @@
 #undef GetEngineStatus
 #pragma push_macro("GetMetrics")
 #undef GetMetrics
+#pragma push_macro("GetRSLSetId")
+#undef GetRSLSetId
+#pragma push_macro("GetStoredRSLSetId")
+#undef GetStoredRSLSetId
 #pragma push_macro("Guarded")
 #undef Guarded
 #pragma push_macro("Handle")
@@ -118,6 +122,8 @@
 #undef RSLNotForwarded
 #pragma push_macro("RSLQueueFull")
 #undef RSLQueueFull
+#pragma push_macro("RSLSetId")
+#undef RSLSetId
 #pragma push_macro("Recode")
 #undef Recode
 #pragma push_macro("Requests")
@@ -426,6 +432,8 @@
 #undef host_name
 #pragma push_macro("i")
 #undef i
+#pragma push_macro("id")
+#undef id
 #pragma push_macro("in_memory_execution_queue_size_mb")
 #undef in_memory_execution_queue_size_mb
 #pragma push_macro("independentHeartbeat")
@@ -524,6 +532,8 @@
 #undef m_acceptAllMessages
 #pragma push_macro("m_arg")
 #undef m_arg
+#pragma push_macro("m_bytes")
+#undef m_bytes
 #pragma push_macro("m_checkpointRateMB")
 #undef m_checkpointRateMB
 #pragma push_macro("m_chunks")
@@ -880,6 +890,8 @@
 #undef rsl_machine_forward
 #pragma push_macro("rsl_machine_get_configuration")
 #undef rsl_machine_get_configuration
+#pragma push_macro("rsl_machine_get_set_id")
+#undef rsl_machine_get_set_id
 #pragma push_macro("rsl_machine_has_pending_execution")
 #undef rsl_machine_has_pending_execution
 #pragma push_macro("rsl_machine_highest_passed_sequence")
@@ -916,6 +928,8 @@
 #undef rsl_machine_set_exit_policy
 #pragma push_macro("rsl_machine_set_state_on_disk")
 #undef rsl_machine_set_state_on_disk
+#pragma push_macro("rsl_machine_set_state_on_disk_with_id")
+#undef rsl_machine_set_state_on_disk_with_id
 #pragma push_macro("rsl_machine_set_vote_payload")
 #undef rsl_machine_set_vote_payload
 #pragma push_macro("rsl_machine_stats")
@@ -926,6 +940,8 @@
 #undef rsl_machine_use_new_service_defaults
 #pragma push_macro("rsl_make_durable_fn")
 #undef rsl_make_durable_fn
+#pragma push_macro("rsl_make_durable_with_id_fn")
+#undef rsl_make_durable_with_id_fn
 #pragma push_macro("rsl_member_set")
 #undef rsl_member_set
 #pragma push_macro("rsl_member_set_cookie")
@@ -1058,6 +1074,8 @@
 #undef serialize_fast_reads
 #pragma push_macro("set")
 #undef set
+#pragma push_macro("set_id")
+#undef set_id
 #pragma push_macro("shifted")
 #undef shifted
 #pragma push_macro("shut_down")
@@ -1249,13 +1267,16 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 10
+#define RSL_ABI_MINOR 11
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1
 #pragma push_macro("RSL_REQ_LAST")
 #undef RSL_REQ_LAST
 #define RSL_REQ_LAST 2
+#pragma push_macro("RSL_SET_ID_SIZE")
+#undef RSL_SET_ID_SIZE
+#define RSL_SET_ID_SIZE 16
 #pragma push_macro("RSL_OK")
 #undef RSL_OK
 #define RSL_OK 0
@@ -1379,6 +1400,7 @@
 #define rsl_log_record Rsl_rsl_log_record_
 #define rsl_machine Rsl_rsl_machine_
 #define rsl_make_durable_fn Rsl_rsl_make_durable_fn_
+#define rsl_make_durable_with_id_fn Rsl_rsl_make_durable_with_id_fn_
 #define rsl_member_set Rsl_rsl_member_set_
 #define rsl_member_view Rsl_rsl_member_view_
 #define rsl_node Rsl_rsl_node_
@@ -1419,6 +1441,8 @@
 #pragma pop_macro("GetCheckpointSequenceNumber")
 #pragma pop_macro("GetEngineStatus")
 #pragma pop_macro("GetMetrics")
+#pragma pop_macro("GetRSLSetId")
+#pragma pop_macro("GetStoredRSLSetId")
 #pragma pop_macro("Guarded")
 #pragma pop_macro("Handle")
 #pragma pop_macro("IndependentHeartbeat")
@@ -1454,6 +1478,7 @@
 #pragma pop_macro("ProcessCallbacks")
 #pragma pop_macro("RSLNotForwarded")
 #pragma pop_macro("RSLQueueFull")
+#pragma pop_macro("RSLSetId")
 #pragma pop_macro("Recode")
 #pragma pop_macro("Requests")
 #pragma pop_macro("Rethrow")
@@ -1608,6 +1633,7 @@
 #pragma pop_macro("heart_beat_interval_sec")
 #pragma pop_macro("host_name")
 #pragma pop_macro("i")
+#pragma pop_macro("id")
 #pragma pop_macro("in_memory_execution_queue_size_mb")
 #pragma pop_macro("independentHeartbeat")
 #pragma pop_macro("independent_heartbeat")
@@ -1657,6 +1683,7 @@
 #pragma pop_macro("logs")
 #pragma pop_macro("m_acceptAllMessages")
 #pragma pop_macro("m_arg")
+#pragma pop_macro("m_bytes")
 #pragma pop_macro("m_checkpointRateMB")
 #pragma pop_macro("m_chunks")
 #pragma pop_macro("m_cookie")
@@ -1835,6 +1862,7 @@
 #pragma pop_macro("rsl_machine_fast_read")
 #pragma pop_macro("rsl_machine_forward")
 #pragma pop_macro("rsl_machine_get_configuration")
+#pragma pop_macro("rsl_machine_get_set_id")
 #pragma pop_macro("rsl_machine_has_pending_execution")
 #pragma pop_macro("rsl_machine_highest_passed_sequence")
 #pragma pop_macro("rsl_machine_initialize")
@@ -1853,11 +1881,13 @@
 #pragma pop_macro("rsl_machine_set_accept_messages")
 #pragma pop_macro("rsl_machine_set_exit_policy")
 #pragma pop_macro("rsl_machine_set_state_on_disk")
+#pragma pop_macro("rsl_machine_set_state_on_disk_with_id")
 #pragma pop_macro("rsl_machine_set_vote_payload")
 #pragma pop_macro("rsl_machine_stats")
 #pragma pop_macro("rsl_machine_unload")
 #pragma pop_macro("rsl_machine_use_new_service_defaults")
 #pragma pop_macro("rsl_make_durable_fn")
+#pragma pop_macro("rsl_make_durable_with_id_fn")
 #pragma pop_macro("rsl_member_set")
 #pragma pop_macro("rsl_member_set_cookie")
 #pragma pop_macro("rsl_member_set_count")
@@ -1924,6 +1954,7 @@
 #pragma pop_macro("serializeFastReadsWithReplicate")
 #pragma pop_macro("serialize_fast_reads")
 #pragma pop_macro("set")
+#pragma pop_macro("set_id")
 #pragma pop_macro("shifted")
 #pragma pop_macro("shut_down")
 #pragma pop_macro("sink")
@@ -2013,6 +2044,7 @@
 #pragma pop_macro("RSL_ABI_MINOR")
 #pragma pop_macro("RSL_REQ_EXCLUSIVE")
 #pragma pop_macro("RSL_REQ_LAST")
+#pragma pop_macro("RSL_SET_ID_SIZE")
 #pragma pop_macro("RSL_OK")
 #pragma pop_macro("RSL_FAST_READ_STALE")
 #pragma pop_macro("RSL_NOT_PRIMARY")

@@ -51,6 +51,13 @@ static void null_pointers(rsl_machine *machine)
     SAME(rsl_machine_use_new_service_defaults(NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_set_state_on_disk(NULL, NULL, NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_set_state_on_disk(machine, NULL, NULL), RSL_OK);
+    SAME(rsl_machine_set_state_on_disk_with_id(NULL, NULL, NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_set_state_on_disk_with_id(machine, NULL, NULL), RSL_OK);
+    uint8_t set_id[RSL_SET_ID_SIZE] = {1};
+    SAME(rsl_machine_get_set_id(NULL, set_id), RSL_E_ARGUMENT);
+    SAME(rsl_machine_get_set_id(machine, NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_get_set_id(machine, set_id), RSL_OK);
+    SAME(set_id[0], 0);
     SAME(rsl_machine_fail(NULL, "why"), RSL_E_ARGUMENT);
     SAME(rsl_machine_fail(machine, NULL), RSL_E_STATE);
     SAME(rsl_machine_pause(NULL), RSL_E_ARGUMENT);

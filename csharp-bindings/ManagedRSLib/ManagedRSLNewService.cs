@@ -1,6 +1,7 @@
 // Calls for services whose members all use this library.
 using System;
 using System.Diagnostics.CodeAnalysis;
+using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
 {
@@ -23,6 +24,16 @@ namespace ManagedRSLib
         /// FailRSLReplica. Called before each LoadState, after that of a copied state, and when a checkpoint is due.
         /// </summary>
         ulong MakeDurable();
+    }
+
+    /// <summary>
+    /// A state on disk that knows its set: the machine stores GetRSLSetId wherever it stores a sequence number, in the same
+    /// transaction. Initialize then fails when the state belongs to another set.
+    /// </summary>
+    public interface IManagedRSLStateOnDiskWithSetId : IManagedRSLStateOnDisk
+    {
+        /// <summary>The 16 bytes that are stored with the number; null or zeroes if there are none. Called after each MakeDurable.</summary>
+        byte[] GetStoredSetId();
     }
 
     /// <summary>Calls for services whose members all use this library.</summary>
@@ -56,6 +67,21 @@ namespace ManagedRSLib
         public static void FailRSLReplica(this ManagedRSLStateMachine machine, string reason)
         {
             Given(machine, "machine").FailLife(reason);
+        }
+
+        /// <summary>
+        /// The 16 bytes of the id of the set; zeroes until its members have agreed on one. Every callback may call it, also during
+        /// Initialize.
+        /// </summary>
+        /// <exception cref="ApplicationException">The machine is not initialized.</exception>
+        public static unsafe byte[] GetRSLSetId(this ManagedRSLStateMachine machine)
+        {
+            var id = new byte[Abi.RSL_SET_ID_SIZE];
+            fixed (byte* bytes = id)
+            {
+                Status.Check(NativeMethods.rsl_machine_get_set_id(Given(machine, "machine").Native(), bytes));
+            }
+            return id;
         }
 
         /// <summary>The last decree in the state of a checkpoint that is being read.</summary>

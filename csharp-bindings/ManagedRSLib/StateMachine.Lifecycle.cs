@@ -181,7 +181,7 @@ namespace ManagedRSLib
             }
             if (this is IManagedRSLStateOnDisk)
             {
-                Status.Check(NativeMethods.rsl_machine_set_state_on_disk(machine, Thunks.MakeDurablePointer, machine.Context));
+                Status.Check(NativeMethods.rsl_machine_set_state_on_disk_with_id(machine, Thunks.MakeDurablePointer, machine.Context));
             }
             lock (namedSettings)
             {

@@ -1,4 +1,4 @@
-// A new service in a set of three: its defaults, writes at any member, and a state on disk.
+// A new service: its defaults, writes at any member, and a state on disk, with and without the id of its set.
 using System;
 using System.Diagnostics;
 using System.IO;
@@ -11,7 +11,7 @@ namespace ManagedRSLib.Tests
     internal static class NewService
     {
         /// <summary>Counts requests in a file. "save" asks for a checkpoint.</summary>
-        private sealed class Counter : Ring, IManagedRSLStateOnDisk
+        private class Counter : Ring, IManagedRSLStateOnDisk
         {
             public volatile int Committed, Executed, Copies;
             public volatile bool DiskIsFull;
@@ -22,7 +22,7 @@ namespace ManagedRSLib.Tests
                 get { return Path.Combine(Dir, "store"); }
             }
 
-            public void CommitDecree(ulong seqNo)
+            public virtual void CommitDecree(ulong seqNo)
             {
                 File.WriteAllText(Store, seqNo + " " + uncommitted);
                 Committed = uncommitted;
@@ -82,6 +82,86 @@ namespace ManagedRSLib.Tests
             private ulong Stored(int field)
             {
                 return File.Exists(Store) ? ulong.Parse(File.ReadAllText(Store).Split(' ')[field]) : 0;
+            }
+        }
+
+        /// <summary>Also stores the id of its set.</summary>
+        private sealed class CounterWithId : Counter, IManagedRSLStateOnDiskWithSetId
+        {
+            public byte[] AtLoad;
+
+            public string IdFile
+            {
+                get { return Store + ".id"; }
+            }
+
+            public override void CommitDecree(ulong seqNo)
+            {
+                File.WriteAllBytes(IdFile, this.GetRSLSetId());
+                base.CommitDecree(seqNo);
+            }
+
+            public byte[] GetStoredSetId()
+            {
+                return File.Exists(IdFile) ? File.ReadAllBytes(IdFile) : null;
+            }
+
+            public override bool LoadState(ManagedRSLCheckpointStream reader)
+            {
+                AtLoad = this.GetRSLSetId();
+                return base.LoadState(reader);
+            }
+
+            /// <summary>Founds a set of one, writes until the store is past a decree, and ends. Returns the id of the set.</summary>
+            public byte[] RunPast(ulong seqNo)
+            {
+                this.UseRSLNewServiceDefaults();
+                Restart();
+                Expect.True(AtLoad.SequenceEqual(new byte[16]), "an id before the set is founded");
+                Expect.Soon(() => this.GetRSLSetId().Any(part => part != 0), "an id");
+                var id = this.GetRSLSetId();
+                while (MakeDurable() <= seqNo)
+                {
+                    var count = Write("write").Result;
+                    Expect.Soon(() => Committed == count, "the commit");
+                }
+                UnloadThisOne();
+                return id;
+            }
+
+            public bool TryStart()
+            {
+                using (var config = new ManagedRSLConfigParam { WorkingDir = Dir })
+                {
+                    return Initialize(config, Members, Node, Version, false);
+                }
+            }
+        }
+
+        // [NET-47] [CABI-51] The log of the second set is longer, so only the id shows that the store is not its own.
+        [Test]
+        public static void RefusesTheStoreOfAnotherSet()
+        {
+            using (CounterWithId first = new CounterWithId(), second = new CounterWithId())
+            {
+                var foreign = first.RunPast(0);
+                var own = second.RunPast(first.MakeDurable());
+                Expect.True(second.GetStoredSetId().SequenceEqual(own) && !own.SequenceEqual(foreign), "the stored id");
+                var state = File.ReadAllText(second.Store);
+
+                File.Copy(first.Store, second.Store, true);
+                File.Copy(first.IdFile, second.IdFile, true);
+                second.Executed = 0;
+                Expect.True(!second.TryStart() && second.Executed == 0, "a start on the store of another set");
+
+                File.WriteAllText(second.Store, state);
+                File.WriteAllBytes(second.IdFile, new byte[15]);
+                Expect.Throws<InvalidOperationException>(() => second.TryStart(), "an id that is too short");
+
+                File.WriteAllBytes(second.IdFile, own);
+                second.AtLoad = null;
+                second.Restart();
+                Expect.True(second.AtLoad.SequenceEqual(own), "the id during a start");
             }
         }
 

@@ -204,14 +204,14 @@ impl StateMachine for Machine {
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
-        let (Some(callback), ctx) = *self.make_durable.lock() else { return Ok(None) };
+        let Some(store) = *self.store.lock() else { return Ok(None) };
         let answers = || self.listens() && !self.has_failed();
-        // SAFETY: as the application promised with `rsl_machine_set_state_on_disk`.
-        let sequence = answers().then(|| unsafe { callback(ctx.0) });
+        // SAFETY: only a replica that starts or runs asks for the position, and the application listens.
+        let position = answers().then(|| unsafe { store.make_durable() });
         self.leave_cancelled_restore();
         // Without an answer there is no position: the log before one may be deleted.
-        match sequence.filter(|_| answers()) {
-            Some(sequence) => Ok(Some(StoredPosition { set: None, decree: Decree(sequence) })),
+        match position.filter(|_| answers()) {
+            Some(position) => Ok(Some(position)),
             None => Err(io::Error::other("the application has failed or is gone")),
         }
     }

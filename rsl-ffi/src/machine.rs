@@ -12,7 +12,7 @@ use rsl_core::replica::Replica;
 use crate::callbacks::rsl_callbacks;
 use crate::codes::RSL_E_STATE;
 use crate::guard::{Fail, inside_process_callback};
-use crate::settings::rsl_make_durable_fn;
+use crate::settings::Store;
 
 /// One replica of one replicated state machine.
 pub struct rsl_machine {
@@ -36,8 +36,8 @@ pub(crate) struct Machine {
     pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// Its settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
-    /// The function of a state on disk, with its context.
-    pub(crate) make_durable: Mutex<(rsl_make_durable_fn, Context)>,
+    /// `None` for a state in memory.
+    pub(crate) store: Mutex<Option<Store>>,
     /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
     pub(crate) replica: ArcSwapOption<Replica>,
     pub(crate) life: Mutex<Life>,
@@ -77,7 +77,7 @@ impl Machine {
             ctx: Context(ctx),
             settings: Mutex::default(),
             is_new_service: AtomicBool::new(false),
-            make_durable: Mutex::new((None, Context(std::ptr::null_mut()))),
+            store: Mutex::new(None),
             replica: ArcSwapOption::empty(),
             life: Mutex::new(Life::Idle),
             changed: Condvar::new(),

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 
 use rsl_core::replica::{Replica, Role, Span, Status};
-use rsl_core::types::MemberId;
+use rsl_core::types::{MemberId, SetId};
 
 use crate::codes::{RSL_E_ARGUMENT, RSL_E_BUFFER_TOO_SMALL, RSL_E_NOT_FOUND, RSL_E_STATE, rsl_status};
 use crate::convert::{self, into_array};
@@ -20,6 +20,23 @@ use crate::types::{rsl_engine_status, rsl_health, rsl_log_file, rsl_node, rsl_st
 pub unsafe extern "C" fn rsl_machine_current_sequence(machine: *const rsl_machine) -> u64 {
     guard!(0, [machine = handle(machine)] {
         Ok(machine.machine.with(|replica| replica.current_sequence_number().0).unwrap_or(0))
+    })
+}
+
+/// The length of the id of a set in bytes.
+pub const RSL_SET_ID_SIZE: usize = 16;
+
+/// Writes the id of the set to set_id. It is all zeroes before initialize, in a replay, and until the members have agreed on one.
+/// Every callback may call it, also during the start. Logs and tools show the bytes in this order, in hexadecimal. Since ABI 1.11.
+///
+/// # Safety
+/// `machine` is a handle; RSL_SET_ID_SIZE bytes can be written at `set_id`.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_get_set_id(machine: *const rsl_machine, set_id: *mut u8) -> rsl_status {
+    guard!(status, [machine = handle(machine), set_id = out(set_id.cast::<[u8; RSL_SET_ID_SIZE]>())] {
+        let id = machine.machine.with(Replica::set_identity).flatten();
+        set_id.set(id.map(SetId::to_bytes).unwrap_or_default());
+        Ok(())
     })
 }
 

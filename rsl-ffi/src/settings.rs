@@ -3,11 +3,13 @@
 use std::ffi::{c_char, c_void};
 use std::sync::atomic::Ordering;
 
-use rsl_core::replica::{ConfigError, Setup};
+use rsl_core::replica::{ConfigError, Setup, StoredPosition};
+use rsl_core::types::{Decree, SetId};
 
 use crate::codes::{RSL_E_CONFIG, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;
 use crate::machine::{Context, Life, Machine, rsl_machine};
+use crate::queries::RSL_SET_ID_SIZE;
 
 /// Sets any setting of docs/SETTINGS.md by its name, such as "election_delay" to "3 s", for every later rsl_machine_initialize
 /// of this machine. It replaces the value in rsl_config, and an environment variable such as RSL_ELECTION_DELAY replaces both.
@@ -61,6 +63,8 @@ pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> 
 /// - load_state with a reader replaces the state, also on the thread that executes while the machine runs. Store
 ///   rsl_reader_sequence last, and UINT64_MAX ("half loaded") first unless all is one transaction.
 ///
+/// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
+///
 /// RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
 ///
 /// # Safety
@@ -72,12 +76,64 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
-        if matches!(machine.machine.life(), Life::Starting | Life::Running { .. }) {
-            return Err(Fail::new(RSL_E_STATE, "the machine runs already"));
-        }
-        *machine.machine.make_durable.lock() = (make_durable, Context(ctx));
-        Ok(())
+        set_store(&machine.machine, make_durable.map(|function| Store::WithoutId(function, Context(ctx))))
     })
+}
+
+/// As rsl_make_durable_fn. It also writes the id that is stored with the sequence number to set_id, which has RSL_SET_ID_SIZE bytes.
+/// They are zeroes at the call, and stay so if no id is stored. Since ABI 1.11.
+pub type rsl_make_durable_with_id_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, set_id: *mut u8) -> u64>;
+
+/// As rsl_machine_set_state_on_disk, for an application that stores the result of rsl_machine_get_set_id wherever it stores a
+/// sequence number, in the same transaction. A start then fails when the state belongs to another set. The later of the two calls
+/// counts.
+///
+/// RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+///
+/// # Safety
+/// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and runs.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_set_state_on_disk_with_id(
+    machine: *mut rsl_machine,
+    make_durable: rsl_make_durable_with_id_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(status, [machine = handle(machine)] {
+        set_store(&machine.machine, make_durable.map(|function| Store::WithId(function, Context(ctx))))
+    })
+}
+
+/// The function that makes a state on disk durable, with its context.
+#[derive(Clone, Copy)]
+pub(crate) enum Store {
+    WithoutId(unsafe extern "C" fn(*mut c_void) -> u64, Context),
+    WithId(unsafe extern "C" fn(*mut c_void, *mut u8) -> u64, Context),
+}
+
+impl Store {
+    /// Calls the function, and returns the position that it reports.
+    ///
+    /// # Safety
+    /// The machine starts or runs, and the application still listens.
+    pub(crate) unsafe fn make_durable(self) -> StoredPosition {
+        let mut set = [0; RSL_SET_ID_SIZE];
+        // SAFETY: the application promised that the function is callable with its context now; `set` has the size that it expects.
+        let sequence = unsafe {
+            match self {
+                Store::WithoutId(function, ctx) => function(ctx.0),
+                Store::WithId(function, ctx) => function(ctx.0, set.as_mut_ptr()),
+            }
+        };
+        StoredPosition { set: SetId::from_bytes(set), decree: Decree(sequence) }
+    }
+}
+
+fn set_store(machine: &Machine, store: Option<Store>) -> Result<(), Fail> {
+    if matches!(machine.life(), Life::Starting | Life::Running { .. }) {
+        return Err(Fail::new(RSL_E_STATE, "the machine runs already"));
+    }
+    *machine.store.lock() = store;
+    Ok(())
 }
 
 /// Adds the settings of the machine and of the environment, and opens the hardware that they name.
@@ -98,11 +154,39 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
 mod tests {
     use std::time::Duration;
 
-    use rsl_core::replica::ConfigBuilder;
+    use rsl_core::replica::{ConfigBuilder, StateMachine};
     use rsl_core::types::ProtocolVersion;
 
     use super::*;
     use crate::convert;
+
+    /// [CABI-49] [CABI-51] The later declaration counts, and the one of ABI 1.10 reports no id.
+    #[test]
+    fn a_position_has_an_id_only_if_the_application_reports_one() {
+        unsafe extern "C" fn without_id(_: *mut c_void) -> u64 {
+            5
+        }
+        unsafe extern "C" fn with_id(_: *mut c_void, set_id: *mut u8) -> u64 {
+            // SAFETY: the library passes that many bytes.
+            unsafe { set_id.write_bytes(7, RSL_SET_ID_SIZE) };
+            6
+        }
+        let ctx = std::ptr::null_mut();
+        // SAFETY: zeroes are a table without callbacks, and the other pointers are valid.
+        unsafe {
+            let mut handle = rsl_machine { machine: Machine::new(std::mem::zeroed(), ctx) };
+            let machine = std::sync::Arc::clone(&handle.machine);
+            let position = || machine.stored_position().unwrap().map(|found| (found.set, found.decree.0));
+            crate::guard::born(&raw const handle);
+            rsl_machine_set_state_on_disk_with_id(&raw mut handle, Some(with_id), ctx);
+            assert_eq!(position(), Some((SetId::from_bytes([7; 16]), 6)));
+            rsl_machine_set_state_on_disk(&raw mut handle, Some(without_id), ctx);
+            assert_eq!(position(), Some((None, 5)));
+            rsl_machine_set_state_on_disk_with_id(&raw mut handle, None, ctx);
+            assert_eq!(position(), None);
+            crate::guard::dead(&raw const handle);
+        }
+    }
 
     /// [CABI-47] The defaults are those of Rust, and a chosen value stays.
     #[test]

@@ -1,4 +1,4 @@
-// A new service in a set of three: its defaults, writes at any member, and a state on disk.
+// A new service: its defaults, writes at any member, and a state on disk, with and without the id of its set.
 #include "rsl.h"
 
 #include <atomic>
@@ -22,10 +22,10 @@ public:
         return seqNo;
     }
 
-private:
+protected:
     unsigned long long m_uncommitted = 0;
 
-    void Commit(unsigned long long seqNo, unsigned long long value) {
+    virtual void Commit(unsigned long long seqNo, unsigned long long value) {
         std::ofstream(store) << seqNo << ' ' << value;
         count = m_uncommitted = value;
     }
@@ -71,6 +71,80 @@ private:
     void AbortChangeConfiguration(RSLResponseCode, void*) override {}
 };
 
+// Also stores the id of its set.
+class CounterWithId : public Counter {
+public:
+    Extensions::RSLSetId atLoad;
+
+    Extensions::RSLSetId GetStoredRSLSetId() override {
+        Extensions::RSLSetId id;
+        std::ifstream(store + ".id", std::ios::binary).read(reinterpret_cast<char*>(id.m_bytes), sizeof id.m_bytes);
+        return id;
+    }
+
+private:
+    void Commit(unsigned long long seqNo, unsigned long long value) override {
+        const Extensions::RSLSetId id = GetRSLSetId();
+        std::ofstream(store + ".id", std::ios::binary).write(reinterpret_cast<const char*>(id.m_bytes), sizeof id.m_bytes);
+        Counter::Commit(seqNo, value);
+    }
+    bool LoadState(RSLCheckpointStreamReader* reader) override {
+        atLoad = GetRSLSetId();
+        return Counter::LoadState(reader);
+    }
+};
+
+static std::string Hex(const Extensions::RSLSetId& id) {
+    char text[2 * sizeof id.m_bytes + 1];
+    for (size_t i = 0; i < sizeof id.m_bytes; i++) {
+        snprintf(text + 2 * i, 3, "%02x", id.m_bytes[i]);
+    }
+    return text;
+}
+
+// [CABI-51] Two sets of one member each. The log of the second is longer, so only the id shows that a store is not its own.
+static void TheStoreOfAnotherSetIsRefused(const std::string& directory, char** ports) {
+    const std::string none(32, '0');
+    CounterWithId sets[2];
+    const auto start = [&](size_t i) {
+        RSLConfigParam config;
+        strncpy(config.m_workingDir, directory.c_str(), MAX_PATH - 1);
+        RSLNodeCollection nodes;
+        nodes.Append(TestNode(("only" + std::to_string(i)).c_str(), atoi(ports[i])));
+        return sets[i].Initialize(&config, nodes, nodes[0], RSLProtocolVersion_6, false, SpawnThread);
+    };
+    std::string ids[2];
+    for (size_t i = 0; i < 2; i++) {
+        CounterWithId& only = sets[i];
+        only.store = directory + "/store-only" + std::to_string(i);
+        only.UseRSLNewServiceDefaults();
+        CHECK(only.SetRSLStateOnDisk(&only) && Hex(only.GetRSLSetId()) == none);
+        CHECK(Eventually([&] { return start(i); }) && Hex(only.atLoad) == none);
+        CHECK(Eventually([&] { return (ids[i] = Hex(only.GetRSLSetId())) != none; }));
+        while (only.count == 0 || only.MakeDurable() <= i * sets[0].MakeDurable()) {
+            const unsigned long long before = only.count;
+            CHECK(only.ForwardRSLRequest("w", 1, NULL, 30000) == RSLSuccess);
+            CHECK(Eventually([&] { return only.count > before; }));
+        }
+        only.UnloadThisOne();
+        CHECK(Hex(only.GetStoredRSLSetId()) == ids[i]);
+    }
+    CHECK(ids[0] != ids[1]);
+
+    const std::string own = sets[1].store;
+    sets[1].store = sets[0].store;
+    sets[1].executed = 0;
+    CHECK(!start(1) && sets[1].executed == 0);
+    char text[1024];
+    rsl_last_error(text, sizeof text);
+    CHECK(strstr(text, ids[0].c_str()) != NULL && strstr(text, ids[1].c_str()) != NULL);
+
+    sets[1].store = own;
+    sets[1].atLoad = Extensions::RSLSetId();
+    CHECK(Eventually([&] { return start(1); }) && Hex(sets[1].atLoad) == ids[1]);
+    sets[1].UnloadThisOne();
+}
+
 static std::atomic<int> alerts(0);
 
 static void Log(const char*, const char*, int, int, CallBackLogLevel level, const char*, const char* format, va_list arguments) {
@@ -81,6 +155,8 @@ static void Log(const char*, const char*, int, int, CallBackLogLevel level, cons
 
 int main(int argc, char** argv) {
     CHECK(argc == 5 && RSLInit(NULL, false, NULL, Log));
+    TheStoreOfAnotherSetIsRefused(argv[1], argv + 2);
+
     Counter members[3];
     RSLNodeCollection nodes;
     RSLConfigParam config;

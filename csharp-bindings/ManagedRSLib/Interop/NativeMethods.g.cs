@@ -26,9 +26,10 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 10;
+        internal const int RSL_ABI_MINOR = 11;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
+        internal const int RSL_SET_ID_SIZE = 16;
         internal const int RSL_OK = 0;
         internal const int RSL_FAST_READ_STALE = 1;
         internal const int RSL_NOT_PRIMARY = 2;
@@ -79,6 +80,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
     [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
     internal unsafe delegate ulong rsl_make_durable_fn(IntPtr ctx);
+
+    [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
+    internal unsafe delegate ulong rsl_make_durable_with_id_fn(IntPtr ctx, byte* set_id);
 
     [UnmanagedFunctionPointer(CallingConvention.Cdecl)]
     internal unsafe delegate void rsl_save_fn(IntPtr ctx, IntPtr writer);
@@ -441,6 +445,9 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_machine_set_state_on_disk(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_set_state_on_disk_with_id(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_unload(MachineHandle machine);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
@@ -508,6 +515,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern ulong rsl_machine_current_sequence(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_get_set_id(MachineHandle machine, byte* set_id);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern ulong rsl_machine_highest_passed_sequence(MachineHandle machine);

@@ -11,7 +11,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static readonly rsl_callbacks_load_state LoadStateThunk = LoadState;
         private static readonly rsl_callbacks_execute_replicated ExecuteThunk = Execute;
         private static readonly rsl_callbacks_after_execute CommitThunk = Commit;
-        private static readonly rsl_make_durable_fn MakeDurableThunk = MakeDurable;
+        private static readonly rsl_make_durable_with_id_fn MakeDurableThunk = MakeDurable;
         private static readonly rsl_callbacks_execute_fast_read ReadThunk = Read;
         private static readonly rsl_callbacks_abort_request AbortThunk = Abort;
         private static readonly rsl_callbacks_try_save_state SaveThunk = Save;
@@ -258,12 +258,14 @@ namespace ManagedRSLib.ManagedRSLInterop
             });
         }
 
-        private static ulong MakeDurable(IntPtr context)
+        private static ulong MakeDurable(IntPtr context, byte* setId)
         {
             ulong seqNo = 0;
+            byte[] stored = null;
             var hasAnswered = Run(context, "MakeDurable", machine =>
             {
                 seqNo = ((IManagedRSLStateOnDisk)machine).MakeDurable();
+                stored = StoredSetId(machine as IManagedRSLStateOnDiskWithSetId);
                 return 1;
             });
             if (hasAnswered == 0)
@@ -271,7 +273,22 @@ namespace ManagedRSLib.ManagedRSLInterop
                 // 0 would pass for an empty state.
                 Life.Of(context).Fail("MakeDurable has not answered");
             }
+            else if (stored != null)
+            {
+                Marshal.Copy(stored, 0, (IntPtr)setId, Abi.RSL_SET_ID_SIZE);
+            }
             return seqNo;
+        }
+
+        private static byte[] StoredSetId(IManagedRSLStateOnDiskWithSetId state)
+        {
+            var id = state == null ? null : state.GetStoredSetId();
+            if (id != null && id.Length != Abi.RSL_SET_ID_SIZE)
+            {
+                throw new InvalidOperationException(
+                    "GetStoredSetId has returned " + id.Length + " bytes; the id of a set has " + Abi.RSL_SET_ID_SIZE);
+            }
+            return id;
         }
 
         private static void Read(IntPtr context, void* request, UIntPtr length, IntPtr cookie)
