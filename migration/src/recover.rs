@@ -17,6 +17,7 @@ use crate::convert::List;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::is_host_directory;
 use crate::inspect::restart::is_usable;
+use crate::inspect::store;
 use crate::inspect::survey::require_directory;
 use crate::output;
 
@@ -25,8 +26,8 @@ use crate::output;
 /// Looks at the directories, says what each one has, and chooses the one that knows most. With --members and --into it makes
 /// a directory for each member of a new set: the same state, new members, and a new set identity, so that replicas of this
 /// library never accept an old member that returns. Each is checked as a start would read it. The old directories stay as
-/// they are. Without --into, or with --dry-run,
-/// nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
+/// they are. A state on disk is not copied: the output names the store that each new member needs. Without --into, or with
+/// --dry-run, nothing is written. Exit code 0: done; 1: no directory can be used, or the new members cannot be given; 2: a directory
 /// cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -93,6 +94,13 @@ impl Args {
             "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
              Decree {last} itself counts as accepted by the set, although it may not have been."
         ));
+        if let Some(position) = store::needed_by(best.path(), best.start()) {
+            output::print_line(format_args!(
+                "The state is on disk, and no directory holds it. Each new member needs a copy of the store that belongs to {}, \
+                 at {position} or later. Copy it while its service is stopped, and keep the original.",
+                best.path().display()
+            ));
+        }
         let (Some(List(nodes)), Some(into)) = (&self.members, &self.into) else {
             output::print_line("Nothing was written: --members and --into make the new set.");
             return Ok(true);
@@ -170,8 +178,12 @@ fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
         output::print_line(format_args!("done     {}", directory.display()));
     }
     output::print_line("");
+    let with_store = store::needed_by(from.path(), from.start())
+        .map(|_| format!(" together with a copy of the store of {}", from.path().display()))
+        .unwrap_or_default();
     output::print_line(format_args!(
-        "Copy each directory to its machine, and start the members with their new ids and addresses. The set has the identity {set}."
+        "Copy each directory to its machine{with_store}, and start the members with their new ids and addresses. The set has the \
+         identity {set}."
     ));
     Ok(true)
 }

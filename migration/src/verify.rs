@@ -1,4 +1,4 @@
-//! `rsl verify`: checks a file or a working directory, including every checksum. Silent on success.
+//! `rsl verify`: checks a file or a working directory, including every checksum.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -7,16 +7,16 @@ use std::process::ExitCode;
 use rsl_core::storage::{IdentityAtStart, Note, OsDisk};
 use serde_json::json;
 
-use crate::inspect::identity;
 use crate::inspect::restart::{Members, plan_start, refusal};
 use crate::inspect::survey::{ShowNothing, Surveyed, survey};
-use crate::inspect::write_problems;
+use crate::inspect::{identity, store, write_problems};
 use crate::output;
 
 /// Check a log, a checkpoint, defunct.txt or a whole working directory, block checksums included.
 ///
-/// Prints nothing if everything is intact. Exit code 0: intact; 1: damaged, or a replica would not start on the
-/// directory, or it contains no replica files, with one line for each problem; 2: cannot be read.
+/// Prints nothing if everything is intact, except a note for a directory whose state is on disk: its store is not checked.
+/// Exit code 0: intact; 1: damaged, or a replica would not start on the directory, or it contains no replica files, or the
+/// file only points to a state on disk and so is no backup, with one line for each problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// A log or a checkpoint under any name, defunct.txt, or a working directory.
@@ -43,6 +43,7 @@ impl Args {
     fn check(&self, out: &mut impl Write) -> io::Result<bool> {
         let (surveyed, mut problems) = survey(&self.path, &mut ShowNothing)?;
         let mut identity = None;
+        let pointer;
         if let Surveyed::Directory(dir) = &surveyed {
             identity = Some(identity::to_json(&IdentityAtStart::read(&OsDisk, &dir.path)));
             let start = plan_start(dir, &Members::Assumed)?;
@@ -56,6 +57,17 @@ impl Args {
                 }
             }
             problems.lines.extend(refusal(dir, &start));
+            pointer = start.outcome.as_ref().ok().and_then(|start| store::needed_by(&dir.path, start));
+        } else {
+            pointer = store::pointer_in(&self.path);
+            // Whoever checks a single checkpoint is about to rely on it, and `rsl restore` refuses this one.
+            problems.lines.extend(pointer.map(|position| {
+                format!(
+                    "{}: it holds no state and is no backup. It only points to a state on disk, at {position}. Keep the store, \
+                     and take a backup with `rsl backup`",
+                    self.path.file_name().unwrap_or_default().display()
+                )
+            }));
         }
         if self.json {
             let mut value =
@@ -63,8 +75,18 @@ impl Args {
             if let Some(identity) = identity {
                 value["identity"] = identity;
             }
+            if let Some(position) = pointer {
+                value["store"] = store::to_json(position);
+            }
             writeln!(out, "{value}")?;
         } else {
+            if let (Surveyed::Directory(_), Some(position)) = (&surveyed, pointer) {
+                writeln!(
+                    out,
+                    "note: the checkpoint only points to a state on disk, at {position}. The store is not checked, and the \
+                     directory is no backup without it"
+                )?;
+            }
             write_problems(&problems, out)?;
         }
         Ok(problems.is_empty())

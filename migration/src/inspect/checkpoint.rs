@@ -9,6 +9,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use rsl_core::format::{PAGE, round_to_page};
+use rsl_core::storage::StoredPosition;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, ProtocolVersion};
 use rsl_core::wire::codec::Reader;
 use rsl_core::wire::{
@@ -18,6 +19,7 @@ use rsl_core::wire::{
 
 use super::app::Payload;
 use super::log::{ChecksumState, kind, undefined_bytes};
+use super::store;
 
 /// Headers above this many bytes are not read.
 const LARGEST_HEADER: u64 = 256 << 20;
@@ -400,6 +402,8 @@ pub struct CheckpointView {
     pub blocks: Option<Vec<Block>>,
     /// The application data in the body.
     pub payload: Option<Payload>,
+    /// The position of a state on disk, if the body only points to one.
+    pub store: Option<StoredPosition>,
     /// What is wrong, one line each.
     pub problems: Vec<String>,
 }
@@ -416,6 +420,7 @@ impl CheckpointView {
             checkpoint: None,
             blocks: None,
             payload: None,
+            store: store::pointer_in(path),
             problems: Vec::new(),
         };
         let checkpoint = match Checkpoint::open(path) {

@@ -6,6 +6,7 @@
 //! | `log.rs` | the entries of a log file, valid or damaged |
 //! | `checkpoint.rs` | header, next vote and blocks of a checkpoint file |
 //! | `app.rs` | the reference host's state in a checkpoint body |
+//! | `store.rs` | checkpoints that only point to a state on disk |
 //! | `dir.rs` | names in a working directory |
 //! | `identity.rs` | the set and member that a directory belongs to |
 //! | `survey.rs` | the scan of all files |
@@ -23,6 +24,7 @@ pub mod log;
 pub mod restart;
 mod show_json;
 mod show_text;
+pub mod store;
 pub mod survey;
 
 use std::io::{self, BufWriter, Write};

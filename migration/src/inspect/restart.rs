@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use rsl_core::format::Promise;
-use rsl_core::storage::{CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, tools};
+use rsl_core::storage::{
+    CheckpointReader, Disk, IdentityAtStart, Note, OsDisk, Plan, PlannedStart, StoredPosition, tools,
+};
 use rsl_core::types::{Ballot, Configuration, Escaped, MemberSet, Position, ProtocolVersion};
 use serde_json::{Value, json};
 
@@ -13,6 +15,7 @@ use super::app::Payload;
 use super::dir::WorkingDir;
 use super::json::{Fields, ballot, member_set};
 use super::legacy::{self, LegacyRestart, Outcome};
+use super::store;
 
 /// The member set that the caller passes when it starts the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +43,8 @@ pub struct Restart {
     pub ours: Plan,
     /// How this library would treat the directory's identity file.
     pub identity: IdentityAtStart,
+    /// The position that a state on disk must have reached, if the checkpoint only points to one.
+    pub store: Option<StoredPosition>,
     /// What a legacy replica would do.
     pub legacy: LegacyRestart,
 }
@@ -50,8 +55,10 @@ impl Restart {
     /// # Errors
     /// When a file cannot be read.
     pub fn of(dir: &WorkingDir, members: &Members) -> io::Result<Restart> {
+        let ours = plan_start(dir, members)?;
         Ok(Restart {
-            ours: plan_start(dir, members)?,
+            store: ours.outcome.as_ref().ok().and_then(|start| store::needed_by(&dir.path, start)),
+            ours,
             identity: IdentityAtStart::read(&OsDisk, &dir.path),
             legacy: legacy::restart(dir, members.are_passed())?,
         })
@@ -94,6 +101,7 @@ impl Restart {
             Ok(start) => insert_start(&mut fields, start),
             Err(error) => insert_error(&mut fields, error),
         }
+        fields.extend(self.store.map(|position| ("store".into(), store::to_json(position))));
         fields.insert("defunct".into(), self.ours.defunct.into());
         fields.insert("notes".into(), self.ours.notes.iter().map(describe).collect());
         fields.insert("clauses".into(), json!(self.clauses()));
@@ -226,6 +234,11 @@ impl fmt::Display for Restart {
                     "  checkpoint",
                     checkpoint.map_or_else(none, |found| format!("{}.codex", found.decree)),
                 )?;
+                if let Some(position) = self.store {
+                    let needs =
+                        format!("needs its store, at {position} or later, or copies that of a member");
+                    pair("  state on disk", needs)?;
+                }
                 pair("  executed", format!("through decree {}", start.executed))?;
                 let accepted = &start.accepted;
                 pair(

@@ -8,6 +8,7 @@ use super::app::{Payload, state_json};
 use super::checkpoint::{Checkpoint, CheckpointView};
 use super::json::{Fields, add_exact, ballot, entry, header, insert_state, insert_vote, member_set};
 use super::log::Entry;
+use super::store;
 use super::survey::Show;
 
 /// Streams `{"files":{..}`, and then the remaining fields.
@@ -150,5 +151,6 @@ fn fields(checkpoint: &Checkpoint, view: &CheckpointView) -> Value {
         Some(Payload::DamagedHost(_) | Payload::Foreign) | None => Value::Null,
     };
     out.insert("app".into(), app);
+    out.extend(view.store.map(|position| ("store".into(), store::to_json(position))));
     out.into()
 }

@@ -109,6 +109,9 @@ impl<W: Write> ShowText<W> {
             let bytes = view.size.saturating_sub(next.header_len);
             self.pair("body", format!("{bytes} bytes from {} on, without checksums", next.header_len))?;
         }
+        if let Some(position) = view.store {
+            self.pair("state", format!("none: the file only points to a state on disk, at {position}"))?;
+        }
         match &view.payload {
             Some(Payload::Host(state)) => self.pair("reference host", state_json(state)),
             Some(Payload::DamagedHost(why)) => self.pair("reference host", format!("damaged: {why}")),

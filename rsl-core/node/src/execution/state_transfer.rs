@@ -128,8 +128,19 @@ impl<'a> Executor<'a> {
         } else if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         } else if recipient == Recipient::Backup && decree > state.progress.executed() {
-            // The members may have changed in between.
-            return Err(refused("it has restarted, and its log has not caught up with its state yet"));
+            // A backup names the members, which may have changed in between. No vote follows a change before that is decided, and a
+            // start executes every decided change. So none lies before `decree` if nothing chosen waits and the log has lost
+            // nothing. A copied state may be at an undecided change itself. That has no requests, and the backup then leaves it out.
+            let (executed, has_whole_log) =
+                (state.progress.executed(), state.stored.promised.lock().is_some());
+            if state.progress.passed() > executed {
+                return Err(refused("it is still executing its log up to its state: try again"));
+            } else if !has_whole_log && decree > executed.next() {
+                return Err(refused(&format!(
+                    "it may have lost a part of its log after decree {executed}, so it does not know the members at decree \
+                     {decree} of its state. Keep its store, which may be the last copy"
+                )));
+            }
         }
         let write: WriteState<'a> = match host.snapshot()? {
             Some(snapshot) => Box::new(move |into| {
