@@ -59,6 +59,24 @@ tests:
           - { labels: '{alertname="RslLegacyNoPrimary",job="rsl-old"}', value: 1 }
           - { labels: '{alertname="RslLegacyReplicaDown",job="rsl-old"}', value: 1 }
           - { labels: '{alertname="RslMonitorDown",job="rsl-blind"}', value: 1 }
+  - name: one replica differs for good, and another misses files until its next checkpoint
+    interval: 1m
+    input_series:
+      - { series: 'rsl_history_differs{job="j",address=":1"}', values: 0x4 1x15 }
+      - { series: 'rsl_history_differs{job="j",address=":2"}', values: 0x20 }
+      - { series: 'rsl_files_missing{job="j",address=":1"}', values: 0x20 }
+      - { series: 'rsl_files_missing{job="j",address=":2"}', values: 0x4 1 0x14 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="RslHistoryDiffers",address=":1"}', value: 1 }
+          - { labels: '{alertname="RslFilesMissing",address=":2"}', value: 1 }
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RslHistoryDiffers",address=":1"}', value: 1 }
   - name: a long log without any checkpoint
     interval: 1m
     input_series:

@@ -53,6 +53,20 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} runs, but its set cannot count on it"
           description: "`/readyz` of {{ $labels.instance }} and its log say why. One more failure can stop the set."
+      - alert: RslHistoryDiffers
+        expr: rsl_history_differs == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} has executed other requests than another member"
+          description: "`/readyz` of {{ $labels.instance }} names the decrees. Keep all files, and follow 'Members that differ' in RECOVERY.md."
+      - alert: RslFilesMissing
+        expr: rsl_files_missing == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Files of replica {{ $labels.replica }} at {{ $labels.address }} were deleted while it runs"
+          description: "Do not stop it until a new checkpoint has replaced them and this alert has ended. Find out what deletes them."
       - alert: RslMemberSilent
         expr: rsl_peer_acknowledging == 0
         for: 1m

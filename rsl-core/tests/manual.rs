@@ -38,7 +38,7 @@ use std::{path::Path, time::Duration};
 fn settings(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Settings> {
     let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
     let members: Vec<Member> = members.collect::<Result<_, _>>()?;
-    Ok(Settings::new(data, id, &members)?.setup(Setup::environment))
+    Ok(Settings::new(data, id, &members)?.wait_for_all_founders().setup(Setup::environment))
 }
 
 #[tokio::main]
