@@ -87,13 +87,13 @@ fn a_known_member_needs_no_other_answer() {
     assert!(set.replicate() >= 10);
 }
 
-/// A member that stays, and has no right to vote yet, gets it by a change that adds another one.
+/// A primary that serves admits a new directory, although another member never answers.
 #[test]
-fn a_member_that_stays_becomes_known() {
+fn a_serving_primary_admits_a_new_directory() {
     let (base, leases) = (tempfile::tempdir().unwrap(), lease(10).unwrap());
     let members: Vec<Member> =
-        (0..6).map(|place| Member::on_loopback((101 + place).to_string(), leases[place].first())).collect();
-    // Three of five found the set. The fourth starts later; the fifth never does, nor does the added one.
+        (0..5).map(|place| Member::on_loopback((101 + place).to_string(), leases[place].first())).collect();
+    // Three of five found the set. The fourth starts later; the fifth never does.
     let mut hosts = (0..4).map(|place| HostSettings {
         member: members[place].clone(),
         dir: base.path().join(&members[place].id),
@@ -109,12 +109,11 @@ fn a_member_that_stays_becomes_known() {
     let mut set = Set { cluster, members, _leases: leases, _base: base };
     set.replicate();
     set.cluster.restart(3, PATIENCE).unwrap();
-    set.until_said(3, "it waits for 105");
+    set.until("it votes", |cluster| {
+        cluster.status(3).is_ok_and(|status| status["state"] == "StableSecondary")
+    });
     let primary = set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
-    let new = [primary, 3, 5].map(|place| set.members[place].clone());
-    let change = format!("changeconfig {}", Member::list(&new));
-    assert_eq!(set.cluster.control(primary).unwrap().ask(&change, PATIENCE).unwrap()["rc"], "RSLSuccess");
-    set.until("the change", |cluster| cluster.status(3).is_ok_and(|status| status["configNumber"] == 2));
+    set.cluster.kill((primary + 1) % 3);
     assert!(set.replicate() >= 10);
 }
 

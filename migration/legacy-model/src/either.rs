@@ -160,7 +160,8 @@ impl Consensus for Core {
     forward! { &self:
         has_identity() -> bool, deadline() -> Option<Instant>, version() -> ProtocolVersion, status() -> Status,
         role() -> Role, is_primary() -> bool, passed() -> Decree, accepted() -> Decree, is_pipelining() -> bool,
-        return_mark() -> Option<Position>, must_relearn() -> bool, waits_for() -> Option<Wait>,
+        return_mark() -> Option<Position>, must_relearn() -> bool, has_held() -> Decree,
+        waits_for() -> Option<Wait>,
         unready(now: Instant) -> Option<Unready>, introductions() -> Option<Vec<(MemberId, Message)>>,
         absent_from(members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)>,
     }

@@ -109,6 +109,12 @@ impl<C: Consensus> TestReplica<C> {
         replica.core.notice(Notice::Vouched);
         replica.give(Vec::new());
         (0..5).for_each(|_| replica.wait(Duration::from_millis(100)));
+        // The engine first gives the others time to answer.
+        for _ in 0..100 {
+            if replica.core.must_relearn() {
+                replica.wait(Duration::from_millis(100));
+            }
+        }
         replica
     }
 

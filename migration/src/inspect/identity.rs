@@ -1,9 +1,10 @@
 //! Formats set and member identities for `rsl inspect`, `rsl verify` and `rsl status`.
 
 use std::io::{self, Write};
+use std::path::Path;
 
 use rsl_core::format::{IDENTITY_FILE, Identity};
-use rsl_core::storage::IdentityAtStart;
+use rsl_core::storage::{IdentityAtStart, OsDisk, read_lineage};
 use rsl_core::types::SetClaim;
 use serde_json::{Value, json};
 
@@ -21,9 +22,9 @@ pub fn claim_text(claim: &SetClaim) -> String {
 
 /// Explains a claim without a settled identity, which is no fault [V7-26].
 pub const NO_IDENTITY: [&str; 3] = [
-    "Nothing to do: a set takes requests without an identity, which keeps strangers",
-    "out. The members agree on one when the primary and a majority run this library,",
-    "not the legacy one. While a member is down, that takes up to two minutes.",
+    "Nothing to do. The identity keeps strangers out. The members agree on one when",
+    "the primary and a majority run this library, not the legacy one. Beside legacy",
+    "members a set takes requests without it.",
 ];
 
 /// A set's identity as JSON fields. `state` is `settled`, `proposed` or `open`.
@@ -72,7 +73,7 @@ fn file_fields(identity: &Identity) -> Fields {
 }
 
 /// Writes the contents of a directory's identity file as text.
-pub(super) fn write_text(found: &IdentityAtStart, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn write_text(found: &IdentityAtStart, path: &Path, out: &mut impl Write) -> io::Result<()> {
     let mut pair = |name: &str, value: String| writeln!(out, "  {name:<16} {value}");
     if let IdentityAtStart::Kept(identity) = found {
         let Identity { directory, member, ip, rsl_port, learn_port, .. } = identity;
@@ -84,6 +85,11 @@ pub(super) fn write_text(found: &IdentityAtStart, out: &mut impl Write) -> io::R
         pair("member", format!("{member}, last started at {ip}:{rsl_port}, learn port {learn_port}"))?;
     } else {
         pair("at a start", found.to_string())?;
+    }
+    for fork in
+        read_lineage(&OsDisk, path).ok().flatten().iter().flat_map(|lineage| lineage.forks.iter().rev())
+    {
+        pair("continues", format!("set {} after decree {}", fork.parent, fork.decree))?;
     }
     writeln!(out)
 }

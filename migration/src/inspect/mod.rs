@@ -163,7 +163,7 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
         let restart = Restart::of(dir, members)?;
         sound &= restart.succeeds();
         writeln!(out, "{IDENTITY_FILE}")?;
-        identity::write_text(&restart.identity, &mut out)?;
+        identity::write_text(&restart.identity, &dir.path, &mut out)?;
         // Bypass the one-line writer: `restart` prints several lines and escapes each itself.
         writeln!(out.0, "restart\n{restart}")?;
     }

@@ -202,6 +202,9 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         if let Some(line) = identity::damage(&IdentityAtStart::read(&OsDisk, path)) {
             problems.add(line);
         }
+        if let Some(line) = rsl_core::storage::difference(&OsDisk, path) {
+            problems.add(line);
+        }
         if let Some(line) = journal_problem(&OsDisk, path) {
             problems.add(line);
         }

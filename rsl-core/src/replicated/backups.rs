@@ -12,7 +12,7 @@ use super::{Member, Replicable, Replicated, WriteError};
 use crate::node::replicated::Kind;
 use crate::node::{Recipient, WholeState};
 use crate::replica::{
-    BackupError, MachineHost, Replica, restore_directory, write_backup, write_state_backup,
+    BackupError, MachineHost, Replica, restore_with_token, write_backup, write_state_backup,
 };
 use crate::storage::data_directory;
 use crate::types::{Decree, MemberId};
@@ -103,5 +103,20 @@ pub fn restore_backup(
     id: MemberId,
     members: &[Member],
 ) -> Result<(), BackupError> {
-    restore_directory(backup, &data_directory(directory, id, true)?, member_set(members))
+    restore_backup_with_token(backup, directory, id, members, "")
+}
+
+/// Like [`restore_backup`]. The token is any text, the same for all members. It tells this set from an earlier one that was restored
+/// from the same backup.
+///
+/// # Errors
+/// The same.
+pub fn restore_backup_with_token(
+    backup: &Path,
+    directory: &Path,
+    id: MemberId,
+    members: &[Member],
+    token: &str,
+) -> Result<(), BackupError> {
+    restore_with_token(backup, &data_directory(directory, id, true)?, member_set(members), token).map(drop)
 }

@@ -76,7 +76,7 @@ mod tests;
 
 pub use crate::replica::{BackupError, Snapshot};
 pub use application::{Application, Codec, Timed};
-pub use backups::restore_backup;
+pub use backups::{restore_backup, restore_backup_with_token};
 pub use batch::Batch;
 pub use control::ReplicaControl;
 pub use error::{ChangeError, ReadError, WriteError};

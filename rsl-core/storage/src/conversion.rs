@@ -11,7 +11,7 @@ use super::directory::{Directory, LOSS_FILES, Listing};
 use super::disk::{Disk, OpenMode};
 use super::guard::LegacyBarrier;
 use super::history::{History, open_log, owner, require_equal, wrong_result};
-use super::identity::{checksum_of_ids, read_identity, read_lineage, write_lineage};
+use super::identity::{checksum_of_ids, difference, read_identity, read_lineage, write_lineage};
 use super::journal::{missing_from_logs, read_journal_mark, recover_from_journal};
 use super::log_update::{LogUpdateError, cut_log, log_end, update_log};
 use super::new_set::require_members;
@@ -187,6 +187,7 @@ impl<'a> Conversion<'a> {
             plan.changes
                 .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
             let lineage = self.new_lineage(members, history.start.accepted.decree());
+            plan.problems.extend(difference(&**self.disk, self.dir));
             let unnamed = lineage.is_none().then_some(IDENTITY_FILE);
             plan.changes.extend(lineage.map(Change::NewSet));
             let old = unnamed.into_iter().chain([DEFUNCT_FILE]).chain(LOSS_FILES);

@@ -76,6 +76,16 @@ pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Line
     read(disk, directory, Lineage::decode)
 }
 
+/// What the operator has to know about a directory whose replica has stopped for a difference [V7-47].
+#[must_use]
+pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
+    let (first, last) = read_record(disk, directory).ok()??.differs?;
+    Some(format!(
+        "its replica has executed other requests than a majority, in the decrees {first} to {last}, and has stopped (see \
+         docs/RECOVERY.md, \"Members that differ\")"
+    ))
+}
+
 /// Gives a directory that no replica uses the identity of a new set. It needs no lock and no `Temp`.
 pub(super) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Lineage) -> io::Result<()> {
     let scratch = directory.join(SCRATCH);

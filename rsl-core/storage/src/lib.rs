@@ -104,7 +104,7 @@ pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode, read_file, write_anew};
 pub use guard::LegacyBarrier;
-pub use identity::{IdentityAtStart, read_identity, read_lineage, read_record};
+pub use identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
 pub use journal::{
     EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
     journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,

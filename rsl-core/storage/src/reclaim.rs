@@ -3,9 +3,10 @@
 use std::io;
 use std::sync::PoisonError;
 
-use super::directory::{Directory, Listing, sync_name};
+use super::directory::{Directory, Listing};
 use super::disk::{LockPlace, OpenMode};
 use crate::format::JOURNAL_FILE;
+use crate::tools::create_directories;
 
 impl Directory {
     /// Makes sure that the path leads to this replica's directory, before a file is created or deleted there. One that is gone is
@@ -19,14 +20,13 @@ impl Directory {
             None | Some(LockPlace::Held) => return Ok(()),
             Some(LockPlace::Unlocked) => {}
             Some(LockPlace::Elsewhere) => {
-                self.disk.create_dir(self.path())?;
+                create_directories(&*self.disk, self.path())?;
                 if Listing::read(&*self.disk, self.path())?.history().next().is_some() {
                     return Err(io::Error::other(
                         "another directory has taken the place of the one that this replica has started on, perhaps by a mount; \
                          start the replica again on the right one",
                     ));
                 }
-                sync_name(&*self.disk, self.path())?;
             }
         }
         *lock = Some(self.disk.lock(self.path()).map_err(io::Error::other)?);

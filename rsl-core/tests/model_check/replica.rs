@@ -17,7 +17,6 @@ use rsl_core::engine::{
     FetchKind, FetchOutcome, Origin, PeerLink, Probe, Question, Request, RequestToken, Role, Write,
 };
 use rsl_core::format::Record;
-use rsl_core::node::files::write_identity;
 use rsl_core::node::{
     Action, Admission, Appended, Batch, CallbackLock, Cookie, Due, Environment, Executor, Grouping,
     NodeEvent, NodeState, Observation, ReplicaNode,

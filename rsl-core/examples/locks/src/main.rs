@@ -113,7 +113,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let members = [member("1")?, member("2")?, member("3")?];
     let mut stop = std::pin::pin!(stop_signal());
     let locks = tokio::select! {
-        started = Replicated::start(Settings::new("locks-data", &id, &members)?, Locks::default) => started?,
+        started = Replicated::start(Settings::new("locks-data", &id, &members)?.wait_for_all_founders(), Locks::default) => started?,
         stopped = &mut stop => return Ok(stopped?),
     };
 

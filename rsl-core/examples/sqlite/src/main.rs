@@ -97,7 +97,7 @@ async fn stop_signal() -> io::Result<()> {
 async fn main() -> StoreResult<()> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:43{id}0"));
-    let settings = Settings::new("sqlite-data", &id, &[member("1")?, member("2")?, member("3")?])?;
+    let settings = Settings::new("sqlite-data", &id, &[member("1")?, member("2")?, member("3")?])?.wait_for_all_founders();
     let database = open(&format!("sqlite-{id}.db"), std::env::args().nth(2))?;
     let mut stop = std::pin::pin!(stop_signal());
     let database = tokio::select! {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::shared::{Checksums, Comparison};
+use crate::shared::{Checksums, Comparison, samples_differ};
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
@@ -33,7 +33,7 @@ pub(super) enum Difference {
     Theirs(MemberId, Decrees),
     /// No majority is known to agree or to disagree with it.
     Undecided(MemberId, Decrees),
-    /// A majority disagrees with it.
+    /// A majority agrees on something else.
     Own(Decrees),
 }
 
@@ -75,6 +75,10 @@ impl Differences {
         sample: Vec<(Decree, u64)>,
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
+        // A member without checksums has stopped, and says so itself.
+        if sample.is_empty() {
+            return;
+        }
         let (same, different) = known.map_or((None, None), |known| (known.same, known.different));
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
@@ -103,11 +107,13 @@ impl Differences {
     pub(super) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
         let different = |member: MemberId| self.peers.get(&member)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
-        if members.has_majority(|member| different(member).is_some()) {
-            return differing()
-                .map(|(_, (decrees, _))| decrees)
-                .min_by_key(|(_, last)| *last)
-                .map(Difference::Own);
+        let is_of_majority = |one: MemberId| {
+            let agrees = |other| !samples_differ(&self.peers[&one].sample, &self.peers[&other].sample);
+            members.has_majority(|other| different(other).is_some() && agrees(other))
+        };
+        let refuting = differing().filter(|(member, _)| is_of_majority(*member));
+        if let Some(decrees) = refuting.map(|(_, (decrees, _))| decrees).min_by_key(|(_, last)| *last) {
+            return Some(Difference::Own(decrees));
         }
         let judge = |(other, ((first, last), since)): (MemberId, (Decrees, Instant))| {
             let agrees = |peer: &Peer| {
@@ -120,5 +126,58 @@ impl Differences {
             }
         };
         differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::types::Node;
+
+    const FIFTH: Decrees = (Decree(5), Decree(5));
+
+    /// A member that has executed eight decrees, with `fifth` in the fifth.
+    fn executed(fifth: u64) -> Checksums {
+        let mut checksums = Checksums::default();
+        (1..=8).for_each(|decree| checksums.add(Decree(decree), if decree == 5 { fifth } else { decree }));
+        checksums
+    }
+
+    fn id(place: usize) -> MemberId {
+        place.to_string().parse().unwrap()
+    }
+
+    /// What member 0 of `count` concludes after `waited`. The first members have executed `fifths`, and the others are silent.
+    fn judged(count: usize, fifths: &[u64], waited: Duration) -> Option<Difference> {
+        let (ip, host_name) = (Ipv4Addr::LOCALHOST, bytes::Bytes::new);
+        let node = |place| Node {
+            id: id(place),
+            ip,
+            rsl_port: 1,
+            learn_port: 2,
+            app_port: 0,
+            host_name: host_name(),
+        };
+        let nodes = (0..count).map(node).collect();
+        let (mut differences, now) = (Differences::default(), Instant(0));
+        for (place, fifth) in fifths.iter().enumerate().skip(1) {
+            differences.hear(now, id(place), 1, executed(*fifth).sample());
+        }
+        differences.compare(now, &executed(fifths[0]));
+        differences.judge(now + waited, id(0), &MemberSet { nodes, ..MemberSet::default() })
+    }
+
+    /// [V7-47]
+    #[test]
+    fn only_a_majority_decides_who_differs() {
+        assert_eq!(judged(3, &[7, 7, 7], GRACE), None);
+        assert_eq!(judged(3, &[7, 7, 9], Duration::ZERO), Some(Difference::Theirs(id(2), FIFTH)));
+        assert_eq!(judged(3, &[9, 7, 7], Duration::ZERO), Some(Difference::Own(FIFTH)));
+        assert_eq!(judged(3, &[7, 9], Duration::ZERO), None);
+        assert_eq!(judged(3, &[7, 9], GRACE), Some(Difference::Undecided(id(1), FIFTH)));
+        assert!(matches!(judged(3, &[7, 8, 9], GRACE), Some(Difference::Undecided(_, FIFTH))));
+        assert!(matches!(judged(5, &[7, 7, 9, 9], GRACE), Some(Difference::Undecided(_, FIFTH))));
     }
 }

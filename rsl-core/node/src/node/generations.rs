@@ -18,10 +18,10 @@ const HIGHEST: u64 = 1 << 62;
 
 #[derive(Debug)]
 pub(super) struct Generations {
-    /// That of this directory, and the highest one that another member remembers of this member.
+    /// That of this directory, and the most that another member remembers of this member.
     own: u64,
-    remembered: Option<u64>,
-    /// The newest decree at the start, until the directory has been in doubt.
+    remembered: Option<(u64, Decree)>,
+    /// The newest decree that the directory knew of at the start, until it has got its right to vote back.
     began_with: Decree,
     is_in_doubt: bool,
     /// The other members of the configuration, and what is known of them.
@@ -39,7 +39,7 @@ impl Generations {
         Generations {
             own: record.generation,
             remembered: None,
-            began_with: core.accepted(),
+            began_with: core.accepted().max(core.has_held()),
             is_in_doubt: core.must_relearn(),
             peers: BTreeSet::new(),
             members: record.members.iter().map(|known| (known.member, *known)).collect(),
@@ -69,15 +69,18 @@ impl Generations {
         (self.is_in_doubt, self.began_with) = (!self.is_in_doubt, Decree(u64::MAX));
         // The newest decree is above the generations that nobody has named. A founder has no predecessor to outrank.
         if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
-            self.own = self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(HIGHEST) + 1;
+            self.own =
+                self.own.max(core.accepted().0).max(self.remembered.unwrap_or_default().0).min(HIGHEST) + 1;
         }
         true
     }
 
     /// Takes what another member remembers. Returns whether it shows a loss that the directory does not know of.
     pub(super) fn is_outdated_by(&mut self, reminder: &Reminder) -> bool {
-        self.remembered = self.remembered.max(Some(reminder.generation));
-        !self.is_in_doubt && (self.own, self.began_with) < (reminder.generation, reminder.held)
+        let told = (reminder.generation, reminder.held);
+        let is_news = self.remembered < Some(told);
+        self.remembered = self.remembered.max(Some(told));
+        is_news && (self.own, self.began_with) < told
     }
 
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
@@ -85,21 +88,21 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// Takes the announcement of a status message. `is_of_set`: it has the identity of this replica's set. Returns what the sender has
-    /// to be told.
+    /// Takes the announcement of a status message. `is_member`: the sender is in this set, at the address of that member. A copy of
+    /// its directory may run elsewhere, and must not outrank it. Returns what the sender has to be told.
     pub(super) fn hear(
         &mut self,
         connection: ConnectionId,
         member: MemberId,
         announcement: Option<&Announcement>,
-        is_of_set: bool,
+        is_member: bool,
     ) -> Option<Reminder> {
         let Some((incarnation, standing)) =
             announcement.and_then(|word| Some((word.incarnation, word.standing?)))
         else {
             // Legacy and earlier releases do not keep the generation up.
             self.refused.remove(&connection);
-            self.has_new_generation |= self.members.remove(&member).is_some();
+            self.has_new_generation |= is_member && self.members.remove(&member).is_some();
             return None;
         };
         let known = self.members.get(&member).copied();
@@ -120,7 +123,7 @@ impl Generations {
         }
         self.refused.retain(|other, refused| *refused != incarnation && *other != connection);
         let Standing::Sound { generation, .. } = standing else { return reminder };
-        if is_of_set {
+        if is_member {
             self.raise(MemberRecord { member, generation, held: Decree::ZERO, incarnation });
         }
         None
@@ -164,5 +167,69 @@ impl Generations {
         record.generation = self.own;
         record.members = self.members.values().filter(says_something).copied().collect();
         (self.has_new_generation, self.has_progress) = (false, false);
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::types::DirectoryId;
+
+    fn member() -> MemberId {
+        "2".parse().unwrap()
+    }
+
+    /// A directory of generation 5 that has known of decree 100 at its start.
+    fn generations(is_in_doubt: bool) -> Generations {
+        Generations {
+            own: 5,
+            remembered: None,
+            began_with: Decree(100),
+            is_in_doubt,
+            peers: [member()].into(),
+            members: BTreeMap::new(),
+            refused: BTreeMap::new(),
+            has_new_generation: false,
+            has_progress: false,
+        }
+    }
+
+    /// Whether a process with this generation is refused.
+    fn refuses(own: &mut Generations, incarnation: u64, generation: u64, is_member: bool) -> bool {
+        let directory = DirectoryId::from_bytes([1; 16]).unwrap();
+        let mut word = Announcement::new(incarnation, directory, Ipv4Addr::LOCALHOST, 1, 2);
+        word.standing = Some(Standing::Sound { generation, began_with: Decree(1) });
+        own.hear(ConnectionId(incarnation), member(), Some(&word), is_member);
+        own.refuses(ConnectionId(incarnation))
+    }
+
+    /// [V7-46]
+    #[test]
+    fn only_the_member_itself_outranks_its_earlier_directories() {
+        let mut own = generations(false);
+        assert!(!refuses(&mut own, 1, 7, true));
+        assert!(refuses(&mut own, 2, 6, true));
+        // A copy at another address, and a caller without an announcement.
+        assert!(!refuses(&mut own, 3, 90, false));
+        own.hear(ConnectionId(4), member(), None, false);
+        assert!(!refuses(&mut own, 5, 7, true));
+        assert!(refuses(&mut own, 6, 6, true));
+    }
+
+    /// An old directory may be damaged too. Repairing the damage is not enough then [V7-46].
+    #[test]
+    fn a_reminder_counts_once_and_also_in_doubt() {
+        for is_in_doubt in [false, true] {
+            for (generation, held, is_outdated) in
+                [(5, 100, false), (4, 900, false), (5, 101, true), (6, 0, true)]
+            {
+                let (mut own, mut reminder) = (generations(is_in_doubt), Reminder::default());
+                (reminder.generation, reminder.held) = (generation, Decree(held));
+                assert_eq!(own.is_outdated_by(&reminder), is_outdated);
+                assert!(!own.is_outdated_by(&reminder));
+            }
+        }
     }
 }

@@ -120,8 +120,9 @@ impl IdentityState {
     ) -> bool {
         if Announcement::fits(message) {
             let is_of_set = announcement.is_none_or(|word| word.claim.settled == self.machine.settled());
-            let reminder =
-                self.generations.hear(from.connection, message.header().member, announcement, is_of_set);
+            let member = message.header().member;
+            let is_member = is_of_set && self.machine.is_at_its_address(from, member, announcement);
+            let reminder = self.generations.hear(from.connection, member, announcement, is_member);
             if let Some(reminder) = reminder.filter(|_| matches!(message, Message::StatusQuery(_))) {
                 let message = Named::Reminder(self.header(core), reminder).into();
                 actions.push(Action::Send(Destination::Connection(from.connection), message));

@@ -89,8 +89,11 @@ impl<C: Consensus> ReplicaNode<C> {
 
     /// Takes the answers of the members of the next change. Returns those that would not participate.
     pub fn introduce(&mut self, members: &MemberSet, probes: &[Probe]) -> Vec<(MemberId, Absence)> {
+        let own = *self.state.set_identity.lock();
         for (member, probe) in probes {
             match probe {
+                // A member of another set may have taken the address.
+                Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
                 Some((answer, _)) if answer.header.member == *member => {
                     self.events.push(Event::Newcomer(Box::new(*answer)))
                 }

@@ -70,7 +70,10 @@ impl<C: Consensus> ReplicaNode<C> {
                     if reminder.incarnation == identity.machine.announcement().incarnation
                         && identity.generations.is_outdated_by(&reminder) =>
                 {
-                    self.reports.tell_outdated(now, member);
+                    // A replica in doubt says why it waits.
+                    if !self.core.must_relearn() {
+                        self.reports.tell_outdated(now, member);
+                    }
                     self.events.insert(0, Event::Outdated(reminder.held));
                 }
                 _ => {}
@@ -127,7 +130,10 @@ impl<C: Consensus> ReplicaNode<C> {
             let mut summary = Summary::default();
             (summary.incarnation, summary.generation) =
                 (identity.machine.announcement().incarnation, identity.generations.own());
-            (summary.held, summary.checksums) = (self.summaries.held, checksums.sample());
+            summary.held = self.summaries.held;
+            if identity.differs().is_none() {
+                summary.checksums = checksums.sample();
+            }
             summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
             summary.client_address =
                 self.settings.client_address.clone().filter(|address| !address.is_empty());

@@ -103,6 +103,15 @@ impl Checksums {
     }
 }
 
+/// Whether the samples of two members show that they have executed something else.
+pub(crate) fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
+    let mut offsets = one.iter().filter_map(|(decree, sum)| {
+        let place = other.binary_search_by_key(decree, |(decree, _)| *decree).ok()?;
+        Some(other[place].1.wrapping_sub(*sum))
+    });
+    offsets.next().is_some_and(|first| offsets.any(|offset| offset != first))
+}
+
 #[cfg(all(test, not(rsl_loom)))]
 mod tests {
     use super::*;

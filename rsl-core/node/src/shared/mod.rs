@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 pub use self::admission::{Admission, Grouping, Stopwatch};
 pub use self::callbacks::{CallbackLock, Inside};
-pub(crate) use self::checksums::{Checksums, Comparison};
+pub(crate) use self::checksums::{Checksums, Comparison, samples_differ};
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
 pub use self::stored::Stored;

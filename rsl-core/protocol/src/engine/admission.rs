@@ -170,12 +170,21 @@ impl Admission {
         }
     }
 
+    /// The highest decree that the directory is known to have lost.
+    pub(super) fn has_held(&self) -> Decree {
+        let proved = self.loss.as_ref().map_or_else(Progress::default, |loss| loss.proved);
+        let missing = self.relearn.into_iter().chain(proved.newest).map(|position| position.decree);
+        missing.fold(proved.chosen, Decree::max)
+    }
+
     /// Another member shows that the directory has lost something, and that it has held the decree `held`.
     pub(super) fn begin_loss(&mut self, cx: &Context, held: Decree) {
         let number = cx.configuration.number;
         let mark = Some(Promise::all_lost(number));
         // The loss is older than this run, so the answers to earlier inquiries would count too.
         let loss = self.loss.get_or_insert_with(|| Loss::new(mark, number, cx.run, cx.now));
+        // What the files prove about the size of the loss is void, and so is an admission that rests on it.
+        (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
     }

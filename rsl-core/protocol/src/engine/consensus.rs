@@ -60,6 +60,8 @@ pub trait Consensus: Sized + Send {
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the directory may lack something.
     fn must_relearn(&self) -> bool { false }
+    /// The highest decree that it is known to lack.
+    fn has_held(&self) -> Decree { Decree::ZERO }
     /// Why the replica does not vote.
     fn waits_for(&self) -> Option<Wait> { None }
 
@@ -171,7 +173,7 @@ impl Consensus for Engine {
 
     forward! { &self:
         deadline -> Option<Instant>, version -> ProtocolVersion, status -> Status, role -> Role, is_primary -> bool,
-        promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool,
+        promised -> Ballot, is_pipelining -> bool, return_mark -> Option<Position>, must_relearn -> bool, has_held -> Decree,
         waits_for -> Option<Wait>, introductions -> Option<Vec<(MemberId, Message)>>,
     }
 

@@ -112,7 +112,7 @@ impl Engine {
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
         self.admission.begin_loss(&self.cx, held);
-        if self.cx.role != Role::Inactive && self.cx.is_member() {
+        if !matches!(self.cx.role, Role::Inactive | Role::Initializing) && self.cx.is_member() {
             self.initialize();
         }
     }

@@ -112,6 +112,12 @@ impl Engine {
         self.admission.is_pending()
     }
 
+    /// The highest decree that the directory is known to have had, and has to learn again.
+    #[must_use]
+    pub fn has_held(&self) -> Decree {
+        self.admission.has_held()
+    }
+
     /// Why this replica does not vote although it is a member. `None` if its directory is sound.
     #[must_use]
     pub fn waits_for(&self) -> Option<Wait> {

@@ -82,7 +82,8 @@ bodies! {
         pub generation: u64,
         /// A chosen decree that its log holds durably. 0 while it may not vote.
         pub held: Decree,
-        /// Its running checksum of the executed requests after some decrees, in ascending order [V7-47].
+        /// Its running checksum of the executed requests after some decrees, in ascending order. None if it has stopped for a
+        /// difference [V7-47].
         pub checksums: Vec<(Decree, u64)>,
         /// Its files were deleted, and it wants to copy a checkpoint of this decree or a later one. Otherwise 0.
         pub wants_checkpoint: Decree,

@@ -84,3 +84,19 @@ async fn a_member_of_the_other_address_family_is_refused() {
     assert_eq!(refused, Err(ChangeRefused::OtherFamily(all[1].id(), "::1".parse().unwrap())));
     set[0].shutdown().await;
 }
+
+/// A restored set has the client addresses of the old one in its members. What each member is given for itself counts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_announces_its_own_client_address() {
+    let (directory, listed) = (crate::net::tls::fixture::Place::new(), members(3));
+    let mut set = Vec::new();
+    for id in 1..=3 {
+        let mut given = listed.clone();
+        given[id - 1] = given[id - 1].clone().with_client_address(format!("own {id}"));
+        set.push(start(&directory.0, id, &given).await);
+    }
+    let primary = leader(&set).await;
+    let own = format!("own {}", primary + 1);
+    until(|| set.iter().all(|member| member.leader().is_some_and(|leader| leader.client_address == own)))
+        .await;
+}

@@ -8,7 +8,7 @@ use super::Usable;
 use super::checks::{journal_problem, refusal};
 use crate::format::{Identity, Lineage};
 use crate::types::{DirectoryId, Node, SetId};
-use crate::{Directory, Disk, Preallocation, Survivor, data_directory, read_lineage};
+use crate::{Directory, Disk, Preallocation, Survivor, data_directory, difference, read_lineage};
 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
@@ -21,6 +21,9 @@ pub fn examine_survivor(
 ) -> io::Result<Result<Survivor, String>> {
     if let Some(problem) = journal_problem(&**disk, path) {
         return Err(io::Error::other(problem));
+    }
+    if let Some(why) = difference(&**disk, path) {
+        return Ok(Err(why));
     }
     // The files do not record whether the log was preallocated with zeroes, so try both.
     if let Some(why) = refusal(disk, path, 0, usable)

@@ -215,12 +215,7 @@ impl SetIdentity {
         if !admitted {
             return if matches!(message, Message::StatusQuery(_)) { Sender::Asker } else { Sender::Stranger };
         }
-        // Another set may call this address, with the same member ids.
-        let is_member = || {
-            from.direction == Direction::Outbound
-                || self.addresses.get(&member) == Some(from.address.ip())
-                || announcement.is_some_and(|word| self.strangers.has_reached(member, word.incarnation))
-        };
+        let is_member = || self.is_at_its_address(from, member, announcement);
         let kind = match message {
             Message::StatusQuery(_) if header.configuration == self.configuration && is_member() => {
                 Kind::Query
@@ -237,6 +232,14 @@ impl SetIdentity {
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
         Sender::Member
+    }
+
+    /// Whether the sender runs where this member does. Another set, or a copy of a directory, may call with the same member id.
+    #[must_use]
+    pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
+        from.direction == Direction::Outbound
+            || self.addresses.get(&member) == Some(from.address.ip())
+            || word.is_some_and(|word| self.strangers.has_reached(member, word.incarnation))
     }
 
     /// Whether all other members of the configuration have announced this feature.

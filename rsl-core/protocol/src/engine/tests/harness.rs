@@ -59,6 +59,7 @@ pub(super) fn configuration(numbers: impl IntoIterator<Item = u64>) -> Configura
 
 pub(super) fn settings(member: u64) -> Parameters {
     Parameters {
+        waits_for_all_founders: false,
         member: id(member),
         learn_port: 20001,
         version: ProtocolVersion::V6,

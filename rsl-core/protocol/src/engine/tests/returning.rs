@@ -216,6 +216,13 @@ fn every_majority_needs_a_sound_member() {
         assert_eq!(member.engine.waits_for(), wait, "{progress:?}");
         member.queued.push(Event::Vouched);
         member.wait(SECOND);
+        // The others may have got further since their answers, so they are asked again.
+        assert_eq!(member.engine.waits_for(), wait.map(|_| Wait::Learning));
+        (0..3).for_each(|_| member.wait(SECOND));
+        if member.engine.waits_for().is_some() {
+            answer(&mut member, 2, held, WIPED);
+            answer(&mut member, 3, held, None);
+        }
         assert_eq!(member.engine.waits_for(), None);
     }
 }

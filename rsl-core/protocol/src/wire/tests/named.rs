@@ -13,6 +13,7 @@ use crate::wire::{
     BatchId, DecodeError, Doubt, Follows, Forward, Header, Heartbeat, HeartbeatResponse, InquiryResponse,
     Kind, LogRange, Message, Named, Parcel, Placement, Prepare, Pulse, ReadIndexResponse, StatusResponse,
 };
+use crate::wire::{Reminder, Summary};
 
 /// The header that the receiver of a parcel sees.
 fn sender() -> Header {
@@ -81,6 +82,11 @@ fn own_messages() -> Vec<(Named, Message)> {
     let read_index = |is_chosen| Named::ReadIndexResponse(ReadIndexResponse { number: 5, status, is_chosen });
     let holds = |doubt| Named::InquiryResponse(InquiryResponse { number: 5, status, doubt });
     let learner = Header { ballot: Ballot::EMPTY, ..from };
+    let (incarnation, generation, held) = (1, 2, Decree(3));
+    let (checksums, wants_checkpoint) = (vec![(Decree(4), 5)], Decree(6));
+    let summary =
+        Summary { incarnation, generation, held, checksums, wants_checkpoint, client_address: None };
+    let reminder = Reminder { incarnation, generation, held };
     let mut all = vec![
         (Named::Busy(from), signal(b"RSLbusy ")),
         (Named::TakeOver(from), signal(b"RSLtake ")),
@@ -102,6 +108,8 @@ fn own_messages() -> Vec<(Named, Message)> {
         (holds(Some(Doubt { run: 9, has_history: false })), response(inquiry, 9, 16)),
         (holds(Some(Doubt { run: 9, has_history: true })), response(inquiry, 9, 17)),
         (Named::Receipt(sender(), ()), Message::Prepare(carrier(8, &[], b""))),
+        (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], b"\0"))),
+        (Named::Reminder(sender(), reminder), Message::Prepare(carrier(10, &[1, 2, 3], b""))),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
     all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));

@@ -1,0 +1,206 @@
+//! Process tests of what operators do by mistake: restores beside living members, old directories, deleted files [V7-45] [V7-46]
+//! [HARD-399].
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use migration::host::ports::PortLease;
+use migration::host::{Cluster, HostSettings, Member, Template};
+use rsl_core::storage::{OsDisk, read_lineage, read_record};
+use rsl_core::types::SetId;
+use serde_json::Value;
+use tempfile::TempDir;
+
+const RSL: &str = env!("CARGO_BIN_EXE_rsl");
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Three {
+    cluster: Cluster,
+    members: Vec<Member>,
+    _leases: Vec<PortLease>,
+    base: TempDir,
+}
+
+impl Three {
+    /// Starts the first `running` of three founders.
+    fn found(running: usize, extra: &[&str]) -> Three {
+        let base = tempfile::tempdir().unwrap();
+        let (mut all, leases) = HostSettings::three_on_loopback(base.path(), 6, extra).unwrap();
+        let (members, template) = (all[0].members.clone(), Template::rsl_replica(Path::new(RSL)));
+        let later = all.split_off(running);
+        let mut cluster = Cluster::start(&template, all, PATIENCE).unwrap();
+        later.into_iter().for_each(|settings| cluster.add(&template, settings));
+        Three { cluster, members, _leases: leases, base }
+    }
+
+    fn serving() -> Three {
+        let mut set = Three::found(3, &["--wait-for-all-founders", "--admin"]);
+        set.replicate();
+        set.until_all_have(5);
+        set
+    }
+
+    fn directory(&self, place: usize) -> PathBuf {
+        self.cluster.host(place).settings().dir.clone()
+    }
+
+    fn until(&mut self, what: &str, holds: impl Fn(&mut Cluster) -> bool) {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds(&mut self.cluster) {
+            assert!(Instant::now() < deadline, "{what}");
+            self.cluster.watch().unwrap();
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Replicates five requests.
+    fn replicate(&mut self) {
+        let primary = self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+        let answer = self.cluster.control(primary).unwrap().ask("replicate-random 5 16 1 10000", PATIENCE);
+        assert_eq!(answer.unwrap()["executed"], 5);
+    }
+
+    /// Waits until all three take part, with the same state of so many requests.
+    fn until_all_have(&mut self, count: u64) {
+        self.until("all have the same", |cluster| {
+            let all: Vec<Value> = (0..3).filter_map(|place| cluster.status(place).ok()).collect();
+            let is_well = |status: &&Value| {
+                status["state"].as_str().unwrap().starts_with("Stable")
+                    && status["count"] == count
+                    && status["hash"] == all[0]["hash"]
+            };
+            all.iter().filter(is_well).count() == 3
+        });
+    }
+
+    fn until_said(&mut self, place: usize, text: &str) {
+        let output = self.cluster.host(place).settings().output();
+        self.until(text, |_| fs::read_to_string(&output).unwrap().contains(text));
+    }
+
+    fn secondary(&mut self) -> usize {
+        (self.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap() + 1) % 3
+    }
+
+    fn back_up(&self, name: &str) -> PathBuf {
+        let (file, address) = (self.base.path().join(name), self.members[0].learn_address().to_string());
+        succeeds(Command::new(RSL).args(["backup", &address]).arg(&file));
+        file
+    }
+
+    /// Makes the directory of one member, as on a machine of its own.
+    fn restore(&self, backup: &Path, place: usize, more: &[&str]) -> (PathBuf, SetId) {
+        let (into, id) = (tempfile::tempdir_in(self.base.path()).unwrap().keep(), &self.members[place].id);
+        let list = Member::list(&self.members);
+        succeeds(
+            Command::new(RSL)
+                .args(["restore", "--members", &list, "--id", id, "--into"])
+                .args([&into, backup])
+                .args(more),
+        );
+        (into.join(id), read_lineage(&OsDisk, &into.join(id)).unwrap().unwrap().set)
+    }
+
+    /// Stops a member, moves its directory aside, and starts it on another one or on none.
+    fn replace(&mut self, place: usize, with: Option<&Path>) -> PathBuf {
+        self.cluster.kill(place);
+        let aside = tempfile::tempdir_in(self.base.path()).unwrap().keep().join("aside");
+        fs::rename(self.directory(place), &aside).unwrap();
+        with.into_iter().for_each(|other| fs::rename(other, self.directory(place)).unwrap());
+        self.cluster.restart(place, PATIENCE).unwrap();
+        aside
+    }
+}
+
+fn succeeds(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn founders_wait_for_all_of_them() {
+    let mut set = Three::found(2, &["--wait-for-all-founders"]);
+    set.until_said(0, "it waits for the other founders of its set: 103");
+    assert_eq!(set.cluster.primary(), None);
+    set.cluster.restart(2, PATIENCE).unwrap();
+    set.replicate();
+}
+
+/// The first restored member stays out, and keeps the backup. When all are restored, the set has the state of the backup.
+#[test]
+fn a_restore_machine_by_machine_is_not_undone() {
+    let mut set = Three::serving();
+    let backup = set.back_up("backup");
+    set.replicate();
+    set.until_all_have(10);
+    for place in 0..3 {
+        let (directory, _) = set.restore(&backup, place, &[]);
+        set.replace(place, Some(&directory));
+        if place == 0 {
+            set.until_said(0, "this replica takes no part");
+            assert_eq!(set.cluster.status(0).unwrap()["count"], 5);
+        }
+    }
+    set.until_all_have(5);
+    set.replicate();
+    set.until_all_have(10);
+}
+
+#[test]
+fn the_identity_of_a_restored_set_follows_from_backup_and_token() {
+    let mut set = Three::serving();
+    let earlier = set.back_up("earlier");
+    set.replicate();
+    let later = set.back_up("later");
+    let identity = |backup, place, more| set.restore(backup, place, more).1;
+    let (own, first) =
+        (read_lineage(&OsDisk, &set.directory(0)).unwrap().unwrap().set, identity(&earlier, 0, &[]));
+    assert_eq!(identity(&earlier, 1, &[]), first);
+    let again = identity(&earlier, 0, &["--token", "again"]);
+    assert_eq!(identity(&earlier, 2, &["--token", "again"]), again);
+    for other in [own, again, identity(&later, 0, &[])] {
+        assert_ne!(other, first);
+    }
+}
+
+/// The volume of a member is mounted late. The member has voted from an empty directory by then.
+#[test]
+fn an_old_directory_learns_before_it_votes() {
+    let mut set = Three::serving();
+    let place = set.secondary();
+    let volume = set.replace(place, None);
+    set.replicate();
+    set.until_all_have(10);
+    let others = [1, 2].map(|step| set.directory((place + step) % 3));
+    let remembers = |directory: &PathBuf| {
+        read_record(&OsDisk, directory).unwrap().unwrap().members.iter().any(|known| known.generation > 0)
+    };
+    set.until("the others know of the new directory", |_| others.iter().all(remembers));
+    set.replace(place, Some(&volume));
+    set.until_said(place, "this directory is an old one");
+    set.until_all_have(10);
+}
+
+/// A member whose files are deleted writes new ones. They suffice for a start while the others are down.
+#[test]
+fn deleted_files_are_replaced() {
+    for deletes_directory in [false, true] {
+        let mut set = Three::serving();
+        let place = set.secondary();
+        if deletes_directory {
+            fs::remove_dir_all(set.directory(place)).unwrap();
+        } else {
+            fs::remove_file(set.directory(place).join("0.log")).unwrap();
+        }
+        set.until_said(place, "0.log were deleted or cut while it runs");
+        set.replicate();
+        set.until_said(place, "a new checkpoint has replaced the deleted files");
+        set.until_all_have(10);
+        (0..3).for_each(|place| set.cluster.kill(place));
+        [place, (place + 1) % 3].into_iter().for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
+        set.replicate();
+        set.until("it has all", |cluster| cluster.status(place).is_ok_and(|status| status["count"] == 15));
+    }
+}
