@@ -11,11 +11,13 @@ use super::soundness::{Standing, nodes_of};
 use super::tools::{NEW, NoSet, Workstation};
 use super::world::{Check, Event, World};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
-use rsl_core_protocol::types::{Decree, MemberSet};
+use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_storage::{Disk as _, Listing, read_record};
 
 /// The pause between two looks whether the other members would notice an old directory.
 const LOOK: Duration = Duration::from_millis(300);
+/// A replica has noticed deleted files by its first turn after this time.
+const NOTICES: Duration = Duration::from_secs(4);
 
 /// What has been done to the directory of a node.
 #[derive(Debug, Default)]
@@ -27,6 +29,8 @@ pub(super) struct Slips {
     was_restored: bool,
     /// Its files were deleted while it ran, and whether it has noticed. That ends when it has replaced them.
     deleted: Option<bool>,
+    /// When it must have noticed.
+    looks_at: Instant,
 }
 
 impl Slips {
@@ -42,6 +46,16 @@ impl Slips {
 
 fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
     read_record(disk, Path::new(DIRECTORY)).ok().flatten()
+}
+
+/// All logs were deleted, so one that continues a checkpoint is whole.
+fn has_new_files(disk: &SimDisk) -> bool {
+    let files = Listing::read(disk, Path::new(DIRECTORY)).unwrap_or_default();
+    files
+        .checkpoints
+        .last()
+        .zip(files.logs.first())
+        .is_some_and(|(checkpoint, log)| *log <= checkpoint.next())
 }
 
 impl World<'_> {
@@ -180,18 +194,13 @@ impl World<'_> {
         }
         let _ = known.disk.sync_dir(Path::new(DIRECTORY));
         (self.nodes[node].slips.deleted, self.nodes[node].has_suffered) = (Some(false), true);
+        self.nodes[node].slips.looks_at = self.now + NOTICES;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
 
     /// Before a start: what a replica has not replaced in its last run is lost.
     pub(super) fn count_deleted_files(&mut self, node: usize) {
-        if self.nodes[node].slips.deleted.take().is_none() {
-            return;
-        }
-        // All logs were deleted, so one that continues a checkpoint is whole.
-        let files = Listing::read(&self.nodes[node].disk, Path::new(DIRECTORY)).unwrap_or_default();
-        let newest = files.checkpoints.last().zip(files.logs.first());
-        if newest.is_none_or(|(checkpoint, log)| *log > checkpoint.next()) {
+        if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
         }
     }
@@ -210,6 +219,15 @@ impl World<'_> {
         }
         known.slips.deleted =
             known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
+        if known.slips.deleted == Some(false) && self.now > known.slips.looks_at {
+            if !has_new_files(&known.disk) {
+                return Err(Violation::new(
+                    "HARD-399",
+                    format!("node {node} does not miss its deleted files"),
+                ));
+            }
+            known.slips.deleted = None;
+        }
         if let Some(difference) = process.node.difference() {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }

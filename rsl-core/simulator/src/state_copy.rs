@@ -166,6 +166,7 @@ impl World<'_> {
     fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(end)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
+        let has_identity = process.state.set_identity.lock().is_some();
         let recipient = Recipient::member(&request).expect("a state is asked for");
         source.into_iter().for_each(|source| self.prepare_call(source));
         let mut bytes = Vec::new();
@@ -176,6 +177,7 @@ impl World<'_> {
         if let Some(refusal) = server.refuse_member(&request) {
             return refusal.encode().ok().map(Vec::from);
         }
+        assert!(source.is_some() || !has_identity, "a member of another set offers its state [V7-45]");
         // The receiver has to notice a state that breaks off.
         let _ = server.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
