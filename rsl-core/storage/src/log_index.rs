@@ -340,14 +340,20 @@ impl LogIndex {
         Ok(votes)
     }
 
-    /// The votes from `decree` on in one file: the newest file that contains `decree`.
+    /// The votes from `decree` on in one file: up to where a later file replaces them [V7-21].
     fn run_from(&self, decree: Decree) -> Option<Run> {
-        self.read().iter().rev().find_map(|log| {
-            let steps = usize::try_from(decree.0.checked_sub(log.first.0)?).ok()?;
-            let rest = log.offsets.get(steps..).filter(|rest| !rest.is_empty())?;
-            let offsets = rest[..rest.len().min(LONGEST_RUN)].to_vec();
-            Some(Run { name: log.name, file: log.file.clone(), offsets, end: log.end })
-        })
+        let (files, mut count) = (self.read(), LONGEST_RUN);
+        let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
+        for log in files.iter().rev().filter(|log| log.last().is_some()) {
+            if log.first > decree {
+                count = count.min(steps(decree, log.first));
+                continue;
+            }
+            let rest = log.offsets.get(steps(log.first, decree)..).filter(|rest| !rest.is_empty())?;
+            let offsets = rest[..rest.len().min(count)].to_vec();
+            return Some(Run { name: log.name, file: log.file.clone(), offsets, end: log.end });
+        }
+        None
     }
 
     /// Removes the logs before `serve_from` from the index, or leaves them to learners. The newest log always stays [STOR-57].

@@ -103,3 +103,18 @@ fn a_link_may_name_another_ballot_of_a_passed_vote() {
         assert_eq!(app.executed, [1, 2, 3, 4, 5]);
     }
 }
+
+/// A slow execution reads chosen votes back from the log. The older file still holds the replaced ones.
+#[test]
+fn reading_back_follows_the_file_that_replaces_votes() {
+    let (disk, records) = (disk(), replaced(3, 2));
+    put_log(&disk, 0, &records[..7]);
+    put_log(&disk, 7, &records[7..]);
+    let restored = restore(&open(&disk), &settings(), &mut App::default()).unwrap();
+    for from in 1..=10 {
+        let votes = restored.log.index().read_votes(Decree(from), u64::MAX).unwrap();
+        let expected = (from..=10).map(|decree| (decree, if decree < 3 { 1 } else { 2 }));
+        let found: Vec<_> = votes.iter().map(|vote| (vote.decree().0, vote.ballot().id)).collect();
+        assert_eq!(found, Vec::from_iter(expected));
+    }
+}
