@@ -214,6 +214,8 @@ impl Forwarder {
         subscription: &Subscription,
     ) {
         self.has_news = false;
+        // A new primary may have replaced learned votes.
+        self.after_learning(cx);
         if cx.stopped {
             return self.shut_down();
         }

@@ -14,13 +14,13 @@ pub(super) struct SilentSources {
     wait: Wait,
 }
 
-/// A round is decided by its first answers, and a silent source may well be the quickest to answer. So it waits for the others once.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Wait {
-    #[default]
-    NotBegun,
-    InThisRound,
-    Over,
+/// A round is decided by its first answers, and a silent source may well be the quickest to answer. So it waits for the others once,
+/// and the next round waits for the best source that has answered then.
+#[derive(Clone, Copy, Debug, Default)]
+struct Wait {
+    /// The best rank among the candidates of each round.
+    last_round: Option<usize>,
+    this_round: Option<usize>,
 }
 
 impl SilentSources {
@@ -51,13 +51,11 @@ impl SilentSources {
 
     /// The round has not waited in vain.
     pub(super) const fn wait_anew(&mut self) {
-        self.wait = Wait::NotBegun;
+        self.wait = Wait { last_round: None, this_round: None };
     }
 
     pub(super) fn start_round(&mut self) {
-        if self.wait == Wait::InThisRound {
-            self.wait = Wait::Over;
-        }
+        self.wait.last_round = self.wait.this_round.take().or(self.wait.last_round);
     }
 
     /// The candidates that were not silent, or else the one whose silence is the oldest. `None`: wait, because more answers
@@ -66,8 +64,8 @@ impl SilentSources {
         let rank = |answer: &Answer| self.members.iter().position(|(silent, _)| *silent == answer.member);
         let best = candidates.iter().map(rank).min().flatten();
         candidates.retain(|answer| rank(answer) == best);
-        if best.is_some() && may_come && self.wait != Wait::Over {
-            self.wait = Wait::InThisRound;
+        if may_come && best > self.wait.last_round {
+            self.wait.this_round = best;
             return None;
         }
         Some(candidates)
