@@ -1,13 +1,16 @@
 //! `rsl check-upgrade`: checks whether this library can take over a legacy replica's directory, and
 //! whether a rollback is possible. Read-only.
 
+use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use rsl_core::format::{LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE};
 use rsl_core::storage::tools::journal_problem;
-use rsl_core::storage::{LegacyBarrier, Note, OsDisk, PlannedStart, read_promise};
+use rsl_core::storage::{
+    IdentityAtStart, LegacyBarrier, Note, OsDisk, PlannedStart, Takeover, difference, read_promise,
+};
 use rsl_core::types::{Ballot, ProtocolVersion};
 use serde_json::json;
 
@@ -15,7 +18,7 @@ use crate::inspect::checkpoint::CheckpointView;
 use crate::inspect::dir::WorkingDir;
 use crate::inspect::legacy::{LegacyRestart, Outcome};
 use crate::inspect::log::{Entry, Found};
-use crate::inspect::restart::{Members, Restart, refusal};
+use crate::inspect::restart::{Members, Restart, refusal, shortfall};
 use crate::inspect::survey::{Show, require_directory, survey};
 use crate::output;
 
@@ -63,6 +66,8 @@ struct Report {
     notes: Vec<String>,
     /// The highest protocol version in the files.
     version: u16,
+    /// A replica runs in the directory.
+    in_use: bool,
 }
 
 /// The state in which a replica starts.
@@ -116,8 +121,25 @@ impl Args {
             report.start = Some(Start::of(start));
             report.changes = changes(&dir, start);
             report.no_way_back = way_back(&restart.legacy, start, &dir);
+            report.changes.extend(Takeover::find(&OsDisk, &self.dir)?.iter().map(ToString::to_string));
+            let shortfall = shortfall(&dir)?;
+            report.no_way_back.extend(shortfall.as_ref().map(|_| LegacyBarrier::Learning.to_string()));
+            report.dangers.extend(shortfall.map(|note| {
+                format!("this library starts, but does not vote before the other members have made up for this: {note}")
+            }));
         }
-        report.no_way_back.splice(0..0, guard(&dir));
+        report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));
+        if let Some(why) = difference(&OsDisk, &self.dir) {
+            report.notes.retain(|note| *note != why);
+            report.dangers.push(why);
+        }
+        if let IdentityAtStart::Kept(identity) = &restart.identity {
+            report.notes.push(format!(
+                "this library has last run here as member {}: any other member of the set learns before it votes",
+                identity.member
+            ));
+        }
+        report.in_use = is_in_use(&dir);
         if let Some(problem) = journal_problem(&OsDisk, &self.dir) {
             // The logs alone do not determine the state after a start.
             report.start = None;
@@ -222,8 +244,9 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
 }
 
 /// Explains why the guard file exists, or why it should.
-fn guard(dir: &WorkingDir) -> Option<String> {
-    match (LegacyBarrier::find(&OsDisk, &dir.path), dir.is_guarded()) {
+fn guard(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
+    let found = LegacyBarrier::find(&OsDisk, &dir.path);
+    match (found.map(|found| found.or(start.and_then(LegacyBarrier::in_history))), dir.is_guarded()) {
         (Ok(Some(why)), true) => {
             Some(format!("{LEGACY_GUARD_FILE} keeps a legacy replica from starting: {why}"))
         }
@@ -237,6 +260,19 @@ fn guard(dir: &WorkingDir) -> Option<String> {
         )),
         (Ok(None) | Err(_), false) => None,
     }
+}
+
+/// Whether a process has the lock of this library or, where the system shows that, has a log open. A legacy program takes no lock.
+fn is_in_use(dir: &WorkingDir) -> bool {
+    let is_locked = |lock: fs::File| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    let entries =
+        |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let is_open = |log: PathBuf| {
+        let mut descriptors = entries("/proc".into()).flat_map(|process| entries(process.join("fd")));
+        descriptors.any(|descriptor| fs::read_link(descriptor).is_ok_and(|file| file == log))
+    };
+    fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked)
+        || dir.logs.last().is_some_and(|log| dir.log(*log).canonicalize().is_ok_and(is_open))
 }
 
 /// Returns a note if no log follows the checkpoint. Either it was just copied, or its logs were
@@ -299,10 +335,17 @@ impl Report {
             "dangers": self.dangers,
             "notes": self.notes,
             "version": self.version,
+            "inUse": self.in_use,
         })
     }
 
     fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.in_use {
+            writeln!(
+                out,
+                "WARNING      the directory is in use, so this may be out of date: stop the process, and check again"
+            )?;
+        }
         match &self.start {
             Some(start) => {
                 writeln!(out, "take over    yes{}", if self.ok() { "" } else { ", but see DANGER below" })?;
@@ -380,6 +423,18 @@ impl Show for Seen {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The page has the list that the guard and this command use.
+    #[test]
+    fn the_manual_lists_what_closes_the_way_back() {
+        let row = |(reason, remedy)| format!("| {reason} | {remedy} |\n");
+        let table: String = LegacyBarrier::KINDS.iter().map(|kind| row(kind.texts())).collect();
+        let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/UPGRADING.md")).unwrap();
+        assert!(
+            page.contains(&format!("|---|---|\n{table}\n")),
+            "docs/UPGRADING.md needs these rows:\n{table}"
+        );
+    }
 
     /// A message limit that is too small is reported before the upgrade [HARD-558] [HARD-559].
     #[test]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use migration::host::ports::PortLease;
 use migration::host::{Cluster, HostSettings, Member, Template};
+use rsl_core::format::{PROGRESS_FILE, Progress};
 use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
 use serde_json::Value;
@@ -203,4 +204,49 @@ fn deleted_files_are_replaced() {
         set.replicate();
         set.until("it has all", |cluster| cluster.status(place).is_ok_and(|status| status["count"] == 15));
     }
+}
+
+/// A member is seeded with a copy of a peer's directory, as legacy operators do.
+#[test]
+fn a_copy_of_a_peers_directory_learns_and_then_votes() {
+    let mut set = Three::serving();
+    let (place, copy) = (set.secondary(), set.base.path().join("copy"));
+    let peer = (place + 1) % 3;
+    set.cluster.kill(peer);
+    succeeds(Command::new("cp").arg("-r").args([&set.directory(peer), &copy]));
+    set.replace(place, Some(&copy));
+    set.until_said(place, &format!("this directory comes from member {}", set.members[peer].id));
+    set.until_said(place, "this replica does not vote");
+    set.cluster.restart(peer, PATIENCE).unwrap();
+    set.until_all_have(5);
+}
+
+fn check_upgrade(directory: &Path) -> Value {
+    let output = Command::new(RSL).args(["check-upgrade", "--json"]).arg(directory).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// The verdict is that of the start: a log that has been cut is a danger, unless the old program has had the directory since [V7-48].
+#[test]
+fn check_upgrade_knows_who_has_had_the_directory() {
+    let mut set = Three::serving();
+    let directory = set.directory(0);
+    assert_eq!(check_upgrade(&directory)["inUse"], true);
+    let noted = || Progress::decode(&fs::read(directory.join(PROGRESS_FILE)).unwrap().into());
+    while noted().is_none_or(|progress| progress.chosen.0 < 3) {
+        set.replicate();
+    }
+    (0..3).for_each(|place| set.cluster.kill(place));
+    fs::File::options().write(true).open(directory.join("0.log")).unwrap().set_len(1024).unwrap();
+    let found = check_upgrade(&directory);
+    assert_eq!([&found["ok"], &found["wayBack"], &found["inUse"]], [false; 3], "{found}");
+
+    set.cluster.set_template(0, &Template::rsl_legacy_model(Path::new(RSL)));
+    set.cluster.restart(0, PATIENCE).unwrap();
+    set.cluster.kill(0);
+    let found = check_upgrade(&directory);
+    assert!(
+        found["ok"] == true && found["changes"].to_string().contains("a legacy program has run"),
+        "{found}"
+    );
 }

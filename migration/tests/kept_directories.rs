@@ -10,6 +10,7 @@ use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostSettings, Member, Template};
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
+use rsl_core::storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -146,6 +147,20 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     assert!(dir.join("11.copied").exists());
 }
 
+/// The directory knows its parent set, its generation and those of the other members, and that this library had it last [V7-46] [V7-48].
+#[test]
+fn a_directory_with_generations_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("generations", base.path());
+    inspected(&dir);
+    let record = read_record(&OsDisk, &dir).unwrap().unwrap();
+    assert!(record.generation > 0 && record.forks.len() == 1 && record.members.len() == 1, "{record:?}");
+    assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
+    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["201"]);
+    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "HASH");
+    assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
+}
+
 /// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.
 #[test]
 fn a_directory_with_a_non_voting_member_opens() {
@@ -157,11 +172,15 @@ fn a_directory_with_a_non_voting_member_opens() {
         let found = inspected(&dir);
         let other = &found["restart"]["configuration"]["memberSet"]["members"][1];
         assert_eq!((&other["ip"], &other["host"]), (&"0.0.0.0".into(), &"::1#non-voting".into()));
+        let check = Command::new(env!("CARGO_BIN_EXE_rsl")).arg("check-upgrade").arg(&dir).output().unwrap();
+        assert!(String::from_utf8(check.stdout).unwrap().contains("the set has non-voting members"));
+        let guard = dir.join("journal.log");
         // It listens on IPv4 only, so it never calls the other member.
         let (mut cluster, _ports) = start(dir, base.path(), &["101"]);
         assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
         let status = until(&mut cluster, |status| status["count"] == 7);
         assert_eq!((&status["hash"], &status["configNumber"]), (&"b325be44c8748cde".into(), &2.into()));
+        assert!(guard.exists(), "a legacy program would count that member");
         let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
         assert_eq!(answer["executed"], 1, "{answer}");
     }

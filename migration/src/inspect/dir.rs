@@ -9,6 +9,7 @@ use rsl_core::format::{
 };
 use rsl_core::storage::OsDisk;
 use rsl_core::storage::tools::without_history;
+use rsl_core::storage::{SIGN_DIRECTORY, SIGN_FILE};
 use rsl_core::types::Decree;
 
 /// The type of a file, according to its name.
@@ -69,7 +70,9 @@ impl WorkingDir {
                 Some(FileName::Checkpoint(decree)) if is_file => dir.checkpoints.push(decree.0),
                 _ if name == DEFUNCT_FILE && is_file => dir.defunct = true,
                 _ if name == TEMP_DIRECTORY && !is_file => {
-                    dir.temp = Some(names(&path.join(TEMP_DIRECTORY))?)
+                    let mut names = names(&path.join(TEMP_DIRECTORY))?;
+                    names.retain(|name| ![SIGN_FILE, SIGN_DIRECTORY].contains(&name.as_str()));
+                    dir.temp = Some(names);
                 }
                 _ if name == IDENTITY_FILE || name == JOURNAL_FILE || name == LEGACY_GUARD_FILE => {}
                 _ => dir.others.push(name),

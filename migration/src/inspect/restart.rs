@@ -127,6 +127,15 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
     Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| is_usable(state, host)))
 }
 
+/// The loss for which a replica would start, but not vote.
+///
+/// # Errors
+/// When a file cannot be read.
+pub fn shortfall(dir: &WorkingDir) -> io::Result<Option<Note>> {
+    let (disk, host): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), legacy::is_host_directory(dir)?);
+    tools::shortfall(&disk, &dir.path, &mut |state| is_usable(state, host))
+}
+
 /// Returns why a directory cannot restore a replica's history: either the error that a start would
 /// report, or that it holds no history.
 #[must_use]

@@ -7,6 +7,7 @@ pub(super) const PLANS: &[(&str, &str)] = &[
     ("classic-7", include_str!("../../scenarios/classic-7.toml")),
     ("classic-3-rollback", include_str!("../../scenarios/classic-3-rollback.toml")),
     ("half-way-rollback", include_str!("../../scenarios/half-way-rollback.toml")),
+    ("second-attempt", include_str!("../../scenarios/second-attempt.toml")),
     ("primary-first", include_str!("../../scenarios/primary-first.toml")),
     ("primary-last", include_str!("../../scenarios/primary-last.toml")),
     ("crash-swap", include_str!("../../scenarios/crash-swap.toml")),

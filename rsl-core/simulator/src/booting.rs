@@ -32,12 +32,14 @@ impl World<'_> {
         if self.plan.upgrades && !healed && self.rng.chance(300) {
             self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
         }
+        self.swap(node);
+        let is_legacy = self.is_legacy(node);
         let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
         let is_listed = self.gets_founding_list(node);
         let known = &mut self.nodes[node];
         known.disk.set_now(self.now.since(Instant(0)));
         // A power failure in the middle of an old restart is left out: what that had begun to overwrite is lost [HARD-371].
-        if !healed && !self.plan.models[node] && self.rng.chance(40) {
+        if !healed && !is_legacy && self.rng.chance(40) {
             known.disk.arm(self.rng.below(12));
         }
         let fails_to_load = !healed && can_spare && self.rng.chance(150);
@@ -53,6 +55,7 @@ impl World<'_> {
         let start = Start {
             node,
             plan: &self.plan,
+            is_legacy,
             version: known.version,
             disk: &known.disk,
             store: &known.store,

@@ -121,6 +121,14 @@ pub(super) struct Checker {
 }
 
 impl Checker {
+    pub(super) fn is_legacy(&self, node: usize) -> bool {
+        self.models[node]
+    }
+
+    pub(super) fn swap(&mut self, node: usize) {
+        self.models[node] ^= true;
+    }
+
     pub(super) fn new(models: Vec<bool>, configuration: &Configuration, seed: u64) -> Checker {
         let mut history = History::default();
         history.first_configuration(configuration.number, Arc::clone(&configuration.members));

@@ -75,7 +75,7 @@ impl World<'_> {
     }
 
     pub(super) fn can_forward(&self, node: usize) -> bool {
-        self.nodes[node].version.has_primary_cookie() && !self.plan.models[node]
+        self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
     }
 
     /// The bytes of the next request. `self.requests` is its token.
@@ -213,7 +213,7 @@ impl World<'_> {
         if process.state.progress.is_current(|| local) {
             self.check_read(node, seen)?;
         }
-        if self.rng.chance(self.plan.reads) && !self.plan.models[node] {
+        if self.rng.chance(self.plan.reads) && !self.is_legacy(node) {
             self.begin_read(end);
         }
         Ok(())

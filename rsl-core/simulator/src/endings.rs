@@ -28,7 +28,7 @@ impl World<'_> {
         let mut down = self.rng.millis(10, 1_000);
         match reason {
             // A failed assertion that a clause describes: the process is gone, and is started again.
-            StopReason::Panicked(text) if self.plan.models[node] && text.contains("HARD-") => {
+            StopReason::Panicked(text) if self.is_legacy(node) && text.contains("HARD-") => {
                 self.counts.legacy_deaths += 1;
                 let down = self.rng.millis(10, 2_000);
                 self.crash(node, Crash::Kill, down);
@@ -41,7 +41,7 @@ impl World<'_> {
             }
             StopReason::Unloaded => self.counts.unloaded += 1,
             // The old library fails an assertion.
-            StopReason::LogFailed(why) if self.plan.models[node] => return self.die_of_disk(end, why),
+            StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(end, why),
             StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
             StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
             _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),

@@ -47,9 +47,9 @@ impl World<'_> {
     fn has_task(&self, node: usize, task: Task) -> Option<bool> {
         let primary = self.open().last()?.node;
         let status = self.nodes[primary].process.as_ref()?.core().status();
-        let is_excused = self.plan.models[node] || self.nodes[node].is_stranded;
+        let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
         // Legacy primaries take no forwarded requests, and hand over to nobody.
-        let can_be_asked = !self.plan.models[primary];
+        let can_be_asked = !self.is_legacy(primary);
         let applies = match task {
             Task::BeReady | Task::Read => true,
             Task::EndRequests | Task::Forward => {
@@ -109,7 +109,9 @@ impl World<'_> {
             return Ok(());
         }
         // With enough time, some race lets almost any member in.
-        let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests;
+        // Deleted files are replaced only after the pause that follows a failed save [HARD-361].
+        let awaits_save = self.nodes[node].slips.has_deleted_files();
+        let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
         let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;

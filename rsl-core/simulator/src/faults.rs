@@ -67,7 +67,7 @@ impl World<'_> {
             Fault::Storm { lasts } => self.network.storm(now + lasts),
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
-                if let Some(end) = self.end(a).filter(|_| !self.plan.models[a]) {
+                if let Some(end) = self.end(a).filter(|_| !self.is_legacy(a)) {
                     self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(member(b))));
                 }
             }
@@ -106,7 +106,7 @@ impl World<'_> {
             Fault::Relinquish => {
                 for end in self.open() {
                     // An old primary that is outbid meanwhile is never of use again [HARD-317].
-                    if !self.plan.models[end.node] {
+                    if !self.is_legacy(end.node) {
                         self.command(end, Command::RelinquishPrimary);
                     }
                 }
@@ -167,7 +167,7 @@ impl World<'_> {
             Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
             Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
             Fault::Unload { node } => match self.end(node) {
-                Some(end) if self.plan.models[node] => self.command(end, Command::Stop(StopReason::Unloaded)),
+                Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
                 Some(end) => self.ask_to_stop(end, StopReason::Unloaded),
                 None => {}
             },

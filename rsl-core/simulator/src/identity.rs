@@ -16,11 +16,12 @@ use rsl_core_storage::read_identity;
 impl World<'_> {
     /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
     pub(super) fn note_identity_loss(&mut self) {
-        let knows = |node: usize| {
-            let file = read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok().flatten();
-            file.is_some_and(|file| file.claim.settled.is_some())
-        };
-        self.identity_is_lost |= !self.meets_every_majority(knows);
+        self.identity_is_lost |= !self.meets_every_majority(|node| self.knows_identity(node));
+    }
+
+    pub(super) fn knows_identity(&self, node: usize) -> bool {
+        let file = read_identity(&self.nodes[node].disk, Path::new(DIRECTORY)).ok().flatten();
+        !self.is_legacy(node) && file.is_some_and(|file| file.claim.settled.is_some())
     }
 
     /// A replica connects to a member that has started, and introduces itself.

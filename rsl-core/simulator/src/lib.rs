@@ -94,6 +94,7 @@ mod slips;
 mod soundness;
 mod start;
 mod state_copy;
+mod swaps;
 mod tools;
 mod trace;
 mod transfer;

@@ -110,6 +110,7 @@ impl World<'_> {
     /// Whether the liveness phase has reached its goal, or has failed to.
     pub(super) fn look(&mut self) -> Check {
         if !matches!(self.phase, Phase::Outage(_)) {
+            self.restart_without_files();
             self.vouch_where_needed();
         }
         match self.phase {

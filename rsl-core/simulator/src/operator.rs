@@ -121,7 +121,7 @@ impl World<'_> {
 
     /// The primary sends a question for the change with this index to the learn port of a node.
     fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
-        let is_asked = !self.plan.models[primary.node] && self.network.passes(primary.node, node, self.now);
+        let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
         if let Some(end) = self.end(node).filter(|_| is_asked) {
             let connection = ConnectionId(QUESTIONS + index as u64);
             let from = Origin { connection, direction: Direction::Learn, address: address(primary.node) };

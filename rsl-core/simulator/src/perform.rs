@@ -196,7 +196,10 @@ impl World<'_> {
                 let others = configuration.members.nodes.iter().map(|peer| peer.id);
                 process.peers = others.filter(|id| *id != member(node)).collect();
                 process.begins = configuration.initial_decree;
-                self.checker.entered(node, configuration.number, configuration.members.nodes.len())?;
+                // A restored directory has a configuration of its own set.
+                if !self.is_restored(node) {
+                    self.checker.entered(node, configuration.number, configuration.members.nodes.len())?;
+                }
             }
             Action::Send(to, message) => self.transmit(end, to, &message)?,
             Action::Disconnect(ConnectionId(connection)) => self.network.close(connection, false),

@@ -9,10 +9,10 @@ use super::plan::{member, node};
 use super::process::DIRECTORY;
 use super::soundness::{Standing, nodes_of};
 use super::tools::{NEW, NoSet, Workstation};
-use super::world::{Check, Event, World};
+use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Decree, Instant, MemberSet};
-use rsl_core_storage::{Disk as _, Listing, read_record};
+use rsl_core_storage::{Disk as _, Listing, read_lineage, read_record};
 
 /// The pause between two looks whether the other members would notice an old directory.
 const LOOK: Duration = Duration::from_millis(300);
@@ -117,6 +117,10 @@ impl World<'_> {
 
     /// A damaged identity file takes the generation, so the others may take the directory for an old one.
     pub(super) fn note_generation_loss(&mut self, node: usize) {
+        // The warning about that file asks the operator whether the directory is the member's own.
+        if read_lineage(&self.nodes[node].disk, Path::new(DIRECTORY)).is_err() {
+            self.undo_restore(node);
+        }
         if self.nodes[node].standing == Standing::Sound && record_of(&self.nodes[node].disk).is_none() {
             self.nodes[node].standing = Standing::Lost;
         }
@@ -202,6 +206,16 @@ impl World<'_> {
     pub(super) fn count_deleted_files(&mut self, node: usize) {
         if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
+        }
+    }
+
+    /// RECOVERY says to restart a replica that cannot replace its files because its set stands still.
+    pub(super) fn restart_without_files(&mut self) {
+        let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].slips.has_deleted_files() && self.now + self.plan.patience() / 2 > until {
+                self.crash(node, Crash::Kill, Duration::from_millis(100));
+            }
         }
     }
 

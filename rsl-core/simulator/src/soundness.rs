@@ -86,7 +86,7 @@ impl World<'_> {
     /// Whether the plan lets this node lose something now.
     pub(super) fn may_lose(&self, node: usize) -> bool {
         let stays_within = || self.meets_every_majority(|other| other != node && self.is_sound(other));
-        !self.plan.models[node] && (self.plan.exceeds_model || stays_within())
+        !self.is_legacy(node) && (self.plan.exceeds_model || stays_within())
     }
 
     /// Whether every node runs, or will, and tells the truth.

@@ -60,6 +60,8 @@ impl From<Violation> for NoStart {
 pub(super) struct Start<'a> {
     pub(super) node: usize,
     pub(super) plan: &'a Plan,
+    /// The program is the model of the legacy library.
+    pub(super) is_legacy: bool,
     pub(super) version: ProtocolVersion,
     pub(super) disk: &'a SimDisk,
     pub(super) store: &'a Store,
@@ -91,7 +93,7 @@ impl Start<'_> {
             }
             NoStart::Violation(Violation::new("XFER-44", text))
         };
-        let found = if self.plan.models[self.node] { self.as_legacy(rng, checker)? } else { None };
+        let found = if self.is_legacy { self.as_legacy(rng, checker)? } else { None };
         let found = match found {
             Some(found) => Ok(found),
             None => self.attempt(None, rng, checker)?,
@@ -108,7 +110,7 @@ impl Start<'_> {
             Err(StartError::NoSource) if self.has_lost_store => return Err(NoStart::NoSource),
             Err(error) => return Err(failed(&error)),
         };
-        let (is_model, now, mut actions) = (self.plan.models[self.node], clock.shows(self.now), Vec::new());
+        let (is_model, now, mut actions) = (self.is_legacy, clock.shows(self.now), Vec::new());
         let open = |parameters, restart, seed, now| Core::open_as(is_model, parameters, restart, seed, now);
         let settings = self.settings(rng);
         machine.state.restored(&started, self.version);
@@ -131,7 +133,7 @@ impl Start<'_> {
     }
 
     fn settings(&self, rng: &mut Rng) -> NodeSettings {
-        let (plan, is_ours) = (self.plan, !self.plan.models[self.node]);
+        let (plan, is_ours) = (self.plan, !self.is_legacy);
         let other = plan.defaults_of_start(self.node, rng);
         let settings =
             other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
@@ -179,7 +181,7 @@ impl Start<'_> {
             members: self.is_listed.then_some(&members),
             repair_damage: plan.repairs,
             zeroes_ahead: plan.zeroes_ahead,
-            has_identity: !plan.models[self.node],
+            has_identity: !self.is_legacy,
             restore,
             files: file_settings(plan, self.node),
             timer: Arc::new(StoppedTimer),

@@ -118,6 +118,8 @@ pub(super) struct Node {
     pub(super) is_stranded: bool,
     /// It is the sole founder, and has lost its disk.
     pub(super) would_found_alone: bool,
+    /// The last run before its program was changed.
+    pub(super) swapped_in: u64,
     pub(super) slips: Slips,
 }
 
@@ -209,6 +211,7 @@ impl<'a> World<'a> {
             is_stranded: false,
             would_found_alone: false,
             slips: Slips::default(),
+            swapped_in: 0,
         };
         let mut world = World {
             plan: plan.clone(),

@@ -10,8 +10,12 @@ use bytes::Bytes;
 use super::checkpoint_reader::{CheckpointError, CheckpointReader, check_decree};
 use super::directory::Directory;
 use super::disk::DiskFile;
+use super::guard::LegacyBarrier;
+use super::rewrite::is_made;
 use crate::engine::{CheckpointInfo, SaveRequest};
-use crate::format::{BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, PAGE, Promise};
+use crate::format::{
+    BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, PAGE, Promise, copy_mark,
+};
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Checksum, EncodeError, Vote};
 
@@ -176,7 +180,11 @@ impl<'a> Scratch<'a> {
             // logs are deleted [HARD-41] [HARD-370].
             self.directory.remember(Promise { promised, relearn: None })?;
         }
-        let is_linked = reader.header().next_vote.link().is_some();
+        if is_made(reader.header()) {
+            // A copy of it is not the word of this member's operator [V7-48].
+            self.directory.replace(&copy_mark(decree), &[])?;
+        }
+        let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
         // An unreadable or damaged file of this name is replaced: the new one is complete.
@@ -184,14 +192,14 @@ impl<'a> Scratch<'a> {
             Ok(size) => size,
             Err(_) => {
                 let rename = || self.directory.disk.rename(&self.path, &name);
-                if is_linked { self.directory.guarded(rename) } else { rename() }?;
+                if bars_legacy { self.directory.guarded(rename) } else { rename() }?;
                 self.published = true;
                 size
             }
         };
         // An existing file needs this sync as well: an earlier process may have renamed it without one.
         self.directory.disk.sync_dir(self.directory.path())?;
-        if !is_linked && let Err(error) = self.directory.update_guard() {
+        if !bars_legacy && let Err(error) = self.directory.update_guard() {
             // The checkpoint is published all the same, and the next start corrects the guard.
             tracing::warn!(%error, "cannot update the guard against legacy programs");
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, read_file};
 use super::guard;
 use super::journal::{self, EarlierRuns};
+use super::takeover::SIGN_FILE;
 use crate::format::{
     DEFUNCT_FILE, FileName, JOURNAL_FILE, JournalMark, PROGRESS_FILE, PROMISE_FILE, Promise, PromiseError,
     TEMP_DIRECTORY, VOUCH_FILE, copy_mark, decode_defunct, encode_defunct, is_foreign, parse_copy_mark,
@@ -219,7 +220,7 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            if entry.is_file {
+            if entry.is_file && entry.name != SIGN_FILE {
                 let file = temp.join(&entry.name);
                 disk.remove(&file).map_err(failed(&file))?;
             }

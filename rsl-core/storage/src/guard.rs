@@ -1,21 +1,24 @@
-//! The guard file, which keeps a legacy program from starting on a directory whose acknowledged votes it would not find.
+//! The guard file, which keeps a legacy program from starting where it could lose or contradict acknowledged votes.
 //!
 //! The file exists while [`LegacyBarrier::find`] finds a reason. It is durable before a reason arises, and is removed only after
 //! the last one has durably gone. So a crash leaves at worst a needless file, and opening the directory corrects that.
 
 use std::fmt;
-use std::io;
+use std::io::{self, Seek as _};
 use std::path::Path;
 
-use super::checkpoint_reader::{CheckpointError, read_header};
+use super::checkpoint_reader::{CheckpointError, CheckpointReader};
 use super::directory::{Listing, read_promise};
 use super::disk::{Disk, OpenMode};
-use crate::format::{FileName, JOURNAL_FILE, LEGACY_GUARD_FILE, PROMISE_FILE};
+use super::identity::read_record;
+use super::plan::PlannedStart;
+use super::stored_state::StoredPosition;
+use crate::format::{DirectoryRecord, FileName, JOURNAL_FILE, LEGACY_GUARD_FILE};
 use crate::types::Decree;
 
 /// For an operator who wonders why the old program fails. Only the name of the file counts.
 const TEXT: &[u8] =
-    b"This file keeps the legacy library from starting here: it would not find all acknowledged votes.\n\
+    b"This file keeps the legacy library from starting here: it could lose or contradict acknowledged votes.\n\
     Do not delete it. `rsl check-upgrade DIR` says why it is here, and what removes it.\n";
 
 /// Why a legacy program must not start in a directory. The text form also says what ends that.
@@ -28,15 +31,53 @@ pub enum LegacyBarrier {
     Learning,
     /// The newest checkpoint has a vote of version 7. A legacy program would skip it and start from an older state.
     LinkedCheckpoint(Decree),
+    /// The set has non-voting members. A legacy program would count them for its majorities.
+    NonVoting,
+    /// The newest checkpoint only points to a state on disk.
+    StateOnDisk,
+    /// The replica has stopped, because it has executed other requests than a majority.
+    Differs,
 }
 
 impl LegacyBarrier {
+    /// One of each kind, for the manual.
+    pub const KINDS: &[LegacyBarrier] = &[
+        LegacyBarrier::Journal,
+        LegacyBarrier::Learning,
+        LegacyBarrier::LinkedCheckpoint(Decree::ZERO),
+        LegacyBarrier::NonVoting,
+        LegacyBarrier::StateOnDisk,
+        LegacyBarrier::Differs,
+    ];
+
     /// The first reason that the files of a directory give. Only reads.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn find(disk: &dyn Disk, dir: &Path) -> io::Result<Option<LegacyBarrier>> {
         LegacyBarrier::among(disk, dir, &Listing::read(disk, dir)?)
+    }
+
+    /// The reason that the logs give. The identity file has it only after this release has run in that configuration.
+    #[must_use]
+    pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
+        let mut sets =
+            start.accepted.reconfiguration().into_iter().chain([&start.voting_configuration.members]);
+        sets.any(|set| set.nodes.iter().any(|node| !node.is_voting())).then_some(LegacyBarrier::NonVoting)
+    }
+
+    pub(super) fn in_record(record: &DirectoryRecord) -> Option<LegacyBarrier> {
+        let differs = record.differs.map(|_| LegacyBarrier::Differs);
+        differs.or(record.has_non_voting.then_some(LegacyBarrier::NonVoting))
+    }
+
+    pub(super) fn in_checkpoint(checkpoint: &mut CheckpointReader) -> io::Result<Option<LegacyBarrier>> {
+        let header = checkpoint.header();
+        if header.next_vote.link().is_some() {
+            return Ok(Some(LegacyBarrier::LinkedCheckpoint(header.executed)));
+        }
+        checkpoint.rewind()?;
+        Ok(StoredPosition::pointer_in(checkpoint)?.map(|_| LegacyBarrier::StateOnDisk))
     }
 
     fn among(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<LegacyBarrier>> {
@@ -48,12 +89,14 @@ impl LegacyBarrier {
             Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
             Ok(_) | Err(_) => return Ok(Some(LegacyBarrier::Learning)),
         }
+        match read_record(disk, dir).map(|record| LegacyBarrier::in_record(&record?)) {
+            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+            Ok(Some(barrier)) => return Ok(Some(barrier)),
+            Ok(None) | Err(_) => {}
+        }
         for &decree in listing.checkpoints.iter().rev() {
-            let file = disk.open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)?;
-            match read_header(&*file, file.size()?) {
-                Ok((header, _)) => {
-                    return Ok(header.next_vote.link().map(|_| LegacyBarrier::LinkedCheckpoint(decree)));
-                }
+            match CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(decree).to_string())) {
+                Ok(mut checkpoint) => return LegacyBarrier::in_checkpoint(&mut checkpoint),
                 Err(CheckpointError::Io(error)) => return Err(error),
                 // Every program skips a damaged checkpoint.
                 Err(_) => {}
@@ -61,28 +104,43 @@ impl LegacyBarrier {
         }
         Ok(None)
     }
+
+    /// What is the case, and what ends it.
+    #[must_use]
+    pub const fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            LegacyBarrier::Journal => (
+                "acknowledged votes may be only in the journal (`journal.dat`)",
+                "end the replica in order, or run `rsl convert DIR --leave-journal`",
+            ),
+            LegacyBarrier::Learning => (
+                "the replica has not learned all that it may have lost (`promise.dat`)",
+                "let this library run until it votes",
+            ),
+            LegacyBarrier::LinkedCheckpoint(_) => (
+                "the newest checkpoint has a vote of version 7, which legacy cannot read",
+                "there is no way back from version 7",
+            ),
+            LegacyBarrier::NonVoting => (
+                "the set has non-voting members, which legacy would count for a majority",
+                "promote or remove them while this library runs here",
+            ),
+            LegacyBarrier::StateOnDisk => (
+                "the newest checkpoint only points to a state on disk",
+                "there is no way back from a state on disk",
+            ),
+            LegacyBarrier::Differs => (
+                "the replica has executed other requests than a majority",
+                "move its directory aside, and replace the member",
+            ),
+        }
+    }
 }
 
 impl fmt::Display for LegacyBarrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LegacyBarrier::Journal => write!(
-                f,
-                "acknowledged votes may be only in the journal ({JOURNAL_FILE}); end the replica in order, or run `rsl convert \
-                 DIR --leave-journal`"
-            ),
-            LegacyBarrier::Learning => write!(
-                f,
-                "the replica has not learned all that it may have lost ({PROMISE_FILE}); let this library run until it votes"
-            ),
-            LegacyBarrier::LinkedCheckpoint(decree) => {
-                write!(
-                    f,
-                    "{} has a vote of version 7, which legacy cannot read",
-                    FileName::Checkpoint(*decree)
-                )
-            }
-        }
+        let (reason, remedy) = self.texts();
+        write!(f, "{reason}; {remedy}")
     }
 }
 

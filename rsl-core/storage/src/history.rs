@@ -16,6 +16,7 @@ use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer, restore};
 use super::retention::Retention;
 use crate::engine::{LogFileInfo, Recovered};
 use crate::format::FileName;
+use crate::format::Progress;
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Checksum, Vote};
 
@@ -78,7 +79,7 @@ impl History {
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<History> {
         let mut recorder = Recorder::new(usable);
-        let (plan, mut tail) = plan_for(disk, dir, settings, help, &mut recorder);
+        let (plan, mut tail) = plan_for(disk, dir, settings, (help, Progress::default()), &mut recorder);
         let start = plan.outcome.map_err(io::Error::other)?;
         // A placeholder was never proposed.
         if start.accepted.ballot().id > 0

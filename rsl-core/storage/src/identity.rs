@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::directory::Directory;
 use super::disk::{Disk, OpenMode, read_file};
+use super::guard::LegacyBarrier;
 use super::rewrite::publish;
 use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lineage};
 use crate::types::{Node, SetClaim, SetId};
@@ -35,7 +36,13 @@ impl Directory {
     /// # Errors
     /// The same.
     pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
-        self.replace(IDENTITY_FILE, &record.encode())
+        let write = || self.replace(IDENTITY_FILE, &record.encode());
+        if LegacyBarrier::in_record(record).is_some() {
+            return self.guarded(write);
+        }
+        let known = read_record(&*self.disk, self.path()).ok().flatten();
+        write()?;
+        known.as_ref().and_then(LegacyBarrier::in_record).map_or(Ok(()), |_| self.update_guard())
     }
 
     /// Assigns the directory to another replica set while no replica uses it. An operator needs this to rebuild a set

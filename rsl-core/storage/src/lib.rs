@@ -90,6 +90,7 @@ mod rewrite;
 mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
+mod takeover;
 pub mod tools;
 
 use rsl_core_protocol::{engine, format, types, wire};
@@ -135,6 +136,7 @@ pub use rewrite::{
     make_checkpoint,
 };
 pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
+pub use takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover};
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use super::outcome::{Note, RestoreError};
 use super::replay::{Help, Replay};
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
 use crate::engine::{CheckpointInfo, LogFileInfo};
-use crate::format::PROMISE_FILE;
+use crate::format::{PROMISE_FILE, Progress};
 use crate::types::{Ballot, Configuration, Decree, Position};
 use crate::wire::Vote;
 
@@ -82,7 +82,14 @@ pub fn plan(
     settings: &RestoreSettings,
     usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
 ) -> io::Result<Plan> {
-    Ok(plan_for(disk, directory, settings, Help::None, &mut SimulatedApplication { usable }).0)
+    Ok(plan_for(
+        disk,
+        directory,
+        settings,
+        (Help::None, Progress::default()),
+        &mut SimulatedApplication { usable },
+    )
+    .0)
 }
 
 /// Like [`plan`], with any application. Also returns the votes between the executed state and the newest vote.
@@ -90,7 +97,7 @@ pub(super) fn plan_for(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     settings: &RestoreSettings,
-    help: Help,
+    (help, progress): (Help, Progress),
     target: &mut dyn RestoreTarget,
 ) -> (Plan, Vec<Vote>) {
     let read = || {
@@ -108,7 +115,7 @@ pub(super) fn plan_for(
     let known = read_promise(&**disk, directory)
         .map_err(|error| RestoreError::new(directory.join(PROMISE_FILE), error));
     let mut replay = match known.and_then(|known| Replay::new(disk, directory, &listing, settings, known)) {
-        Ok(replay) => replay.with_help(help),
+        Ok(replay) => replay.with_help(help).with_progress(progress),
         Err(error) => return (Plan { outcome: Err(error), notes: Vec::new(), defunct }, Vec::new()),
     };
     let result = replay.run(target, None);

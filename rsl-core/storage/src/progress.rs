@@ -47,7 +47,7 @@ impl Directory {
         self.remove_durably(VOUCH_FILE)
     }
 
-    fn remove_durably(&self, name: &str) -> io::Result<()> {
+    pub(super) fn remove_durably(&self, name: &str) -> io::Result<()> {
         match self.disk.remove(&self.path().join(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| self.disk.sync_dir(self.path())),
@@ -87,5 +87,20 @@ pub(super) fn write_progress(
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create)?,
         opened => opened?,
     };
-    file.write_at(0, &progress.encode()).map(|()| file)
+    let bytes = progress.encode();
+    file.write_at(0, &[&bytes, checksum_in(&bytes)].concat()).map(|()| file)
+}
+
+fn checksum_in(file: &[u8]) -> &[u8] {
+    &file[Progress::SIZE - 8..Progress::SIZE]
+}
+
+/// Whether an earlier release has written the file last. This one repeats the checksum at the end, and they leave that as it is.
+pub(super) fn is_by_earlier_release(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+    match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
+            Ok(false)
+        }
+        read => read.map(|file| file.get(Progress::SIZE..).is_some_and(|end| end != checksum_in(&file))),
+    }
 }

@@ -67,7 +67,10 @@ impl Directory {
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
         // A mark goes one round after its logs, when their deletion is durable.
-        let marks = listing.copy_marks().filter(|mark| listing.logs.first().is_some_and(|log| log > mark));
+        // That of the newest checkpoint stays, because it also says that the checkpoint has been in use [V7-48].
+        let marks = listing.copy_marks().filter(|mark| {
+            listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
+        });
         names
             .into_iter()
             .filter(|name| !matches!(name, FileName::Log(log) if *log >= needed))

@@ -251,6 +251,14 @@ pub fn made_header(
     })
 }
 
+/// Whether this is such a header. No replica saves one: after a change of the members, its ballots are higher.
+pub(super) fn is_made(header: &CheckpointHeader) -> bool {
+    let (executed, ballot) = (header.executed, header.next_vote.ballot());
+    let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
+    // A bootstrap begins its configuration at decree 1.
+    executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
+}
+
 /// The header of a checkpoint with other members. If `version` is given, the header gets that version too. The next
 /// vote stays unchanged [STOR-72] [STOR-73].
 ///

@@ -149,6 +149,7 @@ impl<C: Consensus> ReplicaNode<C> {
         // The model of a legacy replica does not watch its connections.
         if let Some(identity) = &mut self.identity {
             identity.machine.enter(&configuration);
+            identity.note_members(&configuration.members, actions);
             let members = configuration.members.nodes.iter().map(|node| node.id);
             identity
                 .generations

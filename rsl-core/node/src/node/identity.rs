@@ -10,7 +10,7 @@ use super::{Action, Environment, Mark};
 use crate::engine::{Consensus, Destination, Origin, Sender, SetIdentity, Step, View};
 use crate::files::Files;
 use crate::format::DirectoryRecord;
-use crate::types::{Ballot, Decree, Instant, SetClaim};
+use crate::types::{Ballot, Decree, Instant, MemberSet, SetClaim};
 use crate::wire::{Announcement, Header, Kind, Message, Named, Standing};
 
 /// The progress of the other members is written at most this often. An older value is still true.
@@ -157,6 +157,14 @@ impl IdentityState {
         if self.generations.own() != self.record.generation {
             self.write_first(actions);
             actions.push(self.ask(core));
+        }
+    }
+
+    /// Closes or opens the way back to legacy, before the first vote in this configuration.
+    pub(super) fn note_members(&mut self, members: &MemberSet, actions: &mut Vec<Action>) {
+        let has_non_voting = members.nodes.iter().any(|node| !node.is_voting());
+        if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
+            self.write_first(actions);
         }
     }
 

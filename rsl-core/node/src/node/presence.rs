@@ -27,7 +27,7 @@ impl Presence {
         self.has_lost().then(|| {
             let names: Vec<String> = self.lost.iter().map(ToString::to_string).collect();
             format!(
-                "its files {} were deleted or cut while it runs: it starts another log and needs a new checkpoint, so do not stop it yet",
+                "its files {} were deleted or cut while it runs: it starts another log and needs a new checkpoint, so do not stop it while its set serves",
                 names.join(", ")
             )
         })

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{OtherMember, Start, StartError, StartJournal};
-use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey};
-use rsl_core_protocol::types::{DirectoryId, Node};
+use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey, Promise};
+use rsl_core_protocol::types::DirectoryId;
 use rsl_core_storage::{
     Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
     give_up_damaged_journal, read_lineage, read_record,
@@ -95,18 +95,28 @@ pub(super) fn note_journal(
     Ok(key)
 }
 
+/// Corrects the files that another program or an operator has outdated.
+pub(super) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
+    let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
+    if !start.has_identity {
+        return directory.start_as_legacy().map_err(failed);
+    }
+    directory.take_over().map_err(failed)?.iter().for_each(|takeover| tracing::warn!("{takeover}"));
+    Ok(())
+}
+
 /// Checks the identity file, or creates the first one. A damaged file counts as missing: the directory gets a new
 /// identity, and the other members supply the identity of the set, because they all took part in the agreement on it.
 ///
 /// # Errors
-/// When the directory belongs to another member, or cannot be examined.
+/// When the directory belongs to a member that is no peer, or cannot be examined.
 pub(super) fn open_identity(
-    node: &Node,
+    start: &Start<'_>,
     directory: &Directory,
     found: IdentityAtStart,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<DirectoryRecord, StartError> {
-    let path = directory.path().join(IDENTITY_FILE);
+    let (node, path) = (start.node, directory.path().join(IDENTITY_FILE));
     let (disk, failed) = (&**directory.disk(), |source| DirectoryError::Io { path: path.clone(), source });
     let mut lineage = None;
     let known = match found {
@@ -132,8 +142,21 @@ pub(super) fn open_identity(
     };
     let known = record.identity;
     if known.member != node.id {
-        let other = OtherMember { path, found: known.member, own: node.id };
-        return Err(StartError::OtherMember(Box::new(other)));
+        if start.members.is_some_and(|members| !members.contains(known.member)) {
+            let other = OtherMember { path, found: known.member, own: node.id };
+            return Err(StartError::OtherMember(Box::new(other)));
+        }
+        tracing::warn!(
+            "this directory comes from member {}, and lacks whatever this member has promised: the replica learns from the others \
+             before it votes. If it is no copy, check which volume is mounted",
+            known.member
+        );
+        // The mark comes first, because only the old identity shows the need for it.
+        directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed)?;
+        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
+        (record.generation, record.members) = (0, Vec::new());
+        directory.write_record(&record).map_err(failed)?;
+        return Ok(record);
     }
     let mut file = current(known.directory);
     (file.claim, file.settled_at) = (known.claim, known.settled_at);

@@ -37,7 +37,7 @@ pub enum StartError {
     Progress(io::Error),
 }
 
-/// The data directory belongs to another member.
+/// The data directory belongs to a member that is not among the given ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \

@@ -129,11 +129,12 @@ impl Start<'_> {
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
+        directory::take_over(&self, &directory)?;
         let found = IdentityAtStart::read(&**self.disk, directory.path());
         let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
         let identity = self
             .has_identity
-            .then(|| directory::open_identity(self.node, &directory, found, random))
+            .then(|| directory::open_identity(&self, &directory, found, random))
             .transpose()?;
         let mut provenance = Provenance::default();
         provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);

@@ -144,11 +144,20 @@ pub struct DirectoryRecord {
     pub members: Vec<MemberRecord>,
     /// Among these decrees, the replica has executed other requests than a majority has [V7-47].
     pub differs: Option<(Decree, Decree)>,
+    /// The configuration has non-voting members.
+    pub has_non_voting: bool,
 }
 
 impl From<Identity> for DirectoryRecord {
     fn from(identity: Identity) -> DirectoryRecord {
-        DirectoryRecord { identity, forks: Vec::new(), generation: 0, members: Vec::new(), differs: None }
+        DirectoryRecord {
+            identity,
+            forks: Vec::new(),
+            generation: 0,
+            members: Vec::new(),
+            differs: None,
+            has_non_voting: false,
+        }
     }
 }
 
@@ -183,6 +192,9 @@ impl DirectoryRecord {
                 .iter()
                 .for_each(|number| out.put_u64_le(*number));
         }
+        if self.has_non_voting {
+            out.put_u8(1);
+        }
         out
     }
 
@@ -213,6 +225,7 @@ impl DirectoryRecord {
                 incarnation: reader.u64("incarnation")?,
             });
         }
+        record.has_non_voting = reader.u8("flags").is_ok_and(|flags| flags & 1 != 0);
         Ok(record)
     }
 }

@@ -17,6 +17,8 @@ pub(crate) struct NodePlan {
     /// many votes in flight.
     pub(crate) skips_batching: bool,
     pub(crate) waits_for_all_founders: bool,
+    /// The legacy members are swapped and taken back. Version 7 would close that way.
+    pub(crate) swaps: bool,
 }
 
 impl Plan {
@@ -38,7 +40,9 @@ impl Plan {
             execution_limit: rng.pick(&[1, 2048, 1 << 30, 1 << 30]),
             skips_batching: rng.chance(500),
             waits_for_all_founders: rng.chance(150) && self.liar.is_none(),
+            swaps: false,
         };
+        self.node.swaps = has_legacy && !self.node.pipelining && rng.chance(600);
         self
     }
 }

@@ -35,6 +35,7 @@ mod restart;
 mod room;
 mod scenarios;
 mod shortfall;
+mod takeover;
 mod zeroes;
 
 /// The working directory of these tests.

@@ -1,15 +1,17 @@
 //! Whether a tool can take a directory for the history of a replica.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::Usable;
-use crate::format::{JOURNAL_FILE, TEMP_DIRECTORY};
-use crate::history::settings;
+use crate::format::{JOURNAL_FILE, Progress, TEMP_DIRECTORY};
+use crate::history::{owner, settings};
 use crate::plan::{SimulatedApplication, plan_for};
+use crate::progress::read_progress;
 use crate::replay::Help;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
-use crate::{Disk, IdentityAtStart, Listing, Plan, RestoreSettings, missing_from_logs};
+use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
 
 /// Returns a problem if the logs may be incomplete, because the journal holds further writes or
 /// cannot be read.
@@ -37,7 +39,24 @@ pub fn plan_start(
     // checkpoint count. Here they do not count.
     let settings =
         RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
-    plan_for(disk, dir, &settings, Help::None, &mut SimulatedApplication { usable }).0
+    plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0
+}
+
+/// Why a replica that starts would not vote before it has learned decrees again that its directory has held.
+///
+/// # Errors
+/// When the disk fails.
+pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Result<Option<Note>> {
+    let progress = read_progress(&**disk, dir)?;
+    if Takeover::find(&**disk, dir)?.into_iter().any(Takeover::voids_progress)
+        || progress == Progress::default()
+    {
+        return Ok(None);
+    }
+    let settings = settings(owner(&**disk, dir), ProtocolVersion::V6);
+    let (plan, _) =
+        plan_for(disk, dir, &settings, (Help::Checkpoints, progress), &mut SimulatedApplication { usable });
+    Ok(plan.notes.into_iter().find(|note| matches!(note, Note::Shortfall { .. } | Note::LogsMissing { .. })))
 }
 
 /// Returns why a directory cannot restore a replica's history: either the error that a start would report, or that it holds no history.

@@ -11,7 +11,7 @@ use std::io;
 use std::path::Path;
 
 pub use backup::{BackupFile, Exactly, Stage};
-pub use checks::{journal_problem, plan_start, start_refusal, without_history};
+pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
 

@@ -1,0 +1,47 @@
+//! A legacy member is swapped, goes back, is re-imaged there, and is swapped again [V7-48].
+
+use std::path::Path;
+
+use super::process::DIRECTORY;
+use super::world::World;
+use rsl_core_protocol::format::{IDENTITY_FILE, LEGACY_GUARD_FILE, PROGRESS_FILE};
+use rsl_core_storage::{Disk as _, OpenMode};
+
+impl World<'_> {
+    /// Whether the node has the model of the legacy library at present.
+    pub(super) fn is_legacy(&self, node: usize) -> bool {
+        self.checker.is_legacy(node)
+    }
+
+    /// Before a start: the operator may change the program of a node that began with the legacy one, once the last one has run.
+    pub(super) fn swap(&mut self, node: usize) {
+        let (known, directory) = (&self.nodes[node], Path::new(DIRECTORY));
+        let is_guarded = known.disk.open(&directory.join(LEGACY_GUARD_FILE), OpenMode::Read).is_ok();
+        let may_swap = self.plan.node.swaps && self.plan.models[node] && known.swapped_in < known.incarnation;
+        // `rsl check-upgrade` warns about a directory that has lost something.
+        let is_whole = self.is_legacy(node) || (self.is_sound(node) && !known.disk.has_been_harmed());
+        if !may_swap || is_guarded || !is_whole || !self.rng.chance(600) {
+            return;
+        }
+        self.nodes[node].swapped_in = known.incarnation;
+        self.checker.swap(node);
+        let is_legacy = self.is_legacy(node);
+        self.trace
+            .note(self.now, &[37, node as u64], || format!("node {node} is swapped; legacy: {is_legacy}"));
+        if !is_legacy {
+            return;
+        }
+        // An emptied legacy member is unsafe until it has learned everything again. Then it lacks only this library's files.
+        if self.rng.chance(400) {
+            let disk = &self.nodes[node].disk;
+            // On a failing disk they stay.
+            [IDENTITY_FILE, PROGRESS_FILE].iter().for_each(|name| drop(disk.remove(&directory.join(name))));
+            disk.settle();
+        }
+        if (0..self.nodes.len()).any(|other| self.knows_identity(other)) {
+            self.note_identity_loss();
+        } else {
+            (self.set_identity, self.identity_is_lost) = (None, false);
+        }
+    }
+}

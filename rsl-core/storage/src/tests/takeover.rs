@@ -1,0 +1,92 @@
+//! What a start makes of this library's files after another program or an operator has had the directory [V7-48].
+
+use std::net::Ipv4Addr;
+
+use super::*;
+use crate::format::{Identity, Lineage, MemberRecord, PROGRESS_FILE, Progress, TEMP_DIRECTORY};
+use crate::types::{DirectoryId, SetId};
+
+const SET: SetId = SetId::from_bytes([2; 16]).unwrap();
+
+/// A directory in which this library has run up to decree 9.
+fn used(disk: &MemDisk) -> Directory {
+    let directory = open(disk);
+    assert_eq!(directory.take_over().unwrap(), []);
+    let id = DirectoryId::from_bytes([1; 16]).unwrap();
+    let identity = Identity::new(id, member("1"), Ipv4Addr::LOCALHOST, 20_001, 20_002);
+    let mut record = Lineage { set: SET, forks: Vec::new() }.record(identity);
+    record.members.push(MemberRecord { member: member("2"), generation: 3, held: Decree(9), incarnation: 1 });
+    directory.write_record(&record).unwrap();
+    directory.keep_progress(&progress(9)).unwrap();
+    directory
+}
+
+fn progress(chosen: u64) -> Progress {
+    let mut progress = Progress::default();
+    (progress.configuration, progress.chosen) = (1, Decree(chosen));
+    progress
+}
+
+/// The settled identity, the number of remembered members, and the decree in the progress file.
+fn kept(disk: &MemDisk, directory: &Directory) -> (Option<SetId>, usize, u64) {
+    let record = read_record(disk, &root()).unwrap().unwrap();
+    (record.identity.claim.settled, record.members.len(), directory.progress().unwrap().chosen.0)
+}
+
+#[test]
+fn a_legacy_program_is_noticed_once() {
+    let disk = disk();
+    drop(used(&disk));
+    let directory = open(&disk);
+    assert_eq!((directory.take_over().unwrap(), kept(&disk, &directory)), (vec![], (Some(SET), 1, 9)));
+    directory.start_as_legacy().unwrap();
+    assert_eq!(
+        (directory.take_over().unwrap(), kept(&disk, &directory)),
+        (vec![Takeover::Legacy], (None, 0, 0))
+    );
+    assert_eq!(read_identity(&disk, &root()).unwrap().unwrap().claim.proposal.unwrap().set, SET);
+    assert_eq!(directory.take_over().unwrap(), []);
+}
+
+#[test]
+fn an_earlier_release_keeps_identity_and_progress() {
+    let disk = disk();
+    let directory = used(&disk);
+    directory.start_as_legacy().unwrap();
+    disk.open(&path(PROGRESS_FILE), OpenMode::Write).unwrap().write_at(0, &progress(12).encode()).unwrap();
+    assert_eq!(directory.take_over().unwrap(), [Takeover::EarlierRelease]);
+    assert_eq!(kept(&disk, &directory), (Some(SET), 0, 12));
+}
+
+#[test]
+fn a_copy_without_temp_shows_nothing() {
+    let (disk, copy) = (disk(), disk());
+    drop(used(&disk));
+    for entry in disk.list(&root()).unwrap().iter().filter(|entry| entry.name != TEMP_DIRECTORY) {
+        copy.put(&path(&entry.name), &disk.get(&path(&entry.name)).unwrap());
+    }
+    let directory = open(&copy);
+    assert_eq!((directory.take_over().unwrap(), kept(&copy, &directory)), (vec![], (Some(SET), 1, 9)));
+}
+
+/// If the logs are lost later, the same checkpoint is nobody's word. Nor is its copy at another member.
+#[test]
+fn a_made_checkpoint_is_the_operators_word_once() {
+    let (disk, other) = (disk(), disk());
+    let (directory, shared): (_, Arc<dyn Disk>) = (used(&disk), Arc::new(disk.clone()));
+    let fill = &mut |file: &mut CheckpointRewrite| Ok(file.write_all(b"state")?);
+    make_checkpoint(&shared, &root(), ProtocolVersion::V6, Decree(7), 1, Some((*members(3)).clone()), fill)
+        .unwrap();
+    assert_eq!(directory.take_over().unwrap(), [Takeover::MadeCheckpoint(Decree(7))]);
+    assert_eq!((directory.is_vouched(), kept(&disk, &directory)), (true, (Some(SET), 0, 0)));
+    directory.forget_vouch().unwrap();
+    put_log(&disk, 8, &[vote(8, 2)]);
+    assert!(directory.retain_from(Retention::default(), Decree(8)).is_empty());
+    disk.remove(&path("8.log")).unwrap();
+    assert_eq!((directory.take_over().unwrap(), directory.is_vouched()), (vec![], false));
+
+    let (receiver, file) = (used(&other), disk.get(&path("7.codex")).unwrap());
+    let request = CopyRequest { decree: Decree(7), size: 0, promised: Ballot::EMPTY, max_header: 1 << 20 };
+    copy_checkpoint(&receiver, request, &mut &file[..]).unwrap();
+    assert_eq!(receiver.take_over().unwrap(), []);
+}
