@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use migration::host::{Control, HostError, office};
+use migration::host::{Control, HostError, private};
 use parking_lot::Mutex;
 
 use super::load::{BATCH, Load};
@@ -139,13 +139,13 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
     Ok(())
 }
 
-/// Connects to the primary with the highest ballot. A deposed primary may still claim the role.
+/// Connects to the newest primary. A deposed primary may still claim the role.
 fn find_primary(shared: &Shared) -> Option<Control> {
     let hosts = shared.hosts.lock().clone();
     let claims = hosts.iter().filter_map(|(id, port)| {
         let mut control = Control::connect(id, *port, CONNECT).ok()?;
         let status = control.ask("status", CONNECT).ok()?;
-        Some((office(&status)?, control))
+        Some((status, control))
     });
-    claims.max_by(|(one, _), (other, _)| one.cmp(other)).map(|(_, control)| control)
+    private::newest_primary(claims)
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use migration::host::private;
 use migration::host_state::HostState;
 use migration::random_requests::Random;
 use serde_json::{Value, json};
@@ -83,17 +84,34 @@ const REPLICATED: &[(&str, Kind)] = &[
     ("maxus", Kind::Measure),
 ];
 
+/// Checks the types of the fields of a status. Returns the optional fields that the host does not report.
+fn status_fields(status: &Value) -> Result<Vec<&'static str>, Failure> {
+    let is_missing = |name: &str| private::FIELDS.contains(&name) && private::field(status, name).is_none();
+    let (missing, present): (Vec<_>, Vec<_>) = STATUS.iter().copied().partition(|(name, _)| is_missing(name));
+    fields(status, &present)?;
+    Ok(missing.into_iter().map(|(name, _)| name).collect())
+}
+
 fn status(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.sole(&[])?;
     let running = set.first();
     let status = running.status()?;
-    fields(&status, STATUS)?;
-    fields(&status["logs"][0], &[("min", Kind::Number), ("max", Kind::Number), ("len", Kind::Number)])?;
+    let missing = status_fields(&status)?;
+    if !missing.is_empty() {
+        fixture.omit(format!("the optional fields {}, which the host does not report", missing.join(", ")));
+    }
+    if let Some(logs) = private::field(&status, "logs") {
+        fields(&logs[0], &[("min", Kind::Number), ("max", Kind::Number), ("len", Kind::Number)])?;
+    }
+    if private::field(&status, "version").is_some() {
+        has(&status, "version", fixture.version())?;
+    }
+    if private::ballot(&status).is_some() && private::field(&status, "maxAcceptedBallot").is_some() {
+        has(&status, "maxAcceptedBallot", status["maxBallot"].clone())?;
+    }
     has(&status, "id", running.host.id())?;
     has(&status, "state", "StablePrimary")?;
-    has(&status, "version", fixture.version())?;
     has(&status, "currentPrimary", running.host.id())?;
-    has(&status, "maxAcceptedBallot", status["maxBallot"].clone())?;
     has(&status, "notify", 1)?;
     has(&status, "loads", 1)?;
     has(&status, "count", 0)?;
@@ -273,11 +291,11 @@ fn wait_seq(fixture: &Fixture) -> Result<(), Failure> {
     let seq = number(&running.status()?, "seq")?;
     // Heartbeats use decrees, so the sequence number grows without requests.
     let status = running.ask(&format!("wait-seq {} 15000", seq + 1))?;
-    fields(&status, STATUS)?;
+    status_fields(&status)?;
     ensure(number(&status, "seq")? > seq, || format!("answered too early: {status}"))?;
     let asked = Instant::now();
     let status = running.ask("wait-seq 1000000000 300")?;
-    fields(&status, STATUS)?;
+    status_fields(&status)?;
     let took = asked.elapsed();
     ensure(took > Duration::from_millis(250) && took < Duration::from_secs(15), || {
         format!("waited {took:?} of 300 ms")

@@ -1,12 +1,13 @@
 //! Starts the hosts for a case and waits for the states that it needs.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use migration::exec_log::{self, Row};
 use migration::host::ports::{self, PortLease};
-use migration::host::{Control, Host, HostSettings, Member, Template};
+use migration::host::{Control, Host, HostSettings, Member, Template, private};
 use serde_json::Value;
 
 use super::checks::{Failure, ensure};
@@ -22,6 +23,8 @@ pub(crate) struct Fixture {
     template: Template,
     version: u16,
     dir: PathBuf,
+    /// What the case could not check, because the host lacks optional fields.
+    omissions: RefCell<Vec<String>>,
 }
 
 /// The hosts of a set, with a control connection to each.
@@ -38,7 +41,16 @@ pub(crate) struct Running {
 
 impl Fixture {
     pub(crate) fn new(template: Template, version: u16, dir: &Path) -> Self {
-        Self { template, version, dir: dir.to_owned() }
+        Self { template, version, dir: dir.to_owned(), omissions: RefCell::default() }
+    }
+
+    /// Notes a check that could not be made.
+    pub(crate) fn omit(&self, what: impl Into<String>) {
+        self.omissions.borrow_mut().push(what.into());
+    }
+
+    pub(crate) fn into_omissions(self) -> Vec<String> {
+        self.omissions.into_inner()
     }
 
     pub(crate) fn version(&self) -> u16 {
@@ -126,7 +138,8 @@ pub(crate) fn is_recovered_primary(status: &Value) -> bool {
 /// member yet.
 fn follows(status: &Value, lead: &Value) -> bool {
     let stable = status["state"] == "StablePrimary" || status["state"] == "StableSecondary";
-    stable && status["maxBallot"] == lead["maxBallot"] || status["state"] == "PaxosInactive"
+    let sign = if private::ballot(lead).is_some() { "maxBallot" } else { "currentPrimary" };
+    stable && status[sign] == lead[sign] || status["state"] == "PaxosInactive"
 }
 
 impl Set {
@@ -202,6 +215,17 @@ impl Running {
             ensure(Instant::now() < deadline, || format!("not in {limit:?}: {what}; status {status}"))?;
             pause();
         }
+    }
+
+    /// Waits until the newest checkpoint has a decree that `wanted` accepts.
+    pub(crate) fn wait_checkpoint(&mut self, wanted: impl Fn(u64) -> bool) -> Result<Value, Failure> {
+        let dir = self.host.settings().dir.clone();
+        // A file has its name before the library knows of it. `lastSaved` is set afterwards.
+        self.wait("the checkpoint is taken", LATER, |status| {
+            let is_known =
+                private::field(status, "checkpointedDecree").is_some() || status["lastSaved"] != "";
+            is_known && wanted(private::checkpoint(status, &dir))
+        })
     }
 
     /// Starts the process again, with the same arguments, and connects.

@@ -28,7 +28,7 @@ use migration::output;
 ///
 /// Starts the host many times on loopback, one to three hosts at a time, and checks options, exit codes, control
 /// commands, logs and checkpoints. A command that the host answers with {"error":"not supported yet"} counts as
-/// skipped. Exit code 0 if no case failed.
+/// skipped. Fields that legacy keeps private are optional, and the report names the checks that need them. Exit code 0 if no case failed.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The command that starts the host: a program and arguments with {id} {dir} {version} {members} {self} {control}
@@ -62,6 +62,8 @@ pub(crate) struct Case {
 struct Ended {
     name: &'static str,
     result: Result<(), Failure>,
+    /// The checks that could not be made.
+    omissions: Vec<String>,
     took: Duration,
 }
 
@@ -107,11 +109,17 @@ impl Args {
                 scope.spawn(|| {
                     while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
                         let start = Instant::now();
-                        let result = run_case(case, template, self.protocol);
+                        let mut omissions = Vec::new();
+                        let result = run_case(case, template, self.protocol, &mut omissions);
                         if !self.json {
                             output::print_line(format_args!("{:<7} {}", verdict(&result), case.name));
                         }
-                        ended.lock().push(Ended { name: case.name, result, took: start.elapsed() });
+                        ended.lock().push(Ended {
+                            name: case.name,
+                            result,
+                            omissions,
+                            took: start.elapsed(),
+                        });
                     }
                 });
             }
@@ -120,10 +128,17 @@ impl Args {
     }
 }
 
-fn run_case(case: &Case, template: &Template, version: u16) -> Result<(), Failure> {
+fn run_case(
+    case: &Case,
+    template: &Template,
+    version: u16,
+    omissions: &mut Vec<String>,
+) -> Result<(), Failure> {
     let dir = tempfile::Builder::new().prefix("rsl-conformance-").tempdir();
     let dir = dir.map_err(|error| Failure::broken(format!("no temporary directory: {error}")))?;
-    let result = (case.run)(&Fixture::new(template.clone(), version, dir.path()));
+    let fixture = Fixture::new(template.clone(), version, dir.path());
+    let result = (case.run)(&fixture);
+    *omissions = fixture.into_omissions();
     if matches!(result, Err(Failure::Broken(_))) {
         // Keep the hosts' output and logs for debugging.
         let kept = dir.keep();
@@ -153,6 +168,7 @@ fn report(ended: &[Ended], as_json: bool) -> ExitCode {
                     "name": end.name,
                     "result": verdict(&end.result),
                     "why": end.result.as_ref().err().map(ToString::to_string),
+                    "not_checked": end.omissions,
                     "secs": (end.took.as_secs_f64() * 1000.0).round() / 1000.0,
                 })
             })
@@ -162,6 +178,9 @@ fn report(ended: &[Ended], as_json: bool) -> ExitCode {
         );
     } else {
         for end in ended {
+            for what in &end.omissions {
+                output::print_line(format_args!("not checked in \"{}\": {what}", end.name));
+            }
             if let Err(why) = &end.result {
                 output::print_line(format_args!("{} {}: {why}", verdict(&end.result), end.name));
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use migration::exec_log::History;
-use migration::host::Member;
+use migration::host::{Member, private};
 use migration::host_state::HostState;
 use migration::random_requests::Random;
 use serde_json::{Value, json};
@@ -110,7 +110,7 @@ fn checkpoints(fixture: &Fixture) -> Result<(), Failure> {
     has(&set.hosts[primary].ask("checkpoint")?, "executed", 1)?;
     let decree = number(&set.hosts[primary].status()?, "lastSeq")?;
     for running in &mut set.hosts {
-        running.wait("the checkpoint is taken", LATER, |status| status["checkpointedDecree"] == decree)?;
+        running.wait_checkpoint(|newest| newest == decree)?;
         let file = running.host.settings().dir.join(format!("{decree}.codex"));
         ensure(file.is_file(), || format!("{} is missing", file.display()))?;
     }
@@ -159,7 +159,7 @@ fn state_copied(fixture: &Fixture) -> Result<(), Failure> {
     has(&set.hosts[primary].ask("replicate-random 20 32")?, "executed", 20)?;
     has(&set.hosts[primary].ask("checkpoint")?, "executed", 1)?;
     for running in &mut set.hosts {
-        running.wait("the checkpoint is taken", LATER, |status| status["checkpointedDecree"] != 0)?;
+        running.wait_checkpoint(|newest| newest != 0)?;
     }
     let secondary = &mut set.hosts[(primary + 1) % 3];
     let before = number(&secondary.status()?, "copied")?;
@@ -176,7 +176,9 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     let primary = set.wait_primary()?;
     let behind = (primary + 1) % 3;
     has(&set.hosts[primary].ask("replicate-random 10 32")?, "executed", 10)?;
-    let accepted = number(&set.hosts[behind].status()?, "maxAcceptedDecree")?;
+    let status = set.hosts[behind].status()?;
+    let passed = number(&status, "highestPassed")?;
+    let accepted = private::number(&status, "maxAcceptedDecree").unwrap_or(passed + 1);
     set.hosts[behind].host.kill();
     // It may have accepted a heartbeat since that status query.
     let known = accepted + 2;
@@ -187,7 +189,8 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     }
     let running: Vec<usize> = (0..3).filter(|place| *place != behind).collect();
     for place in running {
-        let wanted = |status: &Value| status["logs"][0]["min"].as_u64() > Some(known + 1);
+        let dir = set.hosts[place].host.settings().dir.clone();
+        let wanted = |status: &Value| private::oldest_log(status, &dir) > Some(known + 1);
         set.hosts[place].wait("the old logs are gone", LATER, wanted)?;
     }
     set.hosts[behind].host.restart()?;

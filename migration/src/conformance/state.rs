@@ -1,6 +1,7 @@
 //! Cases: the state machine, its checkpoints, the logs of the host, restarts.
 
 use migration::exec_log::Row;
+use migration::host::private;
 use migration::host_state::{HostState, SAVE, pad_request};
 
 use super::Case;
@@ -89,7 +90,7 @@ fn events(fixture: &Fixture) -> Result<(), Failure> {
 fn save(running: &mut Running, expected: &mut HostState) -> Result<u64, Failure> {
     follow(running, expected, "checkpoint", SAVE)?;
     let decree = expected.last_seq;
-    running.wait("the checkpoint is there", LATER, |status| status["checkpointedDecree"] == decree)?;
+    running.wait_checkpoint(|newest| newest == decree)?;
     // The callback that sets `lastSaved` runs afterwards.
     let name = decree.to_string();
     running.wait("lastSaved names it", SOON, |status| status["lastSaved"] == name)?;
@@ -127,14 +128,20 @@ fn pad(fixture: &Fixture) -> Result<(), Failure> {
     follow(running, &mut expected, "pad 100000", &pad_request(100_000))?;
     has(&running.status()?, "pad", 100_000)?;
     let decree = save(running, &mut expected)?;
-    ensure(number(&running.status()?, "checkpointSize")? > 100_000, || {
-        "the checkpoint is too small".to_owned()
-    })?;
+    ensure(checkpoint_size(running, decree)? > 100_000, || "the checkpoint is too small".to_owned())?;
     payload_matches(running, decree, &expected)?;
     // Remove the padding, so that the next checkpoint is small again.
     execute(running, &mut expected, &pad_request(0))?;
-    save(running, &mut expected)?;
-    ensure(number(&running.status()?, "checkpointSize")? < 100_000, || "the padding stays".to_owned())
+    let decree = save(running, &mut expected)?;
+    ensure(checkpoint_size(running, decree)? < 100_000, || "the padding stays".to_owned())
+}
+
+/// The size of the newest checkpoint, which is that of `decree`, as the host reports it or its file shows it.
+fn checkpoint_size(running: &mut Running, decree: u64) -> Result<u64, Failure> {
+    match private::number(&running.status()?, "checkpointSize") {
+        Some(size) => Ok(size),
+        None => Ok(running.host.settings().dir.join(format!("{decree}.codex")).metadata()?.len()),
+    }
 }
 
 /// Kills and restarts the host, and checks that it recovers the state `expected`.

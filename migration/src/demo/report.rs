@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
+use migration::host::private;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
@@ -31,9 +32,11 @@ pub(crate) struct Outcome {
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) id: String,
-    /// The protocol version in force.
-    pub(crate) version: u16,
+    /// The protocol version in force, if the host reports it.
+    pub(crate) version: Option<u16>,
     pub(crate) state: String,
+    /// Whether it has stopped working in the set, as far as its host can tell.
+    pub(crate) has_left: bool,
     pub(crate) primary: bool,
     pub(crate) seq: u64,
     pub(crate) last_seq: u64,
@@ -45,23 +48,34 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Reads the answer to `status`.
-    pub(crate) fn read(status: &Value) -> Result<Self, String> {
+    /// Reads the answer to `status` of the replica in `dir`.
+    pub(crate) fn read(status: &Value, dir: &Path) -> Result<Self, String> {
         let wrong = |field: &str| format!("bad {field} in status {status}");
         let number = |field: &str| status[field].as_u64().ok_or_else(|| wrong(field));
         let hash = status["hash"].as_str().and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let state = status["state"].as_str().ok_or_else(|| wrong("state"))?;
+        let version = private::number(status, "version").map(u16::try_from).transpose();
+        // The public API shows only the executed configuration, and a replica may be removed without executing that change.
+        let may_be_inactive =
+            private::field(status, "maxAcceptedConfig").is_none() && state == "Initializing";
         Ok(Self {
             id: status["id"].as_str().ok_or_else(|| wrong("id"))?.to_owned(),
-            version: u16::try_from(number("version")?).map_err(|_| wrong("version"))?,
-            state: status["state"].as_str().ok_or_else(|| wrong("state"))?.to_owned(),
+            version: version.map_err(|_| wrong("version"))?,
+            state: state.to_owned(),
+            has_left: state == INACTIVE || may_be_inactive,
             primary: status["isPrimary"] == true,
             seq: number("seq")?,
             last_seq: number("lastSeq")?,
             hash: hash.ok_or_else(|| wrong("hash"))?,
             count: number("count")?,
-            checkpointed: number("checkpointedDecree")?,
+            checkpointed: private::checkpoint(status, dir),
             syncs: None,
         })
+    }
+
+    /// The version for a table.
+    pub(crate) fn shown_version(&self) -> String {
+        self.version.map_or_else(|| "-".to_owned(), |version| version.to_string())
     }
 }
 

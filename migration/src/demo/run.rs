@@ -15,7 +15,7 @@ use migration::text_input;
 use serde_json::Value;
 
 use super::legacy::{Start, member_dir};
-use super::report::{INACTIVE, Outcome, Replica};
+use super::report::{Outcome, Replica};
 use crate::client::{BATCH, Load};
 
 /// The parameters of a demo.
@@ -279,7 +279,7 @@ impl Demo<'_> {
                 let settled = |replica: &Replica| replica.count == count && replica.checkpointed >= wanted;
                 if replicas.iter().all(settled)
                     && replicas.iter().any(|replica| replica.primary)
-                    && former.all(|place| self.replica(place).is_ok_and(|left| left.state == INACTIVE))
+                    && former.all(|place| self.replica(place).is_ok_and(|left| left.has_left))
                 {
                     return Ok(replicas.clone());
                 }
@@ -294,7 +294,7 @@ impl Demo<'_> {
 
     fn replica(&mut self, place: usize) -> Result<Replica, String> {
         let status = self.cluster.status(place).map_err(|error| error.to_string())?;
-        Replica::read(&status)
+        Replica::read(&status, &self.cluster.host(place).settings().dir)
     }
 
     /// Checks that every replica of a legacy set has restored the state that the legacy exec logs

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Control, Host, HostError, HostSettings, Template, Watch};
+use super::{Control, Host, HostError, HostSettings, Template, Watch, private};
 
 /// The hosts of one replica set. Dropping the cluster kills them all.
 #[derive(Debug)]
@@ -139,20 +139,12 @@ impl Cluster {
     }
 
     /// The index of the recovered primary among these hosts. A deposed primary may still claim the
-    /// role, so the highest ballot wins.
+    /// role, so the [newest](private::newest_primary) wins.
     pub fn primary_among(&mut self, places: impl IntoIterator<Item = usize>) -> Option<usize> {
-        let mut best = None;
-        for place in places {
-            if self.hosts[place].pid().is_none() {
-                continue;
-            }
-            if let Ok(status) = self.status(place)
-                && let Some(ballot) = office(&status)
-            {
-                best = best.max(Some((ballot, place)));
-            }
-        }
-        best.map(|(_, place)| place)
+        private::newest_primary(places.into_iter().filter_map(|place| {
+            self.hosts[place].pid()?;
+            Some((self.status(place).ok()?, place))
+        }))
     }
 
     /// Waits for a recovered primary, restarting hosts that exit with code 0 meanwhile. Returns

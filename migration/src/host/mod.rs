@@ -14,6 +14,7 @@ mod member;
 mod named;
 mod network;
 pub mod ports;
+pub mod private;
 mod process;
 mod proxy;
 mod stream;

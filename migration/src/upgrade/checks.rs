@@ -69,31 +69,48 @@ impl Check {
 /// finding.
 const SHOWN: usize = 10;
 
-/// The violations found so far.
+/// The violations found so far, and what could not be checked.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Findings(Vec<(Check, String)>);
+pub(super) struct Findings {
+    violations: Vec<(Check, String)>,
+    omissions: Vec<(Check, String)>,
+}
 
 impl Findings {
     pub(super) fn add(&mut self, check: Check, found: impl IntoIterator<Item = String>) {
-        self.0.extend(found.into_iter().map(|text| (check, text)));
+        self.violations.extend(found.into_iter().map(|text| (check, text)));
     }
 
     pub(super) fn append(&mut self, other: Findings) {
-        self.0.extend(other.0);
+        self.violations.extend(other.violations);
+        other.omissions.into_iter().for_each(|(check, what)| self.omit(check, what));
     }
 
+    /// Notes that a part of a check could not be made. That is no violation.
+    pub(super) fn omit(&mut self, check: Check, what: String) {
+        if self.omitted(check).all(|known| known != what) {
+            self.omissions.push((check, what));
+        }
+    }
+
+    /// The parts of one check that could not be made.
+    pub(super) fn omitted(&self, check: Check) -> impl Iterator<Item = &str> {
+        self.omissions.iter().filter(move |(of, _)| *of == check).map(|(_, text)| text.as_str())
+    }
+
+    /// Whether there is no violation.
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.violations.is_empty()
     }
 
     /// All findings, one line each.
     pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(_, text)| text.as_str())
+        self.violations.iter().map(|(_, text)| text.as_str())
     }
 
     /// What one check found.
     pub(super) fn of(&self, check: Check) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(move |(of, _)| *of == check).map(|(_, text)| text.as_str())
+        self.violations.iter().filter(move |(of, _)| *of == check).map(|(_, text)| text.as_str())
     }
 
     /// The findings of one check for display: the first few, and a count of the rest.
@@ -111,6 +128,8 @@ impl Findings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Ok,
+    /// Nothing was wrong, but a host does not report all that the check needs.
+    Partial,
     Failed,
     /// There was nothing to check, for example because no process ever started.
     Nothing,
@@ -129,6 +148,7 @@ impl Verdict {
     pub(super) const fn word(self) -> &'static str {
         match self {
             Verdict::Ok => "ok",
+            Verdict::Partial => "partly checked",
             Verdict::Failed => "FAILED",
             Verdict::Nothing => "nothing to check",
         }

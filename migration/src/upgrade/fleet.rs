@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use migration::host::ports::{self, PortLease};
-use migration::host::{Cluster, HostError, HostSettings, Member, Network, Template};
+use migration::host::{Cluster, HostError, HostSettings, Member, Network, Template, private};
 use rsl_core::replica::Tls;
 use serde_json::Value;
 
-use super::checks::Findings;
+use super::checks::{Check, Findings};
 use super::directory::Directory;
 use super::ledger::Ledger;
 use super::plan::{Plan, Side};
@@ -231,7 +231,7 @@ impl<'a> Fleet<'a> {
     /// Queries and parses a replica's status.
     pub(super) fn replica(&mut self, place: usize) -> Result<Replica, String> {
         let status = self.cluster.status(place).map_err(text)?;
-        Replica::read(&status)
+        Replica::read(&status, &self.dir(place))
     }
 
     /// The current serving primary, if there is one.
@@ -289,7 +289,7 @@ impl<'a> Fleet<'a> {
                 "{name} is {} at decree {}, configuration {}",
                 status["state"].as_str().unwrap_or("in no state"),
                 status["seq"],
-                status["configNumber"]
+                private::configuration(&status)
             ),
             None => format!("{name} does not answer"),
         }
@@ -398,7 +398,15 @@ impl<'a> Fleet<'a> {
         places.into_iter().try_for_each(|place| {
             let what = format!("replica {} outside the set to be inactive", self.name(place));
             self.until(&what, PATIENCE, |fleet| {
-                Ok(fleet.replica(place).is_ok_and(|replica| replica.state == INACTIVE))
+                let Ok(replica) = fleet.replica(place) else { return Ok(false) };
+                if replica.has_left && replica.state != INACTIVE {
+                    let side = fleet.seats[place].side;
+                    let what = format!(
+                        "that a removed replica is inactive: the {side} host shows only that it is not stable"
+                    );
+                    fleet.problems.omit(Check::Course, what);
+                }
+                Ok(replica.has_left)
             })
         })
     }

@@ -121,7 +121,9 @@ fn checks(page: &mut String, rehearsal: &Rehearsal) {
         let (looked_at, verdict) = rehearsal.verdict(check);
         let class = if verdict == Verdict::Failed { "problem" } else { "" };
         let shown = rehearsal.problems.shown(check);
-        let found: Vec<String> = shown.iter().map(|why| format!("<br>{}", escape(why))).collect();
+        let omitted = rehearsal.problems.omitted(check).map(|what| format!("not checked: {what}"));
+        let found: Vec<String> =
+            shown.into_iter().chain(omitted).map(|why| format!("<br>{}", escape(&why))).collect();
         let _ = writeln!(
             page,
             "<tr><td>{}</td><td class=\"n\">{looked_at} {}</td><td class=\"{class}\">{}{}</td></tr>",
@@ -340,7 +342,7 @@ fn replicas(page: &mut String, rehearsal: &Rehearsal) {
             "<tr><td>{}</td><td>{side}</td><td class=\"n\">{}</td><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td>\
              <td><code>{:016x}</code></td><td class=\"n\">{}</td></tr>",
             escape(&replica.id),
-            replica.version,
+            replica.shown_version(),
             escape(&replica.state),
             replica.seq,
             replica.count,

@@ -44,11 +44,18 @@ fn case(suite: &str, name: &str, seconds: f64, failure: Option<&str>) -> String 
     }
 }
 
+fn skipped_case(suite: &str, name: &str) -> String {
+    let (suite, name) = (escape(suite), escape(name));
+    format!(
+        "  <testcase classname=\"{suite}\" name=\"{name}\" time=\"0.000\">\n    <skipped/>\n  </testcase>\n"
+    )
+}
+
 /// Renders the JUnit document.
 pub(super) fn document(rehearsal: &Rehearsal) -> String {
     let suite = format!("rsl upgrade {}", rehearsal.name);
     let mut cases = String::new();
-    let mut failures = 0;
+    let (mut failures, mut skipped) = (0, 0);
     for (number, step) in (1..).zip(&rehearsal.steps) {
         failures += usize::from(step.failed.is_some());
         let name = format!("{number}. {}", step.name);
@@ -59,9 +66,13 @@ pub(super) fn document(rehearsal: &Rehearsal) -> String {
         let failure = (!found.is_empty()).then(|| found.join("\n"));
         failures += usize::from(failure.is_some());
         cases += &case(&suite, check.text(), 0.0, failure.as_deref());
+        for what in rehearsal.problems.omitted(check) {
+            skipped += 1;
+            cases += &skipped_case(&suite, what);
+        }
     }
     let seconds = (rehearsal.ended - rehearsal.began).as_secs_f64();
-    suite_of(&suite, rehearsal.steps.len() + Check::ALL.len(), failures, seconds, &cases)
+    suite_of(&suite, rehearsal.steps.len() + Check::ALL.len() + skipped, failures, seconds, &cases)
 }
 
 /// Renders the document for a rehearsal that could not be run.

@@ -3,8 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use migration::host::private;
 use serde_json::Value;
 
+use super::checks::Check;
 use super::fleet::{Fleet, PATIENCE, number};
 use super::plan::Side;
 
@@ -18,7 +20,15 @@ pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), S
         let members = fleet.members.clone();
         let mut running = members.into_iter().filter(|place| !fleet.seats[*place].away).collect::<Vec<_>>();
         running.retain(|place| {
-            fleet.status(*place).is_none_or(|status| number(&status, "version") != u64::from(version))
+            let Some(status) = fleet.status(*place) else { return true };
+            let spoken = private::number(&status, "version");
+            if spoken.is_none() {
+                let side = fleet.seats[*place].side;
+                fleet
+                    .problems
+                    .omit(Check::Course, format!("the protocol version: the {side} host reports none"));
+            }
+            spoken.is_some_and(|spoken| spoken != u64::from(version))
         });
         Ok(running.is_empty())
     })
@@ -44,7 +54,9 @@ pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
         let members = fleet.members.clone();
         let mut running = members.into_iter().filter(|place| !fleet.seats[*place].away).collect::<Vec<_>>();
         running.retain(|place| {
-            fleet.status(*place).is_none_or(|status| number(&status, "checkpointedDecree") < decree)
+            fleet
+                .status(*place)
+                .is_none_or(|status| private::checkpoint(&status, &fleet.dir(*place)) < decree)
         });
         Ok(running.is_empty())
     })
@@ -87,7 +99,7 @@ pub(super) fn change_set(
     let to: Vec<usize> = set.iter().map(|number| number - 1).collect();
     fleet.admit(&to)?;
     let primary = fleet.primary()?;
-    let configuration = |status: &Value| number(status, "configNumber");
+    let configuration = private::configuration;
     let old = configuration(&fleet.ask(primary, "status")?);
     let command = format!("changeconfig {}", fleet.list(&to));
     let mut asked: Option<Instant> = None;

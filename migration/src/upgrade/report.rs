@@ -88,7 +88,9 @@ impl Rehearsal {
             Check::Directories => self.directories.len() as u64,
             Check::Promises => running as u64,
         };
-        (looked_at, Verdict::of(looked_at, self.problems.of(check).next().is_some()))
+        let verdict = Verdict::of(looked_at, self.problems.of(check).next().is_some());
+        let is_partial = verdict == Verdict::Ok && self.problems.omitted(check).next().is_some();
+        (looked_at, if is_partial { Verdict::Partial } else { verdict })
     }
 
     /// Computes the impact of a step on availability.
@@ -157,6 +159,7 @@ impl Rehearsal {
                 "ok": verdict != Verdict::Failed,
                 "looked_at": looked_at,
                 "problems": self.problems.of(check).collect::<Value>(),
+                "not_checked": self.problems.omitted(check).collect::<Value>(),
             })
         });
         let network = self.network.map(|done| {
@@ -228,7 +231,7 @@ impl Rehearsal {
             replicas.add_row([
                 Escaped(&replica.id).to_string(),
                 side.to_string(),
-                replica.version.to_string(),
+                replica.shown_version(),
                 replica.state.clone(),
                 replica.seq.to_string(),
                 replica.count.to_string(),
@@ -261,6 +264,9 @@ impl Rehearsal {
             ]);
         }
         text += &format!("{checks}\n");
+        for what in Check::ALL.into_iter().flat_map(|check| self.problems.omitted(check)) {
+            text += &format!("not checked: {what}\n");
+        }
         for problem in Check::ALL.into_iter().flat_map(|check| self.problems.shown(check)) {
             text += &format!("PROBLEM: {}\n", Escaped(problem));
         }

@@ -65,7 +65,7 @@ impl Scenario {
         // An unfinished scenario has no replicas to show. The first problem is the cause, and
         // thousands may follow from it.
         let why = || problems.iter().take(SHOWN).cloned().collect::<Vec<_>>().join("; ");
-        let version = replicas.first().ok_or_else(why)?.version;
+        let version = replicas.first().ok_or_else(why)?.version.unwrap_or(plan.version);
         let steps = played.steps.into_iter().map(|step| (step.name, step.ended - step.began));
         Ok(Outcome {
             scenario: Some(scenario),

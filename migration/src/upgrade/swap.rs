@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use migration::host::private;
 use serde_json::Value;
 
 use super::checks::Check;
@@ -101,27 +102,34 @@ impl Fleet<'_> {
             self.seats[*place] = *next;
             self.launch(*place)?;
         }
+        let mut without_ballot = Vec::new();
         for ((place, _), found) in changes.iter().zip(&directories) {
-            self.compare_start(*place, found)?;
+            if !self.compare_start(*place, found)? {
+                without_ballot.push((*place, found.promised));
+            }
         }
         for (place, _) in changes {
             self.caught_up(*place)?;
             self.verify_running(*place)?;
         }
+        for (place, promised) in without_ballot {
+            self.explain_missing_ballot(place, promised);
+        }
         self.serve(self.served)
     }
 
     /// Checks that a replica started with at least the decree and ballot that its directory held.
-    fn compare_start(&mut self, place: usize, found: &Directory) -> Result<(), String> {
+    /// Returns false if the directory held a ballot and the host reported none.
+    fn compare_start(&mut self, place: usize, found: &Directory) -> Result<bool, String> {
         // It may have copied a checkpoint by now and be restarting.
         let mut status = Value::Null;
         self.until("the new process to answer", PATIENCE, |fleet| {
             status = fleet.status(place).unwrap_or_default();
             Ok(!status.is_null())
         })?;
-        let (executed, ballot) =
-            (number(&status, "seq"), status["maxBallot"][0].as_u64().unwrap_or_default());
-        if executed < found.executed || ballot < found.promised {
+        let (executed, reported) = (number(&status, "seq"), private::ballot(&status));
+        if executed < found.executed || reported.is_some_and(|ballot| ballot < found.promised) {
+            let ballot = reported.map_or_else(|| "unknown".to_owned(), |ballot| ballot.to_string());
             let problem = format!(
                 "replica {} started at decree {executed}, ballot {ballot}; its directory says decree {}, ballot {}",
                 self.name(place),
@@ -130,7 +138,20 @@ impl Fleet<'_> {
             );
             self.problems.add(Check::Promises, [problem]);
         }
-        Ok(())
+        Ok(reported.is_some() || found.promised == 0)
+    }
+
+    /// A host that reports a ballot once it has caught up does know ballots, so it had forgotten its promise at the start.
+    fn explain_missing_ballot(&mut self, place: usize, promised: u64) {
+        if self.status(place).is_some_and(|status| private::ballot(&status).is_some()) {
+            let name = self.name(place);
+            let problem = format!("replica {name} started at ballot 0; its directory says ballot {promised}");
+            self.problems.add(Check::Promises, [problem]);
+        } else {
+            let side = self.seats[place].side;
+            self.problems
+                .omit(Check::Promises, format!("the ballot after a start: the {side} host reports none"));
+        }
     }
 
     /// Stops all replicas and examines every directory a final time.

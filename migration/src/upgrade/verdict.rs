@@ -133,8 +133,9 @@ mod tests {
         let history = history(&rows);
         let mut replica = Replica {
             id: "101".to_owned(),
-            version: 4,
+            version: Some(4),
             state: "StablePrimary".to_owned(),
+            has_left: false,
             primary: true,
             seq: 4,
             last_seq: 4,
