@@ -262,6 +262,20 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+/// Builds the C++ host over legacy's public API alone, as `target/cpp/rsl-host-legacy-api`. The macros hide all that legacy's header
+/// lacks.
+///
+/// # Errors
+/// With what cargo or the compiler says.
+pub fn build_legacy_api_host() -> Result<PathBuf> {
+    let (library, output) = (library(false)?, target().join("cpp"));
+    std::fs::create_dir_all(&output)?;
+    let build = Build::new(Language::Cpp(11)).arg("-DRSL_NO_EXTENSIONS").arg("-DRSL_NO_C_NAMES");
+    let program = output.join("rsl-host-legacy-api");
+    build.program(&[build.object(&root().join("compat-tests/cpp/host/main.cc"))?], &library, &program)?;
+    Ok(program)
+}
+
 /// Builds the C++ host and the samples under `target/cpp/`; gives their paths, the host first.
 ///
 /// # Errors

@@ -236,11 +236,11 @@ private:
         const uint64_t number = m_machine.AddBatch(batch);
         const Clock::time_point started = Clock::now();
         const Clock::time_point deadline = started + std::chrono::milliseconds(timeout);
-        RSLib::RSLResponseCode refused = RSLib::RSLSuccess;
+        int refused = RSLib::RSLSuccess;
         Places places;
         for (uint64_t i = 0; i < count && refused == RSLib::RSLSuccess; i++) {
             Bytes request = next();
-            refused = RSLib::RSLQueueFull;
+            refused = QueueFull;
             if (batch->FindPlace(&places, window, deadline)) {
                 refused = SubmitPatiently(request, Machine::Cookie(number, places.next), grouping, deadline);
             }
@@ -271,10 +271,10 @@ private:
     }
 
     // A full queue is tried again.
-    RSLib::RSLResponseCode SubmitPatiently(Bytes& request, void* cookie, Grouping grouping, Clock::time_point deadline) {
+    int SubmitPatiently(Bytes& request, void* cookie, Grouping grouping, Clock::time_point deadline) {
         for (;;) {
-            const RSLib::RSLResponseCode code = SubmitOne(request, cookie, grouping);
-            if (code != RSLib::RSLQueueFull || Clock::now() >= deadline) {
+            const int code = SubmitOne(request, cookie, grouping);
+            if (code != QueueFull || Clock::now() >= deadline) {
                 return code;
             }
             std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -381,34 +381,55 @@ private:
         return json.Number("votingTimeMaxMicroseconds", s.m_cVotingTimeMaxMicroseconds).Done();
     }
 
+#ifdef HOST_HAS_EXTENSIONS
     static std::string Ballot(uint32_t id, const char* member) { return "[" + std::to_string(id) + ", " + Quoted(member) + "]"; }
 
     static std::string Log(const RSLib::Extensions::LogFile& file) {
         return Json().Number("min", file.m_first).Number("max", file.m_last).Number("len", file.m_length).Done();
     }
 
-    std::string Status() {
+    // The role, the configuration and the fields that legacy keeps private.
+    void AddEngineStatus(Json& json, bool /*isPrimary*/) {
         static const char* const roles[] = {"PaxosInactive", "StablePrimary", "StableSecondary", "Preparing", "Initializing"};
         rsl_engine_status s;
         std::vector<RSLib::Extensions::LogFile> logs;
         if (!m_machine.GetEngineStatus(&s, &logs) || s.role < 0 || s.role > 4) {
             throw Wrong("the replica is not running");
         }
-        const State state = m_machine.GetState();
-        const Machine::Seen seen = m_machine.GetSeen();
-        Json json;
-        json.Text("id", m_id).Text("state", roles[s.role]).Flag("isPrimary", seen.primary).Flag("recovered", seen.recovered);
-        json.Number("version", static_cast<uint64_t>(s.version)).Number("seq", m_machine.GetCurrentSequenceNumber());
-        json.Number("highestPassed", m_machine.GetHighestPassedSequenceNumber());
-        json.Number("count", state.count).Text("hash", Hex64(state.hash)).Number("lastSeq", state.lastSeq).Number("pad", state.pad);
-        json.Text("last", Hex(state.last.data(), (std::min)(state.last.size(), size_t(32))));
+        json.Text("state", roles[s.role]).Number("version", static_cast<uint64_t>(s.version));
         json.Number("maxAcceptedDecree", s.accepted_decree).Raw("maxAcceptedBallot", Ballot(s.accepted_ballot, s.accepted_member));
         json.Number("maxAcceptedConfig", s.accepted_configuration).Raw("maxBallot", Ballot(s.promised_ballot, s.promised_member));
         json.Number("checkpointedDecree", s.checkpointed_decree).Number("checkpointSize", s.checkpoint_size);
         json.Number("configNumber", s.configuration).Number("stateConfigNumber", s.state_configuration).Number("defunct", s.defunct);
         json.Raw("logs", List(logs, logs.size(), Log)).Number("saveCheckpointAt", s.save_checkpoint_at);
         json.Number("copyCheckpointAt", s.copy_checkpoint_at).Number("isSaving", static_cast<uint64_t>(s.is_saving));
-        json.Text("currentPrimary", s.current_primary).Number("notify", m_machine.notify).Number("saves", m_machine.saves);
+        json.Text("currentPrimary", s.current_primary);
+    }
+#else
+    // The role and the configuration. The public API does not tell an election from catching up, so both are "Initializing".
+    void AddEngineStatus(Json& json, bool isPrimary) {
+        RSLib::RSLMemberSet set;
+        unsigned int number = 0;
+        m_machine.GetConfiguration(&set, &number);
+        RSLib::RSLNode primary;
+        m_machine.GetCurrentPrimary(&primary);
+        const char* const stable = isPrimary ? "StablePrimary" : "StableSecondary";
+        const char* const unstable = set.IncludesMember(m_id.c_str()) ? "Initializing" : "PaxosInactive";
+        json.Text("state", m_machine.IsInStableState() ? stable : unstable);
+        json.Number("stateConfigNumber", number).Text("currentPrimary", primary.m_memberIdString);
+    }
+#endif
+
+    std::string Status() {
+        Json json;
+        AddEngineStatus(json.Text("id", m_id), m_machine.GetSeen().primary);
+        const State state = m_machine.GetState();
+        const Machine::Seen seen = m_machine.GetSeen();
+        json.Flag("isPrimary", seen.primary).Flag("recovered", seen.recovered).Number("seq", m_machine.GetCurrentSequenceNumber());
+        json.Number("highestPassed", m_machine.GetHighestPassedSequenceNumber());
+        json.Number("count", state.count).Text("hash", Hex64(state.hash)).Number("lastSeq", state.lastSeq).Number("pad", state.pad);
+        json.Text("last", Hex(state.last.data(), (std::min)(state.last.size(), size_t(32))));
+        json.Number("notify", m_machine.notify).Number("saves", m_machine.saves);
         json.Number("loads", m_machine.loads).Number("confs", m_machine.confs).Number("abortConfs", m_machine.abortConfs);
         json.Number("copied", m_machine.copied).Number("aborts", m_machine.aborts).Number("fastReads", m_machine.fastReads);
         json.Text("lastSaved", seen.lastSaved).Text("lastCopied", seen.lastCopied);

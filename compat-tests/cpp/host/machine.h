@@ -16,10 +16,13 @@ namespace host {
 
 typedef std::chrono::steady_clock Clock;
 
+// RSLQueueFull. Legacy's enum has no such value, so codes are kept as numbers.
+const int QueueFull = 100;
+
 inline const char* CodeName(int code) {
     static const char* const names[] = {"RSLSuccess",      "RSLFastReadStale",        "RSLNotPrimary",      "RSLShuttingDown",
                                         "RSLAlreadyBootstrapped", "RSLBootstrapFailed", "RSLInvalidParameter"};
-    return code >= 0 && code < 7 ? names[code] : code == 100 ? "RSLQueueFull" : "unknown";
+    return code >= 0 && code < 7 ? names[code] : code == QueueFull ? "RSLQueueFull" : "unknown";
 }
 
 // A text file that is appended to, or nothing.

@@ -1,4 +1,7 @@
-// The C++ replica host: the host contract over include/rsl.h, and nothing else of the library.
+// The C++ replica host: the host contract over rsl.h, and nothing else of the library.
+//
+// With legacy's header, or with RSL_NO_EXTENSIONS, it uses legacy's public API alone. Its status then lacks the fields that legacy
+// keeps private.
 
 #ifdef _WIN32
 #include <winsock2.h>
@@ -17,7 +20,10 @@ const char usage[] =
     "usage: rsl-host --id ID --dir DIR --version 1..6 --members id@ip:port[:learnport][/hostname],... [options]\n"
     "  --self MEMBER  --new-api  --bootstrap  --bootstrap-timeout S  --control PORT  --events FILE  --execlog FILE\n"
     "  --trace FILE  --original-defaults  --listen-all  --independent-heartbeat 0/1  --serialize-fastreads 0/1\n"
-    "  --cookie HEX  --cannot-become  --print-config  --ssl-thumbs A[,B]  --ssl-validate-ca  --zeroed-log  --pipelining\n"
+    "  --cookie HEX  --cannot-become  --print-config  --ssl-thumbs A[,B]  --ssl-validate-ca\n"
+#ifdef HOST_HAS_EXTENSIONS
+    "  --zeroed-log  --pipelining\n"
+#endif
     "  --<configParam> N\n";
 
 // The parameters of RSLConfigParam, and what tests run with; -1 = the library's default.
@@ -104,7 +110,11 @@ bool Switch(const std::string& text) {
 
 Options Parse(const std::vector<std::string>& words) {
     Options o;
-    const std::map<std::string, bool*> flags = {{"--new-api", &o.newApi}, {"--bootstrap", &o.bootstrap}, {"--original-defaults", &o.originalDefaults}, {"--listen-all", &o.listenAll}, {"--cannot-become", &o.cannotBecome}, {"--print-config", &o.printConfig}, {"--ssl-validate-ca", &o.validateCa}, {"--zeroed-log", &o.zeroedLog}, {"--pipelining", &o.pipelining}};
+    std::map<std::string, bool*> flags = {{"--new-api", &o.newApi}, {"--bootstrap", &o.bootstrap}, {"--original-defaults", &o.originalDefaults}, {"--listen-all", &o.listenAll}, {"--cannot-become", &o.cannotBecome}, {"--print-config", &o.printConfig}, {"--ssl-validate-ca", &o.validateCa}};
+#ifdef HOST_HAS_EXTENSIONS
+    flags["--zeroed-log"] = &o.zeroedLog;
+    flags["--pipelining"] = &o.pipelining;
+#endif
     const std::map<std::string, std::string*> texts = {{"--id", &o.id}, {"--dir", &o.dir}, {"--members", &o.members}, {"--self", &o.self}, {"--control", &o.control}, {"--events", &o.events}, {"--execlog", &o.execlog}, {"--trace", &o.trace}, {"--cookie", &o.cookie}, {"--ssl-thumbs", &o.thumbs}};
     for (size_t i = 0; i < words.size(); i++) {
         const std::string& word = words[i];
@@ -249,10 +259,12 @@ int Run(const Options& o) {
     }
     machine.mayLead = !o.cannotBecome;
     machine.SetCookie(cookie);
+#ifdef HOST_HAS_EXTENSIONS
     Extensions::Options extensions;
     extensions.m_zeroedLog = o.zeroedLog;
     extensions.m_pipelining = o.pipelining;
     machine.SetOptions(extensions);
+#endif
     RSLConfigParam config = Configure(o);
     for (size_t p = 0; o.printConfig && p < sizeof params / sizeof *params; p++) {
         Say(std::string(params[p].name) + " " + std::to_string(Get(config, params[p])));

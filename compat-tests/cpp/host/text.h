@@ -5,12 +5,18 @@
 #include <cstdint>
 #include <cstdio>
 #include <cstdlib>
+#include <cstring>
 #include <sstream>
 #include <stdexcept>
 #include <string>
 #include <vector>
 
 #include "rsl.h"
+
+// Legacy's header has no include guard of this name, so a build against it needs no macro.
+#if defined(RSL_RSL_H_) && !defined(RSL_NO_EXTENSIONS)
+#define HOST_HAS_EXTENSIONS
+#endif
 
 namespace host {
 

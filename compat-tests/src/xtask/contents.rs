@@ -132,11 +132,12 @@ pub(crate) fn windows_entries(built: &Path, has_static: bool) -> Result<Vec<Entr
     Ok(entries)
 }
 
-/// What every package has: headers, samples, documents.
+/// What every package has: headers, samples, the source of the C++ host, documents.
 fn common() -> Result<Vec<Entry>> {
     let mut entries = directory("include", "include", &["h"])?;
     entries.extend(directory("share/rsl/samples", "compat-tests/c/samples", &["c"])?);
     entries.extend(directory("share/rsl/samples", "compat-tests/cpp/samples", &["cc"])?);
+    entries.extend(directory("share/rsl/host", "compat-tests/cpp/host", &["cc", "h"])?);
     entries.extend(documents()?);
     Ok(entries)
 }
