@@ -92,22 +92,55 @@ fn a_primary_with_voting_peers_does_not_save_unasked() {
 
 #[test]
 #[cfg(unix)]
-fn a_transfer_names_a_legacy_primary_as_the_obstacle() {
+fn under_a_legacy_primary_a_backup_works_and_other_commands_refuse_at_once() {
+    let mut set = beside_legacy(1, &["--admin"]);
+    let answer = set.cluster.control(1).unwrap().ask("replicate-random 20 32", PATIENCE).unwrap();
+    assert_eq!(answer["executed"], 20);
+    let backup = set.base.path().join("backup");
+    let copied = set.done(&["backup"], &[backup.to_str().unwrap()]);
+    assert!(copied["member"] == "1" && copied["decree"].as_u64() >= answer["seq"].as_u64(), "{copied}");
+    assert_eq!(set.done(&["checkpoint"], &["--on", "1"])["member"], "1");
+    assert_eq!(set.done(&["member", "list"], &[])["primary"], "2");
+    assert_eq!(set.done(&["transfer"], &["2"])["primary"], "2");
+    let new = format!("3@{}", set.address(2));
+    for (name, arguments) in [
+        (&["transfer"][..], &["1"][..]),
+        (&["member", "add"], &[&new]),
+        (&["member", "promote"], &["1"]),
+        (&["member", "remove"], &["1"]),
+        (&["checkpoint"], &["--on", "2"]),
+    ] {
+        let why = set.refused(name, arguments);
+        assert!(why.contains("runs the legacy library") && !why.contains("after "), "{name:?}: {why}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn a_legacy_successor_and_a_closed_secondary_are_refused_at_once() {
+    let why = beside_legacy(0, &["--admin"]).refused(&["transfer"], &["2"]);
+    assert!(why.starts_with("member 2 runs the legacy library"), "{why}");
+    let why = beside_legacy(1, &[]).refused(&["checkpoint"], &[]);
+    assert!(why.starts_with("administration is off at member 1"), "{why}");
+}
+
+/// A set of one of ours and a legacy member, in which the one at `place` leads.
+#[cfg(unix)]
+fn beside_legacy(place: usize, arguments: &[&str]) -> Set {
     let legacy = Template::rsl_legacy_model(&native::rsl().unwrap());
-    let mixed = rust().with_arguments(["--admin"]).mixed_with(vec![legacy]);
+    let mixed = rust().with_arguments(arguments.iter().copied()).mixed_with(vec![legacy]);
     let mut set = Set::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
     let mut asked = None::<Instant>;
-    set.until("the legacy member leads", |set| {
-        let leads = set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(1);
+    set.until("the member leads", |set| {
+        let leads = set.cluster.wait_primary(PATIENCE, || false).unwrap() == Some(place);
         // Asking is easily lost [HARD-332].
         if !leads && asked.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
             asked = Some(Instant::now());
-            set.cluster.control(1).unwrap().ask("promote", PATIENCE).unwrap();
+            set.cluster.control(place).unwrap().ask("promote", PATIENCE).unwrap();
         }
         leads
     });
-    let answer = set.run(&["transfer", &set.address(0), "1", "--timeout", "2"]);
-    assert!(answer["error"].as_str().unwrap().contains("runs the legacy library"), "{answer}");
+    set
 }
 
 fn rust() -> Template {

@@ -16,8 +16,8 @@ use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
-use super::contact::{Contact, SLOW};
-use super::set::{Set, Step};
+use super::contact::{Contact, RUNS_LEGACY, SLOW};
+use super::set::{Primary, Set, Step};
 use super::{Common, Done, finish, line, member_id};
 
 /// How long a secondary may take to become ready, as after an election.
@@ -47,16 +47,21 @@ impl CheckpointArgs {
 
     /// Returns the member that has the checkpoint.
     fn take(&self, set: &mut Set) -> Result<Contact, String> {
-        let primary = set.primary()?;
+        let primary = set.any_primary()?;
         if let Some(id) = self.on {
-            return save(set, id, primary.said.passed, true);
+            return save(set, id, primary.acknowledged(), true);
         }
         let mut attempts = set.members.nodes.len().max(1);
         loop {
-            let saver = saver(set, &primary)
-                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id()))?;
+            let saver = match &primary {
+                Primary::Ours(primary) => saver(set, Some(primary))
+                    .map_err(|why| format!("{why}; --on {} has the primary save", primary.id())),
+                Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
+                    format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")
+                }),
+            }?;
             attempts -= 1;
-            match save(set, saver, primary.said.passed, false) {
+            match save(set, saver, primary.acknowledged(), false) {
                 // A member that has gone silent is not chosen again.
                 Err(why) if attempts > 0 && set.contact(saver).is_err() => set.progress(why),
                 saved => return saved,
@@ -71,19 +76,19 @@ fn must_not_save(member: &Contact) -> bool {
     member.leads() && member.said.members.voters().count() > 1
 }
 
-/// The member that saves when the operator has named none.
-fn saver(set: &mut Set, primary: &Contact) -> Result<MemberId, String> {
+/// The member that saves when the operator has named none. `primary` is `None` if it takes no commands.
+fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
     set.wait(READY, |set| {
         let others: Vec<Contact> = set.survey().into_values().flatten().filter(|other| !other.leads()).collect();
         let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
         let ready = open.iter().filter(|other| other.said.unready.is_empty());
-        match (ready.max_by_key(|other| other.said.checkpoint), open.first()) {
-            (Some(other), _) => Ok(Step::Done(other.id())),
-            (None, _) if !must_not_save(primary) => Ok(Step::Done(primary.id())),
+        let sole_voter = primary.filter(|primary| !must_not_save(primary));
+        match (ready.max_by_key(|other| other.said.checkpoint).copied().or(sole_voter), open.first()) {
+            (Some(member), _) => Ok(Step::Done(member.id())),
             (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
             (None, None) => {
                 // The reason is usually that of the primary too, and names the next step.
-                primary.takes_commands()?;
+                primary.or(others.first()).map_or(Ok(()), Contact::takes_commands)?;
                 Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
                      replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
                     .to_owned())
@@ -118,7 +123,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
         return save(set, primary.id(), primary.said.passed, false).map(drop);
     }
     if set.survey().values().flatten().all(|member| member.said.checkpoint == Decree::ZERO) {
-        let saver = saver(set, primary)?;
+        let saver = saver(set, Some(primary))?;
         save(set, saver, primary.said.passed, false)?;
     }
     set.progress("the primary copies a checkpoint");

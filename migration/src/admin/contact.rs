@@ -9,6 +9,7 @@ use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
 use rsl_core::types::MemberId;
+use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::{Answer, Description, Request};
 
 use crate::ask;
@@ -16,6 +17,15 @@ use crate::ask;
 /// How long a replica may take to describe itself, and to answer anything else.
 const QUICK: Duration = Duration::from_secs(3);
 pub(super) const SLOW: Duration = Duration::from_secs(30);
+
+/// What messages say of a replica that does not describe itself.
+pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
+
+/// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
+pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
+    let (_, answer) = ask::find(address, QUICK).ok()?;
+    (!ask::describes(&answer)).then_some(answer.0)
+}
 
 /// An answer, and the stream with what follows it.
 type Answered = (Answer, Box<dyn Read>);
@@ -65,9 +75,7 @@ impl Contact {
             if is_refused { format!("{why}; it must accept this certificate") } else { why }
         })?;
         if !ask::describes(&answer) {
-            return Err(format!(
-                "{address} runs the legacy library or an earlier release, which takes no commands"
-            ));
+            return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
         }
         Place::Port(port).contact()
     }

@@ -12,7 +12,8 @@ use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
-use super::set::{Set, Step};
+use super::contact::RUNS_LEGACY;
+use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
 
@@ -168,14 +169,18 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     if force {
         Ok(())
     } else {
-        set.primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
+        set.any_primary().map(drop).map_err(|why| format!("the change is made, but {why}"))
     }
 }
 
 /// Waits until the primary hears from a member, and that member is ready.
 fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
     set.wait(set.timeout, |set| {
-        let primary = set.primary()?.said;
+        let primary = match set.any_primary()? {
+            Primary::Ours(primary) => primary.said,
+            // The election after a change can go to a legacy member, which does not say who follows it.
+            Primary::Legacy(..) => return Ok(works_by_its_own_word(set, id)),
+        };
         let follows = primary.member == id || primary.followers.iter().any(|(member, _)| *member == id);
         Ok(match set.contact(id).map(|member| member.said) {
             Ok(said) if !said.unready.is_empty() => Step::Waits(format!(
@@ -188,6 +193,16 @@ fn catch_up(set: &mut Set, id: MemberId) -> Result<(), String> {
             Err(why) => Step::Waits(format!("member {id} loads its state or is down: {why}")),
         })
     })
+}
+
+fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
+    let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
+    match set.contact(id) {
+        Ok(member) if member.said.unready.is_empty() => Step::Done(()),
+        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.said.unready)),
+        Err(_) if works() => Step::Done(()),
+        Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
+    }
 }
 
 fn changed(set: &Set, text: impl std::fmt::Display) -> Done {
@@ -207,6 +222,7 @@ fn entry(node: &Node) -> Value {
 fn list(set: &mut Set) -> Done {
     let all = set.survey();
     let primary = all.values().flatten().find(|contact| contact.leads()).map(|contact| contact.said.clone());
+    let legacy = primary.is_none().then(|| set.legacy_primary(all.values().flatten())).flatten();
     let mut table = Table::new();
     table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(["id", "address", "vote", "decree", "state"]);
@@ -223,7 +239,10 @@ fn list(set: &mut Set) -> Done {
                 if contact.leads() { "primary" } else { "secondary" }.to_owned(),
             ),
             (Err(_), Some((_, decree))) => (Some(*decree), true, "secondary, says the primary".to_owned()),
-            (Err(why), None) => (None, false, why.clone()),
+            (Err(why), None) => match legacy.filter(|(id, _)| *id == node.id) {
+                Some((_, decree)) => (Some(decree), true, format!("primary, {RUNS_LEGACY}")),
+                None => (None, false, why.clone()),
+            },
         };
         let (address, vote) =
             (format!("{}:{}", host(node), node.rsl_port), if node.is_voting() { "yes" } else { "no" });
@@ -234,7 +253,7 @@ fn list(set: &mut Set) -> Done {
             (json!(decree.map(|decree| decree.0)), is_ready.into(), state.into());
         members.push(member);
     }
-    let primary = primary.map(|said| said.member.to_string());
+    let primary = primary.map(|said| said.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
     let fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
     Done(format!("{table}\nconfiguration {}", set.configuration), fields)
 }
@@ -265,6 +284,17 @@ impl TransferArgs {
                 if asked.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
                     if !set.node(id)?.is_voting() {
                         return Err(format!("member {id} has no vote: promote it first"));
+                    }
+                    if next.is_err() && set.legacy_status(id).is_some() {
+                        return match set.any_primary()? {
+                            Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
+                            Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
+                                "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
+                            )),
+                        };
+                    }
+                    if let Some((primary, _)) = set.legacy_primary(next.iter()) {
+                        return Err(under_legacy(primary));
                     }
                     match next {
                         Ok(next) if !next.said.unready.is_empty() => {

@@ -1,13 +1,14 @@
 //! A running set as the commands see it: its members, its primary, and waiting for either.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use migration::output;
-use rsl_core::types::{MemberId, MemberSet, Node};
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
+use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::Request;
 
-use super::contact::Contact;
+use super::contact::{Contact, RUNS_LEGACY, legacy_status};
 use crate::ask::{for_all, learn_address};
 
 /// The pause between two looks, and between two lines of progress.
@@ -15,6 +16,36 @@ const LOOK: Duration = Duration::from_millis(100);
 const PROGRESS: Duration = Duration::from_secs(2);
 /// The longest wait for a primary.
 pub(super) const ELECTION: Duration = Duration::from_secs(30);
+
+/// The roles in a status response [WIRE-96].
+pub(super) const PRIMARY: u32 = 1;
+pub(super) const SECONDARY: u32 = 2;
+
+/// The primary of a set.
+pub(super) enum Primary {
+    Ours(Box<Contact>),
+    /// One that takes no commands, with its newest accepted decree.
+    Legacy(MemberId, Decree),
+}
+
+impl Primary {
+    /// A decree that no acknowledged request comes after.
+    pub(super) fn acknowledged(&self) -> Decree {
+        match self {
+            Primary::Ours(contact) => contact.said.passed,
+            // Its status does not say what is chosen. The next heartbeat shows a secondary that this vote is.
+            Primary::Legacy(_, accepted) => *accepted,
+        }
+    }
+}
+
+/// Why a command that needs the primary is refused.
+pub(super) fn under_legacy(primary: MemberId) -> String {
+    format!(
+        "the primary, member {primary}, {RUNS_LEGACY}, which takes no commands: swap it, or have the service call \
+         AttemptPromotion at a member that runs this release"
+    )
+}
 
 pub(super) struct Set {
     /// The replica that the operator has named, which may have a way of its own.
@@ -78,6 +109,25 @@ impl Set {
         }
     }
 
+    /// The status of a member that answers and takes no commands.
+    pub(super) fn legacy_status(&self, id: MemberId) -> Option<StatusResponse> {
+        // The named replica takes commands, and may not be reachable at its address from here.
+        let node = self.members.get(id).filter(|_| id != self.named.id())?;
+        legacy_status(&learn_address(node)).filter(|status| status.header.member == id)
+    }
+
+    /// The legacy primary that one of these members follows. Its own word is not enough, because a deposed one still claims the role.
+    pub(super) fn legacy_primary<'a>(
+        &self,
+        members: impl Iterator<Item = &'a Contact>,
+    ) -> Option<(MemberId, Decree)> {
+        let followed: BTreeSet<MemberId> = members.map(|member| member.said.primary).collect();
+        let statuses = followed.into_iter().filter_map(|id| self.legacy_status(id));
+        let newest =
+            statuses.filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
+        Some((newest.header.member, newest.header.decree))
+    }
+
     fn learn_from(&mut self, contact: &Contact) {
         if contact.said.configuration > self.configuration {
             (self.configuration, self.members) = (contact.said.configuration, contact.said.members.clone());
@@ -97,8 +147,17 @@ impl Set {
         }
     }
 
-    /// Waits for a primary of the newest configuration.
+    /// Waits for a primary of the newest configuration, which must take commands. A legacy one may lead for months, so nothing waits
+    /// for its successor.
     pub(super) fn primary(&mut self) -> Result<Contact, String> {
+        match self.any_primary()? {
+            Primary::Ours(contact) => Ok(*contact),
+            Primary::Legacy(id, _) => Err(under_legacy(id)),
+        }
+    }
+
+    /// Waits for a primary of the newest configuration, whichever library it runs.
+    pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
         self.wait(ELECTION, |set| {
             // Asking only this one saves the wait for members that are down.
             if let Some(last) = set
@@ -107,14 +166,17 @@ impl Set {
                 .filter(|last| last.leads() && last.said.configuration >= set.configuration)
             {
                 set.learn_from(&last);
-                return Ok(Step::Done(last));
+                return Ok(Step::Done(Primary::Ours(Box::new(last))));
             }
             let all = set.survey();
             let current =
                 || all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
             if let Some(primary) = current().find(|contact| contact.leads()) {
                 set.led = primary.id();
-                return Ok(Step::Done(primary.clone()));
+                return Ok(Step::Done(Primary::Ours(Box::new(primary.clone()))));
+            }
+            if let Some((id, accepted)) = set.legacy_primary(current()) {
+                return Ok(Step::Done(Primary::Legacy(id, accepted)));
             }
             let is_silent = |contact: &Contact| {
                 Some((contact.said.primary, all.get(&contact.said.primary)?.as_ref().err()?))
