@@ -90,3 +90,53 @@ fn the_last_legacy_member_has_to_go_first() {
         assert!(verified.status.success(), "{verified:?}");
     }
 }
+
+/// Waits until a host has printed a line with all these texts.
+fn wait_for_line(cluster: &Cluster, place: usize, texts: &[&str]) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let printed = std::fs::read_to_string(cluster.host(place).settings().output()).unwrap();
+        if printed.lines().any(|line| texts.iter().all(|text| line.contains(text))) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "no line with {texts:?}: {printed}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn founders_say_that_they_strand_a_legacy_member() {
+    let base = tempfile::tempdir().unwrap();
+    let (mut all, _leases) = HostSettings::three_on_loopback(base.path(), 6, &["--new-service"]).unwrap();
+    let late = all.pop().unwrap();
+    let id = late.member.id.clone();
+    let mut cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), all, PATIENCE).unwrap();
+    let primary = cluster.wait_primary(PATIENCE, || false).unwrap().expect("a primary");
+    wait_for_line(
+        &cluster,
+        primary,
+        &["founded without these members", "version 7", &format!("members=\"{id}\"")],
+    );
+    cluster.add(&Template::rsl_legacy_model(Path::new(RSL)), late);
+    cluster.restart(2, PATIENCE).unwrap();
+    wait_for_line(&cluster, primary, &[&format!("member {id} runs the legacy library"), "version 7"]);
+}
+
+/// Founders that all run this release have nothing to say, and neither have those that keep legacy's formats.
+#[test]
+fn founders_that_strand_nobody_are_silent() {
+    let (ours, old) = (Template::rsl_replica(Path::new(RSL)), Template::rsl_legacy_model(Path::new(RSL)));
+    for (template, options) in
+        [(ours.clone(), &["--new-service", "--wait-for-all-founders"][..]), (ours.mixed_with(vec![old]), &[])]
+    {
+        let base = tempfile::tempdir().unwrap();
+        let (all, _leases) = HostSettings::three_on_loopback(base.path(), 6, options).unwrap();
+        let mut cluster = Cluster::start(&template, all, PATIENCE).unwrap();
+        replicate(&mut cluster, 50);
+        agreed(&mut cluster);
+        for host in cluster.hosts() {
+            let printed = std::fs::read_to_string(host.settings().output()).unwrap();
+            assert!(!printed.contains("with this release"), "{printed}");
+        }
+    }
+}

@@ -17,6 +17,7 @@ mod queries;
 mod receive;
 mod reports;
 mod sources;
+mod stranded;
 mod summaries;
 mod watching;
 
@@ -41,6 +42,7 @@ use self::presence::Presence;
 use self::reports::Reports;
 use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
+use self::stranded::Founding;
 use self::summaries::Summaries;
 use crate::batch::Written;
 use crate::engine::{
@@ -101,6 +103,7 @@ pub struct ReplicaNode<C> {
     /// `None` if the core models a library without identities.
     identity: Option<IdentityState>,
     pipelining: PipeliningSwitch,
+    founding: Founding,
     marks: Marks,
     appends: Appends,
     batch_delay: BatchDelay,
@@ -169,6 +172,7 @@ impl<C: Consensus> ReplicaNode<C> {
             files: Arc::clone(&started.files),
             identity,
             pipelining: PipeliningSwitch::new(&settings),
+            founding: Founding::default(),
             marks: Marks::new(core.return_mark()),
             appends: Appends::default(),
             batch_delay: BatchDelay::default(),
@@ -325,7 +329,9 @@ impl<C: Consensus> ReplicaNode<C> {
         if is_due {
             self.check_differences(now, actions);
             self.check_absences(now);
+            self.check_stranded(now);
         }
+        self.watch_founding(now);
         self.output.effects.extend(stop.map(Effect::Stop));
         self.send_summaries(now, is_due, environment, actions);
         self.order_effects(now, actions);

@@ -36,6 +36,15 @@ impl Reports {
         }
     }
 
+    pub(super) fn tell_stranded(&mut self, now: Instant, member: MemberId, obstacles: &str) {
+        if self.said.allows(now, ("stranded", member)).is_some() {
+            tracing::error!(
+                alert = true,
+                "member {member} runs the legacy library or an earlier release: it {obstacles}. Start it with this release"
+            );
+        }
+    }
+
     pub(super) fn tell_silent_connection(&mut self, now: Instant, member: MemberId) {
         if let Some(left_out) = self.said.allows(now, ("silent connection", member)) {
             tracing::warn!(%member, left_out, "the connection to this member is open, but nothing is answered on it: it is replaced");

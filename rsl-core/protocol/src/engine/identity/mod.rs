@@ -248,6 +248,11 @@ impl SetIdentity {
         self.ports.keys().all(|member| self.strangers.has_feature(*member, feature))
     }
 
+    /// The other members, each with the features that it has announced last: 0 for a legacy one, `None` until it has been heard.
+    pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
+        self.ports.keys().map(|member| (*member, self.strangers.features(*member)))
+    }
+
     /// Whether a primary may begin to have several votes in flight: all other members are connected, and have announced that
     /// they know version 7. `links` are the connections to them.
     #[must_use]

@@ -223,6 +223,11 @@ impl Strangers {
         self.members.get(&member).copied().flatten().is_some_and(|known| known.features & feature != 0)
     }
 
+    /// The features that the member has announced last, which are none for a legacy one. `None` if it has not been heard.
+    pub(super) fn features(&self, member: MemberId) -> Option<u64> {
+        self.members.get(&member).map(|known| known.map_or(0, |known| known.features))
+    }
+
     /// Whether this process answers at the configured address of the member.
     pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
         self.reached.get(&member) == Some(&incarnation)

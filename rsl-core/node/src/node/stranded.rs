@@ -1,0 +1,141 @@
+//! Tells the operator about members that the set leaves behind, because it uses something that their library does not know.
+//!
+//! A running set checks its members before it takes up such a thing. Founders cannot, because a majority of them begins without the
+//! others. A stranded legacy member says nothing useful itself.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::ReplicaNode;
+use crate::engine::{Consensus, Role};
+use crate::types::{Decree, Instant, MemberId, MemberSet, Node};
+use crate::wire::Announcement;
+
+/// How long after the first election the set counts as being founded. Version 7 begins a few votes after it.
+const FOUNDING: Duration = Duration::from_secs(10);
+
+/// Something that a set can use from its founding, and that legacy cannot follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    Pipelining,
+    NonVotingMembers,
+    Ipv6,
+    StateOnDisk,
+}
+
+impl Obstacle {
+    fn all_in(members: &MemberSet, is_pipelining: bool, stores_state: bool) -> Vec<Obstacle> {
+        let is_ipv6 = |node: &Node| node.ip.is_unspecified() && node.host().contains(&b':');
+        let used = [
+            (Obstacle::Pipelining, is_pipelining),
+            (Obstacle::NonVotingMembers, !members.nodes.iter().all(Node::is_voting)),
+            (Obstacle::Ipv6, members.nodes.iter().any(is_ipv6)),
+            (Obstacle::StateOnDisk, stores_state),
+        ];
+        used.into_iter().filter_map(|(obstacle, is_used)| is_used.then_some(obstacle)).collect()
+    }
+
+    /// Whether a member that announces these features is hindered.
+    const fn hinders(self, features: u64) -> bool {
+        match self {
+            Obstacle::Pipelining => features & Announcement::LINKS == 0,
+            Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
+            // These have no feature of their own, so only legacy is known to lack them.
+            Obstacle::Ipv6 | Obstacle::StateOnDisk => features == 0,
+        }
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Obstacle::Pipelining => {
+                "can never participate in version 7 (pipelining; new services begin with it, by found_with_pipelining)"
+            }
+            Obstacle::NonVotingMembers => {
+                "counts the non-voting members, and can form a second majority with them"
+            }
+            Obstacle::Ipv6 => "cannot reach members at IPv6 addresses",
+            Obstacle::StateOnDisk => "cannot copy a state on disk",
+        })
+    }
+}
+
+/// How far this run has seen the founding of its set.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Founding {
+    #[default]
+    NotSeen,
+    Until(Instant),
+    Over,
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// Warns once if the set is founded without a member that it would strand.
+    pub(super) fn watch_founding(&mut self, now: Instant) {
+        match self.founding {
+            Founding::NotSeen if self.core.passed() > Decree::ZERO => self.founding = Founding::Over,
+            Founding::NotSeen if matches!(self.core.role(), Role::Primary | Role::Secondary) => {
+                self.founding = Founding::Until(now + FOUNDING);
+            }
+            Founding::Until(end) if now >= end => self.founding = Founding::Over,
+            Founding::Until(_) if self.core.passed() > Decree::ZERO => {
+                let unheard = self.peer_features().filter(|(_, features)| features.is_none());
+                let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
+                if let Some(obstacles) = (!members.is_empty()).then(|| self.obstacles_for(0)).flatten() {
+                    tracing::warn!(
+                        members = members.join(", "),
+                        "the set is founded without these members, which must start with this release: a legacy member {obstacles}"
+                    );
+                    self.founding = Founding::Over;
+                }
+            }
+            Founding::NotSeen | Founding::Until(_) | Founding::Over => {}
+        }
+    }
+
+    /// Reports each member whose own messages show that it is stranded.
+    pub(super) fn check_stranded(&mut self, now: Instant) {
+        let hindered =
+            |(member, features): (MemberId, Option<u64>)| Some((member, self.obstacles_for(features?)?));
+        for (member, obstacles) in self.peer_features().filter_map(hindered).collect::<Vec<_>>() {
+            self.reports.tell_stranded(now, member, &obstacles);
+        }
+    }
+
+    fn peer_features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
+        self.identity.iter().flat_map(|identity| identity.machine.features())
+    }
+
+    /// What hinders a member with these features, as the end of a sentence about it.
+    fn obstacles_for(&self, features: u64) -> Option<String> {
+        let members = self.state.configuration.lock().members.clone();
+        let all = Obstacle::all_in(&members, self.core.is_pipelining(), self.state.stored.is_on());
+        let texts: Vec<String> =
+            all.iter().filter(|obstacle| obstacle.hinders(features)).map(ToString::to_string).collect();
+        (!texts.is_empty()).then(|| texts.join("; it "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_obstacle_is_found_and_hinders_only_who_lacks_it() {
+        let set = |host: &'static str| {
+            let (id, ip) = (MemberId::from_number(1), [0, 0, 0, 0].into());
+            let node = Node { id, ip, rsl_port: 1, learn_port: 2, app_port: 0, host_name: host.into() };
+            MemberSet { nodes: vec![node], ..MemberSet::default() }
+        };
+        assert_eq!(Obstacle::all_in(&set("a.example"), false, false), []);
+        assert_eq!(Obstacle::all_in(&set("fd00::1"), false, false), [Obstacle::Ipv6]);
+        let all = Obstacle::all_in(&set("a#non-voting"), true, true);
+        assert_eq!(all, [Obstacle::Pipelining, Obstacle::NonVotingMembers, Obstacle::StateOnDisk]);
+        let hindering = |features| all.iter().filter(|obstacle| obstacle.hinders(features)).count();
+        assert_eq!(
+            [0, Announcement::LINKS, Announcement::LINKS | Announcement::OPERATIONS].map(hindering),
+            [3, 1, 0]
+        );
+    }
+}
