@@ -881,7 +881,7 @@ public:
     ~RSLCheckpointStreamReader() { RslRelease_(); }
 
     // Points at *bytesRead <= length bytes, which the service may change. They stay valid at least until the reader has left
-    // their block. Short reads are normal: call again. After an error both results are untouched.
+    // their block. Short reads are normal: call again. At the end and after an error *bytesRead is 0 and *pointer is untouched.
     unsigned int GetDataPointer(void** pointer, unsigned long length, unsigned long* bytesRead) {
         return RslPoint_(pointer, length, bytesRead);
     }
@@ -974,7 +974,7 @@ private:
         const unsigned int error = m_rslReader_ == NULL
                                        ? ERROR_INVALID_HANDLE
                                        : rsl_reader_data_pointer(m_rslReader_, length, &data, bytesRead == NULL ? NULL : &got);
-        if (error == NO_ERROR && bytesRead != NULL) {
+        if (bytesRead != NULL) {
             *bytesRead = static_cast<T>(got);
         }
         if (error == NO_ERROR && pointer != NULL) {
@@ -989,7 +989,7 @@ private:
         const unsigned int error = m_rslReader_ == NULL
                                        ? ERROR_INVALID_HANDLE
                                        : rsl_reader_read(m_rslReader_, buffer, length, bytesRead == NULL ? NULL : &got);
-        if (error == NO_ERROR && bytesRead != NULL) {
+        if (bytesRead != NULL) {
             *bytesRead = static_cast<T>(got);
         }
         return error;

@@ -55,9 +55,12 @@ static void Offsets(const std::string& file, unsigned long long size, bool plain
     void* data = &reader;
     CHECK(reader.Seek(size) == NO_ERROR && reader.GetDataPointer(&data, 1, NULL) == ERROR_HANDLE_EOF && data == &reader);
     unsigned long last = 77;
-    CHECK(reader.GetDataPointer(&data, 1, &last) == ERROR_HANDLE_EOF && reader.GetData(&data, 1, &last) == ERROR_HANDLE_EOF && last == 77);
+    DWORD lastCopied = 77;
+    CHECK(reader.GetDataPointer(&data, 1, &last) == ERROR_HANDLE_EOF && last == 0 && data == &reader);
+    CHECK(reader.GetData(&data, 1, &lastCopied) == ERROR_HANDLE_EOF && lastCopied == 0);
+    last = 77;
     // A file without blocks reads nothing also at its end, and without a count it gives all or nothing.
-    CHECK(reader.GetDataPointer(&data, 0, &last) == (plain ? NO_ERROR : ERROR_HANDLE_EOF) && last == (plain ? 0 : 77));
+    CHECK(reader.GetDataPointer(&data, 0, &last) == (plain ? NO_ERROR : ERROR_HANDLE_EOF) && last == 0);
     CHECK(reader.GetData(&data, 0, &last) == (plain ? NO_ERROR : ERROR_HANDLE_EOF));
     CHECK(reader.Seek(size - 2) == NO_ERROR && reader.GetDataPointer(&data, 3, NULL) == (plain ? ERROR_HANDLE_EOF : NO_ERROR));
     CHECK(reader.Seek(size + 1) == ERROR_HANDLE_EOF && reader.GetDataPointer(&data, 1, NULL) == ERROR_HANDLE_EOF);
@@ -167,7 +170,7 @@ int main(int argc, char** argv) {
     Flip(two, 512 + 4194304 + 1000);
     CHECK(reader.Init(two.c_str()) == NO_ERROR);
     CHECK(reader.GetDataPointer(&data, Block, &got) == NO_ERROR && got == Block);
-    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_CRC && got == Block);
+    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_CRC && got == 0);
     CHECK(reader.Seek(Block + 5) == ERROR_CRC && reader.Seek(0) == NO_ERROR);
     CHECK(reader.GetData(buffer.data(), 1, &got) == NO_ERROR && reader.Skip(Block + 5) == ERROR_CRC);
     // A size that is not in the header, and a header that is none.

@@ -171,8 +171,8 @@ static void Streams() {
     unsigned long got = 3;
     DWORD alsoGot = 3;
     void* data = &got;
-    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_INVALID_HANDLE && got == 3 && data == &got);
-    CHECK(reader.GetData(data, 1, &alsoGot) == ERROR_INVALID_HANDLE && alsoGot == 3 && reader.Skip(1) == ERROR_INVALID_HANDLE);
+    CHECK(reader.GetDataPointer(&data, 1, &got) == ERROR_INVALID_HANDLE && got == 0 && data == &got);
+    CHECK(reader.GetData(data, 1, &alsoGot) == ERROR_INVALID_HANDLE && alsoGot == 0 && reader.Skip(1) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetDataPointer(&data, 1, &alsoGot) == ERROR_INVALID_HANDLE && reader.GetData(data, 1, &got) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetData(data, 1, NULL) == ERROR_INVALID_HANDLE && reader.GetData(data, 1, nullptr) == ERROR_INVALID_HANDLE);
     CHECK(reader.GetData(data, 1, static_cast<DWORD*>(NULL)) == ERROR_INVALID_HANDLE);
