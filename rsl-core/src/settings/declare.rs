@@ -105,6 +105,7 @@ macro_rules! settings {
                 alone: <$type>::ALONE,
                 is_parameter: true,
                 store: |config, text, range| Value::store(&mut config.$name, text, range),
+                show: |config| config.$name.shown(),
             },)*
             $(Setting {
                 name: stringify!($o_name),
@@ -117,6 +118,7 @@ macro_rules! settings {
                 alone: <$o_type>::ALONE,
                 is_parameter: false,
                 store: |config, text, range| Value::store(&mut config.$o_name, text, range),
+                show: |config| config.$o_name.shown(),
             },)*
         ];
     };

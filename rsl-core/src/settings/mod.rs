@@ -41,6 +41,8 @@ pub struct Setting {
     /// Whether its method belongs to [`ConfigBuilder`].
     is_parameter: bool,
     store: fn(&mut Config, &OsStr, Range) -> Result<(), Bad>,
+    /// Its value in a configuration, for the log.
+    show: fn(&Config) -> String,
 }
 
 /// A name without what differs between languages: letter case, `-`, `_` and the `m_` of C++.

@@ -46,6 +46,11 @@ impl Config {
         self.keep_own_election_delay();
     }
 
+    /// Whether the setting in this row of the table holds a default of new services.
+    pub(super) const fn has_new_default(&self, row: usize) -> bool {
+        self.new_defaults.0 & (1 << row) != 0
+    }
+
     /// Notes that the program has set the setting in this row of the table.
     pub(super) const fn note_choice(&mut self, row: usize) {
         self.new_defaults.0 &= !(1 << row);

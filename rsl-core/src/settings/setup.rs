@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::value::is_blank;
-use super::{ALL, ByteSize, Config, ConfigError};
+use super::{ALL, ByteSize, Config, ConfigError, Setting};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
 use crate::net::trunk::Trunks;
@@ -20,6 +20,8 @@ use crate::types::{MemberSet, Node, ProtocolVersion};
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub(crate) config: Config,
+    /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
+    pub(crate) named: Vec<usize>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
@@ -56,6 +58,7 @@ impl Setup {
         let (runtime, tls) = (Runtime::process(), Tls::process());
         Setup {
             config,
+            named: Vec::new(),
             version,
             node,
             members: None,
@@ -104,23 +107,35 @@ impl Setup {
     /// When no setting has the name, or the value does not suit it.
     pub fn set(mut self, name: &str, value: impl AsRef<OsStr>) -> Result<Setup, ConfigError> {
         self.config.set(name, name, value.as_ref())?;
+        self.named.extend(Setting::row(name));
         Ok(self)
     }
 
     /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
-    /// makes no sense is logged and ignored.
+    /// makes no sense is logged and ignored. One that changes a value is logged, as a warning if the program has chosen that value.
     #[must_use]
     pub fn environment(self) -> Setup {
         self.variables(|name| std::env::var_os(name))
     }
 
     pub(super) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
-        for setting in ALL {
+        let (before, defaults) = (self.config.clone(), Config::defaults(PathBuf::new()));
+        for (row, setting) in ALL.iter().enumerate() {
             let variable = setting.variable();
-            if let Some(value) = read(&variable).filter(|value| !is_blank(value))
-                && let Err(error) = self.config.set(setting.name, &variable, &value)
-            {
+            let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };
+            if let Err(error) = self.config.set(setting.name, &variable, &text) {
                 tracing::error!(%error, "{variable} is ignored");
+                continue;
+            }
+            let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);
+            if old == new {
+                continue;
+            }
+            // A variable that was left over, or is meant for another program, must not change a service unseen.
+            if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
+                tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
+            } else {
+                tracing::info!(%old, %new, "{variable} overrides the default");
             }
         }
         self
