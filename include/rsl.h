@@ -1399,6 +1399,7 @@ public:
 protected:
     // What a service implements. Threads and exclusion are as the comment of rsl_callbacks in rsl_c.h says. An exception
     // that leaves a callback reaches the caller of Initialize, Replay or an unload on that thread; elsewhere it ends the process.
+    // One that leaves SaveState or TrySaveState after a Write has failed only fails that save.
 
     // NULL: start empty; the result is ignored. False for a checkpoint: not usable, an older one is tried.
     virtual bool LoadState(RSLCheckpointStreamReader* reader) = 0;
@@ -1674,7 +1675,16 @@ private:
             bool done = false;
             Guarded("TrySaveState", [&] {
                 RSLCheckpointStreamWriter stream(writer, false);
-                done = Self(ctx)->TrySaveState(&stream);
+                RSL_TRY_ { done = Self(ctx)->TrySaveState(&stream); }
+                RSL_CATCH_ALL_ {
+                    // A full disk or a receiver that went away is no fault of the service. False would suspend checkpoints.
+                    done = rsl_writer_close(writer) != NO_ERROR;
+                    if (done) {
+                        rsl_log(3, "exception escaped TrySaveState after its stream had failed: only this save fails");
+                    } else {
+                        RslDetail_::Escaped("TrySaveState");
+                    }
+                }
             });
             return done;
         }

@@ -9,7 +9,8 @@ namespace ManagedRSLib
     /// <summary>
     /// A replicated state machine: the application derives from it and implements the callbacks. Callbacks run on managed
     /// threads, or on the thread that calls Initialize, Replay or an unload. An exception that leaves a callback there reaches
-    /// that caller; on any other thread it is unhandled and ends the process.
+    /// that caller; on any other thread it is unhandled and ends the process. One that leaves SaveState or TrySaveState after
+    /// a write to its stream has failed only fails that save.
     /// Unless said otherwise, members may be called from any thread.
     /// </summary>
     public abstract unsafe partial class ManagedRSLStateMachine : IDisposable, IManagedRSLCheckpointCreator
@@ -217,7 +218,7 @@ namespace ManagedRSLib
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
-        private static void LogWarning(string title)
+        internal static void LogWarning(string title)
         {
             fixed (byte* text = Utf8.Bytes(title))
             {

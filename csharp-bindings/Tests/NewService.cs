@@ -4,6 +4,7 @@ using System.Diagnostics;
 using System.IO;
 using System.Linq;
 using System.Text;
+using System.Threading;
 using System.Threading.Tasks;
 
 namespace ManagedRSLib.Tests
@@ -13,8 +14,8 @@ namespace ManagedRSLib.Tests
         /// <summary>Counts requests in a file. "save" asks for a checkpoint.</summary>
         private class Counter : Ring, IManagedRSLStateOnDisk
         {
-            public volatile int Committed, Executed, Copies;
-            public volatile bool DiskIsFull;
+            public volatile int Committed, Executed, Copies, Sends, Thrown;
+            public volatile bool DiskIsFull, IsEndless;
             private int uncommitted;
 
             public string Store
@@ -48,7 +49,24 @@ namespace ManagedRSLib.Tests
 
             public override bool TrySaveState(ManagedRSLCheckpointStream writer)
             {
+                Sends++;
                 writer.WriteByte((byte)Committed);
+                try
+                {
+                    using (writer)
+                    {
+                        for (var part = new byte[1 << 16]; IsEndless; Thread.Sleep(5))
+                        {
+                            writer.Write(part, 0, part.Length);
+                        }
+                    }
+                }
+                catch (IOException error)
+                {
+                    // As a serializer does: it has closed the stream, and throws an exception of its own.
+                    Thrown++;
+                    throw new FormatException("the state cannot be serialized", error);
+                }
                 return true;
             }
 
@@ -228,6 +246,17 @@ namespace ManagedRSLib.Tests
             first.Restart();
             agree(4);
             Expect.Same("1, 1", first.Executed + ", " + first.Copies, "requests and copies after a failure");
+
+            // [CABI-53] The receiver of a state goes away. The sender throws, and continues to serve.
+            first.UnloadThisOne();
+            File.Delete(first.Store);
+            var sent = others.Sum(member => member.Sends);
+            Array.ForEach(others, member => member.IsEndless = true);
+            first.Restart();
+            Expect.Soon(() => others.Sum(member => member.Sends) > sent, "a sender");
+            first.UnloadThisOne();
+            Expect.Soon(() => others.Any(member => member.Thrown > 0), "the exception of the sender");
+            Expect.Same(5, others[0].Write("write").Result, "the answer after a copy that broke off");
         }
 
         private static ManagedRSLCallException Refusal(Task call)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rsl_core::replica::{
-    Cookie, CookieSink, Execution, Priority, Refused, Replica, StateMachine, StateReader, StoredPosition,
+    Cookie, CookieSink, Execution, Priority, Refused, Replica, SaveAnswer, StateMachine, StateReader, StoredPosition,
     ThreadSpawner, default_resolve,
 };
 use rsl_core::types::{Decree, Node};
@@ -72,7 +72,7 @@ pub struct rsl_callbacks {
     /// a replicated one may be executed without. Mandatory.
     pub abort_request: Option<unsafe extern "C" fn(ctx: *mut c_void, why: rsl_status, cookie: *mut c_void)>,
     /// S. Writes the state; 0 = not now, and no checkpoint until rsl_machine_allow_save_state. The writer belongs to the
-    /// library. Mandatory.
+    /// library. When it fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
     pub try_save_state: Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer) -> i32>,
     /// S. A checkpoint of the state after seq is durable in file.
     pub state_saved: Option<unsafe extern "C" fn(ctx: *mut c_void, seq: u64, file: *const std::ffi::c_char)>,
@@ -225,6 +225,10 @@ impl StateMachine for Machine {
     }
 
     fn try_save_state(&self, sink: &mut dyn Write) -> bool {
+        self.save_state(sink) == SaveAnswer::Saved
+    }
+
+    fn save_state(&self, sink: &mut dyn Write) -> SaveAnswer {
         let mut writer = Writer::borrowed(sink);
         let handle = (&raw mut writer).cast::<rsl_writer>();
         born(handle);
@@ -232,7 +236,11 @@ impl StateMachine for Machine {
         dead(handle);
         self.leave_cancelled_restore();
         // The state may have been destroyed meanwhile.
-        saved && self.listens() && !self.has_failed()
+        if !saved || !self.listens() || self.has_failed() {
+            return SaveAnswer::Refused;
+        }
+        // Unlike a refusal, a failure does not suspend later checkpoints [CABI-53].
+        if writer.result().is_ok() { SaveAnswer::Saved } else { SaveAnswer::Failed }
     }
 
     fn state_saved(&self, decree: Decree, file: &Path) {

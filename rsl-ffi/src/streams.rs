@@ -395,7 +395,10 @@ impl<'a> Writer<'a> {
             Sink::State(state) => state.write_all(bytes),
             Sink::File(file) => file.write_all(bytes),
         };
-        written.map_or_else(|error| *self.failed.insert(win32(&error)), |()| RSL_WIN32_OK)
+        let Err(error) = written else { return RSL_WIN32_OK };
+        // The application gets only a number.
+        tracing::warn!(%error, "the state cannot be written");
+        *self.failed.insert(win32(&error))
     }
 }
 
@@ -447,7 +450,7 @@ pub unsafe extern "C" fn rsl_writer_write(
     ] { writer.write(data) })
 }
 
-/// Nothing more will be written. May be repeated, and need not be called.
+/// Nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if any.
 ///
 /// # Safety
 /// `writer` is a handle.

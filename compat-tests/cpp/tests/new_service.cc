@@ -12,9 +12,9 @@ using namespace RSLib;
 class Counter : public RSLStateMachine, public Extensions::StateOnDisk {
 public:
     std::string store;
-    std::atomic<unsigned long long> count{0}, executed{0}, cookies{0}, copies{0}, saves{0}, saved{0}, shutDowns{0};
+    std::atomic<unsigned long long> count{0}, executed{0}, cookies{0}, copies{0}, saves{0}, saved{0}, shutDowns{0}, thrown{0};
     std::atomic<int> aborted{0};
-    std::atomic<bool> primary{false}, diskIsFull{false};
+    std::atomic<bool> primary{false}, diskIsFull{false}, isEndless{false};
 
     unsigned long long MakeDurable() override {
         unsigned long long seqNo = 0;
@@ -57,6 +57,12 @@ protected:
     void SaveState(RSLCheckpointStreamWriter* writer) override {
         const unsigned long long state[2] = {MakeDurable(), count};
         saves++;
+        for (const std::vector<char> part(1 << 16); isEndless; std::this_thread::sleep_for(std::chrono::milliseconds(5))) {
+            if (writer->Write(part.data(), static_cast<unsigned long>(part.size())) != NO_ERROR) {
+                thrown++;
+                throw std::string("the state cannot be written");
+            }
+        }
         CHECK(writer->Write(state, sizeof state) == NO_ERROR);
     }
     void StateSaved(unsigned long long, const char*) override { saved++; }
@@ -233,6 +239,19 @@ int main(int argc, char** argv) {
     start(first);
     agree();
     CHECK(members[first].executed == 1 && members[first].copies == 1);
+
+    // [CABI-53] The receiver of a state goes away. The sender throws, and continues to serve.
+    members[first].UnloadThisOne();
+    CHECK(remove(members[first].store.c_str()) == 0);
+    Counter &one = members[other], &another = members[(other + 1) % 3];
+    const unsigned long long sent = one.saves + another.saves;
+    one.isEndless = another.isEndless = true;
+    start(first);
+    CHECK(Eventually([&] { return one.saves + another.saves > sent; }));
+    members[first].UnloadThisOne();
+    CHECK(Eventually([&] { return one.thrown + another.thrown > 0; }));
+    write(other, "w");
+    CHECK(one.shutDowns + another.shutDowns == 0);
 
     RSLStateMachine::Unload();
     puts("done");

@@ -340,6 +340,17 @@ namespace ManagedRSLib.ManagedRSLInterop
                 {
                     return machine.TrySaveState(stream) ? 1 : 0;
                 }
+                catch (Exception exception)
+                {
+                    // The service may have closed its stream, so the native writer is asked.
+                    if (NativeMethods.rsl_writer_close(new WriterHandle(writer)) == Abi.RSL_WIN32_OK)
+                    {
+                        throw;
+                    }
+                    // A full disk or a receiver that went away is no fault of the service. 0 would suspend checkpoints. [CABI-53]
+                    ManagedRSLStateMachine.LogWarning(exception.GetType() + " in TrySaveState after its stream had failed: only this save fails");
+                    return 1;
+                }
                 finally
                 {
                     stream.Detach();
