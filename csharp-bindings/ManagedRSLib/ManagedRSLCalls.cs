@@ -26,7 +26,7 @@ namespace ManagedRSLib
     /// <summary>A call that ends without callbacks of the service.</summary>
     internal interface IAwaitedCall
     {
-        /// <summary>The callback that executes it has ended, or is this.</summary>
+        /// <summary>A request is executed and committed; a read is to be executed now.</summary>
         void Executed();
 
         void Aborted(RSLResponse why);
@@ -34,15 +34,20 @@ namespace ManagedRSLib
 
     /// <summary>
     /// The cookie of a request that somebody awaits: ExecuteReplicatedRequest gets it on the machine where ReplicateAsync was
-    /// called, and sets the result. Without a result the call ends with the default of its type.
+    /// called, and sets the result. The service sets none if it expects another type. Without a result, a call whose type can be null
+    /// ends with null. With another type ForwardAsync fails, and ReplicateAsync logs a warning once and ends with the default.
     /// </summary>
     public sealed class ManagedRSLReply<T> : IAwaitedCall
     {
         private readonly TaskCompletionSource<T> source = new TaskCompletionSource<T>();
+        private static int hasWarned;
+        private readonly bool needsResult;
         private T result;
+        private bool hasResult;
 
-        internal ManagedRSLReply()
+        internal ManagedRSLReply(bool needsResult)
         {
+            this.needsResult = needsResult;
         }
 
         internal TaskCompletionSource<T> Source
@@ -50,15 +55,30 @@ namespace ManagedRSLib
             get { return source; }
         }
 
-        /// <summary>What the caller gets when ExecuteReplicatedRequest has returned.</summary>
+        /// <summary>What the caller gets when ExecuteReplicatedRequest has returned, and with a state on disk CommitDecree too.</summary>
         public void SetResult([AllowNull] T value)
         {
             result = value;
+            hasResult = true;
         }
 
         // On a thread of the pool: what the caller does next must not hold up the machine.
         void IAwaitedCall.Executed()
         {
+            // Null says that there is no answer, but 0 and false pass for one.
+            if (!hasResult && result != null)
+            {
+                var text = "The request was executed, but ExecuteReplicatedRequest has set no result in its cookie, a ManagedRSLReply<" + typeof(T) + ">";
+                if (needsResult)
+                {
+                    ThreadPool.QueueUserWorkItem(state => source.TrySetException(new InvalidOperationException(text)));
+                    return;
+                }
+                if (Interlocked.Exchange(ref hasWarned, 1) == 0)
+                {
+                    ManagedRSLStateMachine.LogWarning(text);
+                }
+            }
             ThreadPool.QueueUserWorkItem(state => source.TrySetResult(result));
         }
 
@@ -108,36 +128,44 @@ namespace ManagedRSLib
 
         /// <summary>
         /// Replicates a request. ExecuteReplicatedRequest gets a <see cref="ManagedRSLReply{T}"/> as its cookie on this machine and
-        /// sets the result; AbortRequest is not called for it. Cancelling ends the wait, not the request.
+        /// sets the result; AbortRequest is not called for it. With a state on disk the call ends after CommitDecree. With a token that is
+        /// cancelled already nothing is written; cancelling later ends the wait, not the request.
         /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public static Task<T> ReplicateAsync<T>(this ManagedRSLStateMachine machine, byte[] request, CancellationToken cancellation = default(CancellationToken))
         {
-            if (machine == null)
+            CheckRequest(machine, request);
+            var reply = new ManagedRSLReply<T>(false);
+            if (cancellation.IsCancellationRequested)
             {
-                throw new ArgumentNullException("machine");
+                return Cancelled(reply.Source);
             }
-            var reply = new ManagedRSLReply<T>();
-            var response = machine.ReplicateRequest(request, reply);
-            return Awaited(reply.Source, response, cancellation);
+            return Awaited(reply.Source, machine.ReplicateRequest(request, reply), cancellation);
         }
 
-        /// <summary>As <see cref="ReplicateAsync{T}"/>, on any member: see <see cref="ManagedRSLNewService.ForwardRSLRequest"/>.</summary>
+        /// <summary>
+        /// As <see cref="ReplicateAsync{T}"/>, on any member: see <see cref="ManagedRSLNewService.ForwardRSLRequest"/>. The timeout may be
+        /// Timeout.Infinite. If the type cannot be null and the service sets no result of it, the task fails with an
+        /// InvalidOperationException although the request was executed.
+        /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public static Task<T> ForwardAsync<T>(this ManagedRSLStateMachine machine, byte[] request, int timeoutMilliseconds = 30000, CancellationToken cancellation = default(CancellationToken))
         {
-            if (timeoutMilliseconds < 0)
+            var timeout = NativeTimeout(timeoutMilliseconds);
+            CheckRequest(machine, request);
+            var reply = new ManagedRSLReply<T>(true);
+            if (cancellation.IsCancellationRequested)
             {
-                throw new ArgumentOutOfRangeException("timeoutMilliseconds");
+                return Cancelled(reply.Source);
             }
-            var reply = new ManagedRSLReply<T>();
-            var task = Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, (uint)timeoutMilliseconds), cancellation);
+            var task = Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, timeout), cancellation);
             return Limited(task, reply, RSLResponse.RSLNotPrimary, timeoutMilliseconds);
         }
 
         /// <summary>
         /// Reads the state of this machine, primary or not, after it has executed everything that was answered before this call.
-        /// The function runs on a reader thread, beside the execution of requests. Nothing is written to the log.
+        /// The function runs on a reader thread, beside the execution of requests. Nothing is written to the log. The timeout may
+        /// be Timeout.Infinite.
         /// </summary>
         /// <exception cref="ArgumentNullException">The function is null.</exception>
         public static Task<T> ReadAsync<T>(this ManagedRSLStateMachine machine, Func<T> read, int timeoutMilliseconds = 30000, CancellationToken cancellation = default(CancellationToken))
@@ -146,19 +174,44 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException(machine == null ? "machine" : "read");
             }
-            if (timeoutMilliseconds < 0)
+            var timeout = NativeTimeout(timeoutMilliseconds);
+            var call = new AwaitedRead<T>(read);
+            if (cancellation.IsCancellationRequested)
+            {
+                return Cancelled(call.Source);
+            }
+            var response = machine.ConsistentRead(call, timeout);
+            return Limited(Awaited(call.Source, response, cancellation), call, RSLResponse.RSLFastReadStale, timeoutMilliseconds);
+        }
+
+        private static void CheckRequest(ManagedRSLStateMachine machine, byte[] request)
+        {
+            if (machine == null || request == null)
+            {
+                throw new ArgumentNullException(machine == null ? "machine" : "request");
+            }
+        }
+
+        // Timeout.Infinite becomes the longest time that the machine takes, which is 49 days.
+        private static uint NativeTimeout(int timeoutMilliseconds)
+        {
+            if (timeoutMilliseconds < Timeout.Infinite)
             {
                 throw new ArgumentOutOfRangeException("timeoutMilliseconds");
             }
-            var call = new AwaitedRead<T>(read);
-            var response = machine.ConsistentRead(call, (uint)timeoutMilliseconds);
-            return Limited(Awaited(call.Source, response, cancellation), call, RSLResponse.RSLFastReadStale, timeoutMilliseconds);
+            return timeoutMilliseconds == Timeout.Infinite ? uint.MaxValue : (uint)timeoutMilliseconds;
+        }
+
+        private static Task<T> Cancelled<T>(TaskCompletionSource<T> source)
+        {
+            source.SetCanceled();
+            return source.Task;
         }
 
         // The machine ends a call in a callback, which waits while the service executes slowly or loads its state.
         private static Task<T> Limited<T>(Task<T> task, IAwaitedCall call, RSLResponse late, int timeoutMilliseconds)
         {
-            if (!task.IsCompleted)
+            if (!task.IsCompleted && timeoutMilliseconds != Timeout.Infinite)
             {
                 var timer = new Timer(state => ((IAwaitedCall)state).Aborted(late), call, timeoutMilliseconds + VerdictMilliseconds, Timeout.Infinite);
                 task.ContinueWith(ended => timer.Dispose(), TaskContinuationOptions.ExecuteSynchronously);

@@ -16,6 +16,7 @@ namespace ManagedRSLib.Tests
         {
             public volatile int Committed, Executed, Copies, Sends, Thrown;
             public volatile bool DiskIsFull, IsEndless;
+            public volatile Action BeforeCommit;
             private int uncommitted;
 
             public string Store
@@ -25,6 +26,10 @@ namespace ManagedRSLib.Tests
 
             public virtual void CommitDecree(ulong seqNo)
             {
+                if (uncommitted != Committed)
+                {
+                    BeforeCommit?.Invoke();
+                }
                 File.WriteAllText(Store, seqNo + " " + uncommitted);
                 Committed = uncommitted;
             }
@@ -180,6 +185,37 @@ namespace ManagedRSLib.Tests
                 second.AtLoad = null;
                 second.Restart();
                 Expect.True(second.AtLoad.SequenceEqual(own), "the id during a start");
+            }
+        }
+
+        // [NET-48]
+        [Test]
+        public static void AnAwaitedWriteTellsTheTruth()
+        {
+            using (var only = new Counter())
+            {
+                only.UseRSLNewServiceDefaults();
+                only.Restart();
+                Expect.Same(1, only.Write("write", Timeout.Infinite).Result, "the answer without a timeout");
+                Expect.Throws<ArgumentOutOfRangeException>(() => only.Write("write", -2), "a negative timeout");
+
+                var request = new byte[1];
+                var cancelled = new CancellationToken(true);
+                Expect.True(only.ForwardAsync<int>(request, 1000, cancelled).IsCanceled, "ForwardAsync is not cancelled");
+                Expect.True(only.ReplicateAsync<int>(request, cancelled).IsCanceled, "ReplicateAsync is not cancelled");
+                only.BeforeCommit = () => Thread.Sleep(300);
+                Expect.Same(2, only.Write("write").Result, "the answer after cancelled calls");
+                Expect.Same(2, only.Committed, "the store when the answer is there");
+                only.BeforeCommit = null;
+
+                var other = Expect.Throws<AggregateException>(only.ForwardAsync<long>(request).Wait, "an answer of another type");
+                Expect.True(other.InnerException is InvalidOperationException, "it fails with " + other.InnerException);
+                Expect.Same(null, only.ForwardAsync<object>(request).Result, "a request without an answer");
+                Expect.Same(0L, only.ReplicateAsync<long>(request).Result, "ReplicateAsync without an answer");
+                Expect.Same(5, only.ReadAsync(() => only.Committed, Timeout.Infinite).Result, "the executed requests");
+
+                only.BeforeCommit = () => only.FailRSLReplica("the commit fails");
+                Expect.True(Refusal(only.Write("write", Timeout.Infinite)).MayBeExecuted, "a write whose commit fails");
             }
         }
 

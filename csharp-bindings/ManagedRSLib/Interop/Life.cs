@@ -27,6 +27,8 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal readonly MachineHandle Handle;
 
         private readonly List<Thread> threads = new List<Thread>();
+        // The awaited requests of the decree that is being executed, if the state is on disk; also their lock.
+        private readonly List<IAwaitedCall> uncommitted = new List<IAwaitedCall>();
         // Held while it starts and while it ends.
         private readonly object gate;
         private volatile Call call;
@@ -96,6 +98,40 @@ namespace ManagedRSLib.ManagedRSLInterop
             fixed (byte* text = Utf8.Bytes(reason == null ? null : reason.Replace('\0', ' ')))
             {
                 NativeMethods.rsl_machine_fail(Handle, text);
+            }
+        }
+
+        /// <summary>An awaited request is executed. Its caller may look into the store as soon as it has the answer. [NET-48]</summary>
+        internal void AnswerAfterCommit(IAwaitedCall request)
+        {
+            if (!(Machine is IManagedRSLStateOnDisk))
+            {
+                request.Executed();
+                return;
+            }
+            lock (uncommitted)
+            {
+                uncommitted.Add(request);
+            }
+        }
+
+        /// <summary>Ends the requests that wait for a commit. Without one their outcome is unknown: a restart executes them again.</summary>
+        internal void EndUncommitted(bool isCommitted)
+        {
+            lock (uncommitted)
+            {
+                foreach (var request in uncommitted)
+                {
+                    if (isCommitted)
+                    {
+                        request.Executed();
+                    }
+                    else
+                    {
+                        request.Aborted(RSLResponse.RSLShuttingDown);
+                    }
+                }
+                uncommitted.Clear();
             }
         }
 
@@ -278,6 +314,7 @@ namespace ManagedRSLib.ManagedRSLInterop
                 return;
             }
             hasEnded = true;
+            EndUncommitted(false);
             Unroot();
             // Native code waits for its part of the threads; this is for the managed rest of them. [HARD-630]
             Thread[] made;

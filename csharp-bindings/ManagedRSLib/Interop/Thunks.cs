@@ -228,7 +228,7 @@ namespace ManagedRSLib.ManagedRSLInterop
                         }
                         else if (call != null)
                         {
-                            call.Executed();
+                            life.AnswerAfterCommit(call);
                         }
                     }
                     else if (call != null)
@@ -251,11 +251,13 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static void Commit(IntPtr context)
         {
             // The lambda captures nothing, so it is allocated once.
-            Run(context, "CommitDecree", machine =>
+            var hasReturned = Run(context, "CommitDecree", machine =>
             {
                 ((IManagedRSLStateOnDisk)machine).CommitDecree(machine.GetCurrentSequenceNumber());
-                return 0;
+                return 1;
             });
+            var life = Life.Of(context);
+            life.EndUncommitted(hasReturned != 0 && !life.HasFailed);
         }
 
         private static ulong MakeDurable(IntPtr context, byte* setId)
@@ -432,6 +434,8 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void ShutDown(IntPtr context, int why)
         {
+            // A decree in which the machine has failed gets no commit.
+            Life.Of(context).EndUncommitted(false);
             Run(context, "ShutDown", machine =>
             {
                 machine.ShutDown((RSLResponse)why);
