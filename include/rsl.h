@@ -1093,6 +1093,10 @@ inline std::string GetMetrics() {
 // Serves them, and /healthz and /readyz, over HTTP at an address such as "127.0.0.1:9464"; NULL ends it.
 inline bool ServeMetrics(const char* address) { return rsl_metrics_listen(address, NULL) == RSL_OK; }
 
+// As `rsl vouch`: lets the replica of the directory with these logs vote although it may lack something. That can lose requests; see
+// the comment of rsl_vouch. After false, rsl_last_error says why.
+inline bool Vouch(const char* directory) { return rsl_vouch(Text(directory).Get()) == RSL_OK; }
+
 } // namespace RslDetail_
 
 namespace RSLib {
@@ -1110,6 +1114,7 @@ using RslDetail_::Options;
 using RslDetail_::RSLSetId;
 using RslDetail_::ServeMetrics;
 using RslDetail_::StateOnDisk;
+using RslDetail_::Vouch;
 }
 #endif
 
@@ -1337,7 +1342,13 @@ public:
 
     // Takes the defaults for new services of docs/SETTINGS.md in this object's later calls of Initialize. Values of RSLConfigParam and
     // Options that differ from their defaults win, and so does SetRSLSetting. Only for sets without legacy members.
+    // LoadState is then called again on this object, and must replace its whole state, also with NULL. Initialize warns of that until
+    // the service sets "reload_in_place". A ported service calls UseRSLFastDefaults instead.
     void UseRSLNewServiceDefaults() { rsl_machine_use_new_service_defaults(m_rsl_.Handle(this)); }
+
+    // For a ported service: takes only those of these defaults that make writes and fail-overs faster and change no callback's
+    // contract. Only for sets without legacy members. A service that builds leases on the election delay sets "election_delay".
+    void UseRSLFastDefaults() { rsl_machine_use_fast_defaults(m_rsl_.Handle(this)); }
 
     // As ReplicateRequest, on any replica: the request goes to the primary, and waits through elections for up to the timeout in
     // milliseconds. It is executed once at most. After RSLSuccess the cookie comes back on this replica. Aborted with RSLNotForwarded or

@@ -96,7 +96,7 @@
 #define RSL_ABI_MAJOR 1
 
 // Additions.
-#define RSL_ABI_MINOR 11
+#define RSL_ABI_MINOR 12
 
 // Alone in its decree.
 #define RSL_REQ_EXCLUSIVE 1
@@ -323,7 +323,7 @@ typedef struct rsl_callbacks {
   // a replicated one may be executed without. Mandatory.
   void (RSL_CALL *abort_request)(void *ctx, rsl_status why, void *cookie);
   // S. Writes the state; 0 = not now, and no checkpoint until rsl_machine_allow_save_state. The writer belongs to the
-  // library. Mandatory.
+  // library. When it fails, as it does when the receiver of the state goes away, return 1: then only this save fails. Mandatory.
   int32_t (RSL_CALL *try_save_state)(void *ctx, struct rsl_writer *writer);
   // S. A checkpoint of the state after seq is durable in file.
   void (RSL_CALL *state_saved)(void *ctx, uint64_t seq, const char *file);
@@ -646,6 +646,11 @@ rsl_status RSL_CALL rsl_config_defaults(struct rsl_config *config);
 // RSL_E_IO when the log files cannot be opened: nothing is logged then, notifications are given.
 rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 
+// With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
+// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 ends that. It holds for the
+// process, and may be set at any time. Since ABI 1.12.
+void RSL_CALL rsl_notify_warnings(int32_t yes);
+
 // Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
 // afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
 void RSL_CALL rsl_shutdown(void);
@@ -665,8 +670,8 @@ uint64_t RSL_CALL rsl_tick_count_us(void);
 // The 64-bit checksum of messages, log records and checkpoints; 0 for NULL with a length.
 uint64_t RSL_CALL rsl_checksum(const void *data, size_t len);
 
-// The text for the last negative result on this thread: copied, cut to fit, NUL-terminated. Returns its full length
-// without the NUL.
+// The text for the last negative result on this thread, and since ABI 1.12 for RSL_INVALID_PARAMETER too: copied, cut to fit,
+// NUL-terminated. Returns its full length without the NUL.
 size_t RSL_CALL rsl_last_error(char *buffer,
                                size_t cap);
 
@@ -788,8 +793,16 @@ rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine,
 
 // Takes the defaults for new services of docs/SETTINGS.md in every later rsl_machine_initialize of this machine. Values of rsl_config
 // that differ from their legacy defaults win, and so do rsl_machine_set and the environment. Only for sets without legacy members.
-// Since ABI 1.10.
+//
+// These defaults change what callbacks must do. Above all, load_state is called again on a state that is in use, and must replace
+// all of it, also without a reader. Each start warns of that until the application sets reload_in_place, to on or off. A ported
+// service calls rsl_machine_use_fast_defaults instead. Since ABI 1.10.
 rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *machine);
+
+// For a ported service: as rsl_machine_use_new_service_defaults, but takes only the defaults that make writes and fail-overs faster
+// and change no callback's contract. docs/FFI.md lists them. Only for sets without legacy members. A service that builds leases on
+// the election delay sets election_delay by name, which keeps fast_failover off. Since ABI 1.12.
+rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 
 // Says that the application keeps its state on its own disk, for every later rsl_machine_initialize; NULL takes that back. All
 // members of a set must be of one kind. The application stores the requests of a decree and rsl_machine_current_sequence in one
@@ -1087,7 +1100,7 @@ rsl_win32 RSL_CALL rsl_writer_write(struct rsl_writer *writer,
                                     const void *data,
                                     uint64_t len);
 
-// Nothing more will be written. May be repeated, and need not be called.
+// Nothing more will be written. May be repeated, and need not be called. Returns the error that has made the writer fail, if any.
 rsl_win32 RSL_CALL rsl_writer_close(struct rsl_writer *writer);
 
 // Makes the checkpoint fail as an error of a write does: no file appears. For an application that cannot write all its state.
@@ -1134,6 +1147,16 @@ rsl_status RSL_CALL rsl_checkpoint_get_members(const char *path, struct rsl_memb
 rsl_win32 RSL_CALL rsl_checkpoint_latest(const char *dir,
                                          char *buffer,
                                          size_t cap);
+
+// Lets a replica vote that waits because its directory is empty or has lost something, as `rsl vouch` does. dir holds its logs: by
+// default the sub-directory of working_dir that is named like the member id. The replica may be running. It learns what the members
+// that answer have, and then votes.
+//
+// That is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
+// members must not return with their directories. So call it on an operator's command, never at every start.
+//
+// RSL_E_STATE when the directory does not wait, RSL_E_IO. Since ABI 1.12.
+rsl_status RSL_CALL rsl_vouch(const char *dir);
 
 #ifdef __cplusplus
 }  // extern "C"

@@ -190,8 +190,12 @@
 #undef ToSystemTime
 #pragma push_macro("ToUtf8")
 #undef ToUtf8
+#pragma push_macro("UseRSLFastDefaults")
+#undef UseRSLFastDefaults
 #pragma push_macro("UseRSLNewServiceDefaults")
 #undef UseRSLNewServiceDefaults
+#pragma push_macro("Vouch")
+#undef Vouch
 #pragma push_macro("a")
 #undef a
 #pragma push_macro("a_or_null")
@@ -936,6 +940,8 @@
 #undef rsl_machine_stats
 #pragma push_macro("rsl_machine_unload")
 #undef rsl_machine_unload
+#pragma push_macro("rsl_machine_use_fast_defaults")
+#undef rsl_machine_use_fast_defaults
 #pragma push_macro("rsl_machine_use_new_service_defaults")
 #undef rsl_machine_use_new_service_defaults
 #pragma push_macro("rsl_make_durable_fn")
@@ -962,6 +968,8 @@
 #undef rsl_node
 #pragma push_macro("rsl_notify_fn")
 #undef rsl_notify_fn
+#pragma push_macro("rsl_notify_warnings")
+#undef rsl_notify_warnings
 #pragma push_macro("rsl_port")
 #undef rsl_port
 #pragma push_macro("rsl_reader")
@@ -1026,6 +1034,8 @@
 #undef rsl_tls_set_thumbprints
 #pragma push_macro("rsl_unload_all")
 #undef rsl_unload_all
+#pragma push_macro("rsl_vouch")
+#undef rsl_vouch
 #pragma push_macro("rsl_win32")
 #undef rsl_win32
 #pragma push_macro("rsl_writer")
@@ -1267,7 +1277,7 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 11
+#define RSL_ABI_MINOR 12
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1
@@ -1512,7 +1522,9 @@
 #pragma pop_macro("ToHealth")
 #pragma pop_macro("ToSystemTime")
 #pragma pop_macro("ToUtf8")
+#pragma pop_macro("UseRSLFastDefaults")
 #pragma pop_macro("UseRSLNewServiceDefaults")
+#pragma pop_macro("Vouch")
 #pragma pop_macro("a")
 #pragma pop_macro("a_or_null")
 #pragma pop_macro("abort_change_configuration")
@@ -1885,6 +1897,7 @@
 #pragma pop_macro("rsl_machine_set_vote_payload")
 #pragma pop_macro("rsl_machine_stats")
 #pragma pop_macro("rsl_machine_unload")
+#pragma pop_macro("rsl_machine_use_fast_defaults")
 #pragma pop_macro("rsl_machine_use_new_service_defaults")
 #pragma pop_macro("rsl_make_durable_fn")
 #pragma pop_macro("rsl_make_durable_with_id_fn")
@@ -1898,6 +1911,7 @@
 #pragma pop_macro("rsl_metrics_listen")
 #pragma pop_macro("rsl_node")
 #pragma pop_macro("rsl_notify_fn")
+#pragma pop_macro("rsl_notify_warnings")
 #pragma pop_macro("rsl_port")
 #pragma pop_macro("rsl_reader")
 #pragma pop_macro("rsl_reader_close")
@@ -1930,6 +1944,7 @@
 #pragma pop_macro("rsl_tls_set_subjects")
 #pragma pop_macro("rsl_tls_set_thumbprints")
 #pragma pop_macro("rsl_unload_all")
+#pragma pop_macro("rsl_vouch")
 #pragma pop_macro("rsl_win32")
 #pragma pop_macro("rsl_writer")
 #pragma pop_macro("rsl_writer_abandon")

@@ -49,6 +49,9 @@ static void null_pointers(rsl_machine *machine)
     SAME(rsl_machine_set(machine, "election_delay", "0 s"), RSL_E_CONFIG);
     SAME(rsl_machine_set(machine, "Trunks", "on"), RSL_OK);
     SAME(rsl_machine_use_new_service_defaults(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_machine_use_fast_defaults(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_vouch(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_vouch("no such directory"), RSL_E_IO);
     SAME(rsl_machine_set_state_on_disk(NULL, NULL, NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_set_state_on_disk(machine, NULL, NULL), RSL_OK);
     SAME(rsl_machine_set_state_on_disk_with_id(NULL, NULL, NULL), RSL_E_ARGUMENT);

@@ -87,6 +87,7 @@ pub fn generate() -> Result<String> {
         "metrics",
         "streams",
         "checkpoint_tools",
+        "vouch",
         "machine",
     ] {
         builder = builder.with_src(sources.join(file).with_extension("rs"));

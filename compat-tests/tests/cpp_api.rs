@@ -110,6 +110,7 @@ fn programs_compile(build: &Build) {
         "replay.cc",
         "answers.cc",
         "new_service.cc",
+        "ported.cc",
     ];
     let build = Build { language: Language::Cpp(20), ..build.clone() };
     programs.iter().for_each(|name| run(build.command().arg("-fsyntax-only").arg(source(name))).unwrap());
@@ -269,6 +270,14 @@ fn a_new_service_writes_anywhere_and_keeps_its_state_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let words = [dir.path().to_str().unwrap(), &free_port(), &free_port(), &free_port()];
     succeeds(&program("new_service", &["new_service.cc"]), &words);
+}
+
+/// [CABI-52] [CABI-53] [CABI-54] [CABI-55] [CABI-57] The warnings of a start, an exception after a full disk, and vouching.
+#[test]
+fn a_ported_service_is_warned_and_survives_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let words = [dir.path().to_str().unwrap(), &free_port(), &free_port(), &free_port()];
+    succeeds(&program("ported", &["ported.cc"]), &words);
 }
 
 /// Runs `contract.cc` for one rule; gives the exit code and its standard output.

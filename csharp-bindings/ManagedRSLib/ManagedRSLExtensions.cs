@@ -1,6 +1,8 @@
 // What this library can do beyond the legacy managed API: switches of the process, and more of a machine.
 using System;
 using System.Diagnostics.CodeAnalysis;
+using System.IO;
+using System.Runtime.CompilerServices;
 using System.Text;
 using ManagedRSLib.ManagedRSLInterop;
 
@@ -26,7 +28,7 @@ namespace ManagedRSLib
         /// <summary>
         /// Machines that are initialised from now on go on in place after a copied checkpoint, or when they gave up being
         /// primary, instead of ending the process for a restart: requests are aborted, NotifyStatus(false) if it was primary, no
-        /// ShutDown, then LoadState on a thread of the machine. Nobody is asked.
+        /// ShutDown, then LoadState on a thread of the machine, which must replace the whole state. Nobody is asked.
         /// </summary>
         public static bool ReloadInPlace { get; set; }
 
@@ -127,6 +129,46 @@ namespace ManagedRSLib
             machine.KeepSetting(name, value);
         }
 
+        /// <summary>
+        /// With true, every log entry of the levels Warning, Error and Alert also goes to NotificationsCallback, with its fields as the
+        /// message; log files are written as before. The callback then runs on any thread of the library, which waits for it and for
+        /// the garbage collector. It must not call the library. This holds for the process, and may be set at any time.
+        /// </summary>
+        public static void NotifyWarnings(bool yes)
+        {
+            NativeLibrary.Load();
+            NotifyWarningsLoaded(yes);
+        }
+
+        /// <summary>Why the last Initialize or Replay of the machine has returned false; null after one that has returned true.</summary>
+        [return: MaybeNull]
+        public static string GetRSLStartFailure(this ManagedRSLStateMachine machine)
+        {
+            if (machine == null)
+            {
+                throw new ArgumentNullException("machine");
+            }
+            return machine.StartFailure();
+        }
+
+        /// <summary>
+        /// As `rsl vouch`: lets a replica vote that waits because its directory is empty or has lost something. It may be running. That
+        /// is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
+        /// members must not return with their directories. So call it on an operator's command, never at every start.
+        /// </summary>
+        /// <param name="directory">Where its logs are: by default the subdirectory of WorkingDir that is named like the member id.</param>
+        /// <exception cref="InvalidOperationException">The directory does not wait.</exception>
+        /// <exception cref="IOException">It cannot be read or written.</exception>
+        public static void Vouch(string directory)
+        {
+            if (directory == null)
+            {
+                throw new ArgumentNullException("directory");
+            }
+            NativeLibrary.Load();
+            VouchLoaded(directory);
+        }
+
         /// <summary>Whether the machine is a primary or a secondary in touch with one. Waits for nothing.</summary>
         public static bool IsInStableState(this ManagedRSLStateMachine machine)
         {
@@ -196,6 +238,26 @@ namespace ManagedRSLib
         {
             var ending = EndingProcess;
             return ending == null || ending(code);
+        }
+
+        [MethodImpl(MethodImplOptions.NoInlining)]
+        private static void NotifyWarningsLoaded(bool yes)
+        {
+            NativeMethods.rsl_notify_warnings(yes ? 1 : 0);
+        }
+
+        [MethodImpl(MethodImplOptions.NoInlining)]
+        private static void VouchLoaded(string directory)
+        {
+            fixed (byte* path = Utf8.Bytes(directory))
+            {
+                var status = NativeMethods.rsl_vouch(path);
+                if (status == Abi.RSL_E_IO)
+                {
+                    throw new IOException(Status.LastError());
+                }
+                Status.Check(status);
+            }
         }
 
         private static MachineHandle Native(ManagedRSLStateMachine machine)

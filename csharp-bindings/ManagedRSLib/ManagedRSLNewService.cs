@@ -42,10 +42,22 @@ namespace ManagedRSLib
         /// <summary>
         /// Takes the defaults for new services of docs/SETTINGS.md in the later calls of Initialize. Values of the configuration that
         /// differ from their legacy defaults win, and so does SetRSLSetting. Only for sets without legacy members.
+        /// LoadState is then called again on this object, and must replace its whole state, also with null. Initialize warns of that
+        /// until the service sets "reload_in_place". A ported service calls <see cref="UseRSLFastDefaults"/> instead.
         /// </summary>
         public static void UseRSLNewServiceDefaults(this ManagedRSLStateMachine machine)
         {
             Given(machine, "machine").KeepNewServiceDefaults();
+        }
+
+        /// <summary>
+        /// For a ported service: as <see cref="UseRSLNewServiceDefaults"/>, but takes only the defaults that make writes and fail-overs
+        /// faster and change no callback's contract. Only for sets without legacy members. A service that builds leases on the
+        /// election delay sets "election_delay" with SetRSLSetting, which keeps fast fail-over off.
+        /// </summary>
+        public static void UseRSLFastDefaults(this ManagedRSLStateMachine machine)
+        {
+            Given(machine, "machine").KeepFastDefaults();
         }
 
         /// <summary>

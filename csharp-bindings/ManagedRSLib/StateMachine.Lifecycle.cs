@@ -19,7 +19,8 @@ namespace ManagedRSLib
 
         // Names and values for the next Initialize, oldest first.
         private readonly List<KeyValuePair<string, string>> namedSettings = new List<KeyValuePair<string, string>>();
-        private volatile bool isNewService;
+        private volatile bool isNewService, hasFastDefaults;
+        private volatile string startFailure;
 
         /// <summary>A machine that does nothing yet.</summary>
         public ManagedRSLStateMachine()
@@ -78,7 +79,7 @@ namespace ManagedRSLib
         /// Starts the machine with a first member set: restores its state, listens, joins the set. Blocks for the whole restore,
         /// whose callbacks run on this thread.
         /// </summary>
-        /// <returns>False when it cannot start; the library's log and notifications say why.</returns>
+        /// <returns>False when it cannot start; GetRSLStartFailure and the library's log say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
         /// <exception cref="Exception">What a callback threw on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode[] nodes, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
@@ -96,7 +97,7 @@ namespace ManagedRSLib
         /// <summary>
         /// Starts the machine; in a directory that knows no member set it waits to be bootstrapped. Version 4 or later.
         /// </summary>
-        /// <returns>False when it cannot start; the library's log and notifications say why.</returns>
+        /// <returns>False when it cannot start; GetRSLStartFailure and the library's log say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
         /// <exception cref="Exception">What a callback threw on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
@@ -163,6 +164,17 @@ namespace ManagedRSLib
             isNewService = true;
         }
 
+        internal void KeepFastDefaults()
+        {
+            hasFastDefaults = true;
+        }
+
+        /// <summary>Why the last Initialize or Replay has returned false.</summary>
+        internal string StartFailure()
+        {
+            return startFailure;
+        }
+
         internal void FailLife(string reason)
         {
             var current = life;
@@ -178,6 +190,10 @@ namespace ManagedRSLib
             if (isNewService)
             {
                 Status.Check(NativeMethods.rsl_machine_use_new_service_defaults(machine));
+            }
+            if (hasFastDefaults)
+            {
+                Status.Check(NativeMethods.rsl_machine_use_fast_defaults(machine));
             }
             if (this is IManagedRSLStateOnDisk)
             {
@@ -252,7 +268,7 @@ namespace ManagedRSLib
             var last = life;
             if ((last != null && last.IsInsideCallback) || !Life.Pass(lifeGate))
             {
-                return false;
+                return Refuse("a callback cannot start its own machine, or one that starts or ends meanwhile");
             }
             try
             {
@@ -260,22 +276,36 @@ namespace ManagedRSLib
                 {
                     if (life.IsRunning)
                     {
-                        return false;
+                        return Refuse("the machine runs already");
                     }
                     // An unload that a callback began may still hold the ports.
                     life.End();
                     if (!life.HasEnded)
                     {
-                        return false;
+                        return Refuse("the machine has not ended yet");
                     }
                 }
                 var next = life = new Life(this, lifeGate);
-                return next.Restore(() => restore(next.Handle), keepsRunning);
+                startFailure = null;
+                return next.Restore(() => NoteFailure(restore(next.Handle)), keepsRunning);
             }
             finally
             {
                 Monitor.Exit(lifeGate);
             }
+        }
+
+        private bool Refuse(string reason)
+        {
+            startFailure = reason;
+            return false;
+        }
+
+        /// <summary>Keeps the native text before another call on this thread replaces it.</summary>
+        private int NoteFailure(int status)
+        {
+            startFailure = status == Abi.RSL_OK ? null : Status.LastError();
+            return status;
         }
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rsl_core::replica::{
-    Cookie, CookieSink, Execution, Priority, Refused, Replica, SaveAnswer, StateMachine, StateReader, StoredPosition,
-    ThreadSpawner, default_resolve,
+    Cookie, CookieSink, Execution, Priority, Refused, Replica, SaveAnswer, StateMachine, StateReader,
+    StoredPosition, ThreadSpawner, default_resolve,
 };
 use rsl_core::types::{Decree, Node};
 

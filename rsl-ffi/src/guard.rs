@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use parking_lot::Mutex;
 use rsl_core::replica::Refused;
 
-use crate::codes::{RSL_E_ARGUMENT, RSL_E_REENTRANT, RSL_OK, rsl_status};
+use crate::codes::{RSL_E_ARGUMENT, RSL_E_REENTRANT, RSL_INVALID_PARAMETER, RSL_OK, rsl_status};
 use crate::fatal::fatal;
 pub(crate) use crate::paths::{path, string};
 pub(crate) use crate::sized::{out_sized, sized, sized_or_null};
@@ -43,7 +43,7 @@ thread_local! {
     static DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
-/// The text of the last negative result on this thread.
+/// The text of the last negative result or `RSL_INVALID_PARAMETER` on this thread.
 pub(crate) fn last_error() -> String {
     LAST_ERROR.try_with(|text| text.borrow().clone()).unwrap_or_default()
 }
@@ -88,7 +88,8 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
         Ok(()) => RSL_OK,
         Err(fail) => {
             let code = fail.code;
-            if code < 0 {
+            // A failed start may have this code, and its reason is nowhere else.
+            if code < 0 || code == RSL_INVALID_PARAMETER {
                 remember(fail);
             }
             code

@@ -19,6 +19,7 @@
 //! | `members.rs` | member sets handed out |
 //! | `streams.rs` | checkpoint streams |
 //! | `checkpoint_tools.rs` | offline tools for checkpoint files |
+//! | `vouch.rs` | the operator's word for a directory |
 //! | `process.rs`, `log.rs`, `log_files.rs` | process-wide settings; log entries |
 //! | `standard.rs` | lines on standard output and standard error |
 //!
@@ -67,6 +68,7 @@ mod standard;
 mod streams;
 mod system;
 mod types;
+mod vouch;
 mod waiting;
 
 pub use callbacks::*;
@@ -85,3 +87,4 @@ pub use queries::*;
 pub use settings::*;
 pub use streams::*;
 pub use types::*;
+pub use vouch::*;

@@ -135,7 +135,9 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             Some(spawn) => setup.spawner(Arc::new(AppThreads(spawn))),
             None => setup.spawner(Arc::new(ThreadsWithStack(stack_size()))),
         };
-        let setup = settings::apply(&machine.machine, setup).map_err(|error| Fail::new(RSL_E_CONFIG, error.to_string()))?;
+        let setup = cancellable(|| {
+            settings::apply(&machine.machine, setup).map_err(|error| Fail::new(RSL_E_CONFIG, error.to_string()))
+        })?;
         let config = setup.config().clone();
         start(machine, setup, own_threads, |error| failed(&error, convert::title(&error, &config, id)))
     })

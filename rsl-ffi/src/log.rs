@@ -80,8 +80,10 @@ static SINK: RwLock<Sink> = RwLock::new(Sink::Stderr(OnceLock::new()));
 /// Shared by the calls of the log callback, which may itself replace the sink.
 static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
-/// Nothing is logged at all.
+/// No sink takes entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
+/// Warnings, errors and alerts are also notified [CABI-56].
+static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static LOGGING: Cell<bool> = const { Cell::new(false) };
@@ -159,13 +161,33 @@ pub(crate) fn remove_notify(address: usize) -> bool {
 
 /// Tells the application what operators must see [API-112].
 pub(crate) fn notify(level: i32, log_id: i32, title: &str) {
+    notify_with(level, log_id, title, None);
+}
+
+/// Logs a warning that must be seen although nobody may read the log.
+pub(crate) fn warn_and_notify(title: &str) {
+    tracing::warn!("{title}");
+    if !NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
+        notify(LEVEL_WARNING, LOG_RSL, title);
+    }
+}
+
+pub(crate) fn notify_warnings(yes: bool) {
+    connect();
+    NOTIFIES_WARNINGS.store(yes, Ordering::Relaxed);
+    tracing::callsite::rebuild_interest_cache();
+}
+
+fn notify_with(level: i32, log_id: i32, title: &str, message: Option<&str>) {
     let (_notifying, of_thread) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
     if let Some(notify) = of_thread.or(notify) {
         let title = lasting(&Escaped(title).to_string());
+        let message = message.map(c_text);
+        let message = message.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
         let _inside = Inside::enter();
-        // SAFETY: as `rsl_init` demands; the text lives until it returns.
-        unsafe { notify(context.0, level, log_id, title.as_ptr(), std::ptr::null()) };
+        // SAFETY: as `rsl_init` demands; the texts live until it returns.
+        unsafe { notify(context.0, level, log_id, title.as_ptr(), message) };
     }
 }
 
@@ -174,6 +196,16 @@ fn deliver(entry: &Entry) {
     if LOGGING.replace(true) {
         return;
     }
+    to_sink(entry);
+    // The fatal path notifies of an assertion itself.
+    let is_warning = matches!(entry.level, LEVEL_WARNING | LEVEL_ERROR | LEVEL_ALERT);
+    if is_warning && NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
+        notify_with(entry.level, entry.log_id, &entry.title, Some(&entry.text));
+    }
+    LOGGING.set(false);
+}
+
+fn to_sink(entry: &Entry) {
     let _call = IN_CALLBACK.read();
     let sink = SINK.read();
     match &*sink {
@@ -203,7 +235,6 @@ fn deliver(entry: &Entry) {
             }
         }
     }
-    LOGGING.set(false);
 }
 
 fn to_callback(log: rsl_log_fn, context: Context, entry: &Entry) {
@@ -248,10 +279,17 @@ thread_local! {
     static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 
+/// The most detailed level that anybody takes.
+fn wanted_level() -> LevelFilter {
+    match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
+        (false, _) => LevelFilter::DEBUG,
+        (true, true) => LevelFilter::WARN,
+        (true, false) => LevelFilter::OFF,
+    }
+}
+
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    (metadata.is_event() || metadata.target() == REPLICA_SPAN)
-        && *metadata.level() <= Level::DEBUG
-        && !SILENT.load(Ordering::Relaxed)
+    (metadata.is_event() || metadata.target() == REPLICA_SPAN) && *metadata.level() <= wanted_level()
 }
 
 impl Subscriber for Entries {
@@ -260,7 +298,7 @@ impl Subscriber for Entries {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(if SILENT.load(Ordering::Relaxed) { LevelFilter::OFF } else { LevelFilter::DEBUG })
+        Some(wanted_level())
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {

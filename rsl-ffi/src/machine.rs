@@ -36,6 +36,8 @@ pub(crate) struct Machine {
     pub(crate) settings: Mutex<Vec<(String, String)>>,
     /// Its settings begin with the defaults of new services.
     pub(crate) is_new_service: AtomicBool,
+    /// They begin with those of these defaults that change no callback's contract.
+    pub(crate) has_fast_defaults: AtomicBool,
     /// `None` for a state in memory.
     pub(crate) store: Mutex<Option<Store>>,
     /// The replica, from the start of `initialize` on; lock-free to read [CABI-31].
@@ -77,6 +79,7 @@ impl Machine {
             ctx: Context(ctx),
             settings: Mutex::default(),
             is_new_service: AtomicBool::new(false),
+            has_fast_defaults: AtomicBool::new(false),
             store: Mutex::new(None),
             replica: ArcSwapOption::empty(),
             life: Mutex::new(Life::Idle),

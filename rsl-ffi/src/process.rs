@@ -23,7 +23,7 @@ use crate::types::{
 /// Changes that break callers.
 pub const RSL_ABI_MAJOR: u32 = 1;
 /// Additions.
-pub const RSL_ABI_MINOR: u32 = 11;
+pub const RSL_ABI_MINOR: u32 = 12;
 
 /// The longest wait for idle threads. One may hang on a disk or in a look-up.
 const THREADS_END: Duration = Duration::from_secs(5);
@@ -120,6 +120,17 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
     })
 }
 
+/// With 1, every log entry of the levels Warning, Error and Alert also goes to the notify function, with its fields as the message,
+/// wherever the log goes. The function then runs on any thread of the library, which waits for it. 0 ends that. It holds for the
+/// process, and may be set at any time. Since ABI 1.12.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_notify_warnings(yes: i32) {
+    guard!((), [] {
+        log::notify_warnings(yes != 0);
+        Ok(())
+    });
+}
+
 /// Ends logging: entries go nowhere until the next rsl_init. If every machine has ended, no thread of the library is left
 /// afterwards. Inside a callback for log entries, notifications or the exit policy it does nothing but log an error.
 #[unsafe(no_mangle)]
@@ -182,8 +193,8 @@ pub unsafe extern "C" fn rsl_checksum(data: *const c_void, len: usize) -> u64 {
     guard!(0, [data = bytes(data, len)] { Ok(rsl_core::checksum(data)) })
 }
 
-/// The text for the last negative result on this thread: copied, cut to fit, NUL-terminated. Returns its full length
-/// without the NUL.
+/// The text for the last negative result on this thread, and since ABI 1.12 for RSL_INVALID_PARAMETER too: copied, cut to fit,
+/// NUL-terminated. Returns its full length without the NUL.
 ///
 /// # Safety
 /// `buffer` is NULL or valid for `cap` bytes.

@@ -36,7 +36,10 @@ pub unsafe extern "C" fn rsl_machine_set(
 
 /// Takes the defaults for new services of docs/SETTINGS.md in every later rsl_machine_initialize of this machine. Values of rsl_config
 /// that differ from their legacy defaults win, and so do rsl_machine_set and the environment. Only for sets without legacy members.
-/// Since ABI 1.10.
+///
+/// These defaults change what callbacks must do. Above all, load_state is called again on a state that is in use, and must replace
+/// all of it, also without a reader. Each start warns of that until the application sets reload_in_place, to on or off. A ported
+/// service calls rsl_machine_use_fast_defaults instead. Since ABI 1.10.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -44,6 +47,20 @@ pub unsafe extern "C" fn rsl_machine_set(
 pub unsafe extern "C" fn rsl_machine_use_new_service_defaults(machine: *mut rsl_machine) -> rsl_status {
     guard!(status, [machine = handle(machine)] {
         machine.machine.is_new_service.store(true, Ordering::SeqCst);
+        Ok(())
+    })
+}
+
+/// For a ported service: as rsl_machine_use_new_service_defaults, but takes only the defaults that make writes and fail-overs faster
+/// and change no callback's contract. docs/FFI.md lists them. Only for sets without legacy members. A service that builds leases on
+/// the election delay sets election_delay by name, which keeps fast_failover off. Since ABI 1.12.
+///
+/// # Safety
+/// `machine` is a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_machine_use_fast_defaults(machine: *mut rsl_machine) -> rsl_status {
+    guard!(status, [machine = handle(machine)] {
+        machine.machine.has_fast_defaults.store(true, Ordering::SeqCst);
         Ok(())
     })
 }
@@ -139,11 +156,23 @@ fn set_store(machine: &Machine, store: Option<Store>) -> Result<(), Fail> {
 /// Adds the settings of the machine and of the environment, and opens the hardware that they name.
 pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigError> {
     // rsl_config does not say which values were chosen, so those that differ from the legacy defaults count as chosen.
-    let setup =
-        if machine.is_new_service.load(Ordering::SeqCst) { setup.with_new_service_defaults() } else { setup };
+    let setup = if machine.is_new_service.load(Ordering::SeqCst) {
+        setup.with_new_service_defaults()
+    } else if machine.has_fast_defaults.load(Ordering::SeqCst) {
+        setup.with_fast_defaults()
+    } else {
+        setup
+    };
     let settings = machine.settings.lock().clone();
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
     let setup = rsl_persistent_memory::apply(setup.environment());
+    if setup.reloads_by_default() {
+        // Members whose LoadState counts on a new object diverge without any other sign [CABI-55].
+        crate::log::warn_and_notify(
+            "with the defaults for new services, LoadState is called again on a used object and must replace its whole state. \
+             If it does, set reload_in_place to on; otherwise call UseRSLFastDefaults (rsl_machine_use_fast_defaults) instead",
+        );
+    }
     rsl_rdma::apply(setup.clone()).or_else(|error| {
         tracing::error!(%error, "RSL_RDMA is ignored: all packets go over TCP");
         setup.set("rdma", "")
@@ -186,6 +215,29 @@ mod tests {
             assert_eq!(position(), None);
             crate::guard::dead(&raw const handle);
         }
+    }
+
+    /// [CABI-54] Nothing else changes: above all, no `reload_in_place`, and the application is still asked about messages.
+    #[test]
+    fn the_fast_defaults_leave_the_callbacks_alone() {
+        let node = convert::node(&convert::unknown_node()).unwrap();
+        let setup =
+            Setup::new(convert::config(&convert::default_config(0), "d").unwrap(), ProtocolVersion::V6, node);
+        let fast = [
+            ("new_leader_grace_period", "2 s"),
+            ("heartbeat_interval", "1 s"),
+            ("election_delay", "0.7 s"),
+            ("vote_retry_interval", "1 s"),
+            ("checkpoint_query_interval", "1 s"),
+            ("fast_failover", "on"),
+            ("zeroed_log", "on"),
+        ];
+        let expected =
+            fast.iter().fold(setup.clone(), |setup, (name, value)| setup.set(name, value).unwrap());
+        assert_eq!(setup.clone().with_fast_defaults().config(), expected.config());
+        let with_leases = setup.with_fast_defaults().set("election_delay", "10 s").unwrap();
+        let expected = expected.fast_failover(false).set("election_delay", "10 s").unwrap();
+        assert_eq!(with_leases.config(), expected.config());
     }
 
     /// [CABI-47] The defaults are those of Rust, and a chosen value stays.

@@ -26,7 +26,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal const int RSL_EXIT_REASON_FATAL = 2;
         internal const int RSL_CB_DEFAULT_RESOLVE = 1;
         internal const int RSL_ABI_MAJOR = 1;
-        internal const int RSL_ABI_MINOR = 11;
+        internal const int RSL_ABI_MINOR = 12;
         internal const int RSL_REQ_EXCLUSIVE = 1;
         internal const int RSL_REQ_LAST = 2;
         internal const int RSL_SET_ID_SIZE = 16;
@@ -367,6 +367,9 @@ namespace ManagedRSLib.ManagedRSLInterop
         internal static extern int rsl_init(rsl_init_params* @params);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern void rsl_notify_warnings(int yes);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern void rsl_shutdown();
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
@@ -440,6 +443,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_use_new_service_defaults(MachineHandle machine);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_machine_use_fast_defaults(MachineHandle machine);
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern int rsl_machine_set_state_on_disk(MachineHandle machine, IntPtr make_durable, IntPtr ctx);
@@ -626,5 +632,8 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
         internal static extern uint rsl_checkpoint_latest(byte* dir, byte* buffer, UIntPtr cap);
+
+        [DllImport(Library, CallingConvention = CallingConvention.Cdecl, ExactSpelling = true)]
+        internal static extern int rsl_vouch(byte* dir);
     }
 }

@@ -7,14 +7,20 @@ namespace ManagedRSLib.ManagedRSLInterop
 {
     internal static unsafe class Status
     {
-        /// <summary>The text for the last negative result on this thread.</summary>
+        /// <summary>The text for the last negative result or RSL_INVALID_PARAMETER on this thread.</summary>
         internal static string LastError()
         {
-            var buffer = new byte[1024];
-            fixed (byte* bytes = buffer)
+            for (var buffer = new byte[1024]; ;)
             {
-                var length = (int)NativeMethods.rsl_last_error(bytes, (UIntPtr)(uint)buffer.Length);
-                return Encoding.UTF8.GetString(buffer, 0, Math.Min(length, buffer.Length - 1));
+                fixed (byte* bytes = buffer)
+                {
+                    var length = (int)NativeMethods.rsl_last_error(bytes, (UIntPtr)(uint)buffer.Length);
+                    if (length < buffer.Length)
+                    {
+                        return Encoding.UTF8.GetString(buffer, 0, length);
+                    }
+                    buffer = new byte[length + 1];
+                }
             }
         }
 

@@ -11,6 +11,18 @@ pub(super) struct NewDefaults(u128);
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
+/// The defaults of new services that make writes and fail-overs faster and ask nothing new of any callback. A setting that is added
+/// to the table stays out until somebody has checked that. Version 7 stays out because there is no way back from it.
+pub(super) const FAST_DEFAULTS: [Row; 7] = [
+    Row::new_leader_grace_period,
+    Row::heartbeat_interval,
+    Row::election_delay,
+    Row::vote_retry_interval,
+    Row::checkpoint_query_interval,
+    Row::fast_failover,
+    Row::zeroed_log,
+];
+
 /// Two configurations are equal if their values are, wherever those came from.
 impl PartialEq for NewDefaults {
     fn eq(&self, _: &NewDefaults) -> bool {

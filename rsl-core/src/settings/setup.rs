@@ -6,6 +6,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::new_service::FAST_DEFAULTS;
+use super::table::Row;
 use super::value::is_blank;
 use super::{ALL, ByteSize, Config, ConfigError, Setting};
 use crate::net::lane::Lanes;
@@ -91,6 +93,24 @@ impl Setup {
     pub fn with_new_service_defaults(mut self) -> Setup {
         self.config.for_new_service(|_| true);
         self
+    }
+
+    /// For the C ABI: as [`with_new_service_defaults`](Self::with_new_service_defaults), but only those that change no callback's
+    /// contract.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fast_defaults(mut self) -> Setup {
+        self.config.for_new_service(|setting| {
+            FAST_DEFAULTS.iter().any(|row| ALL[*row as usize].name == setting.name)
+        });
+        self
+    }
+
+    /// For the C ABI: whether `reload_in_place` is on only because it is a default of new services.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn reloads_by_default(&self) -> bool {
+        self.config.has_new_default(Row::reload_in_place as usize)
     }
 
     /// Full queues leave half of a limited address space free [DEC-16].

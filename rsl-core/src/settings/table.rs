@@ -127,6 +127,7 @@ settings! {
         save_in_turn: bool = "off", new "on", by bool;
         /// After a copied checkpoint or a handover the replica does not end: it aborts its requests, calls
         /// `notify_status(false)` if it was primary, and calls `load_state` [DEC-3] [DEC-13] [HARD-380] [HARD-321].
+        /// **That must then replace the whole state of a used object**, also when there is no checkpoint.
         reload_in_place: bool = "off", new "on", by bool;
         /// A primary that has handed over continues as a secondary with its state, without `load_state`; `Replicated` turns it
         /// on [HARD-321].
