@@ -246,12 +246,15 @@ RgzKAiEAhLoeie5dP/n9VddcIKDXq47q+49huI/essx1AV8kz6M=
 
             public static int UnloadAtExit()
             {
-                var ring = new Ring().Run();
-                ring.Trace();
+                var ring = new Ring();
+                // An earlier handler removes ring.Dir, and a replica that loses its files takes a checkpoint.
+                var kept = ring.Config.WorkingDir = ring.Dir + "-kept";
+                ring.Run().Trace();
                 AppDomain.CurrentDomain.ProcessExit += (sender, arguments) =>
                 {
                     ring.Do("the last words");
                     ring.UnloadThisOne();
+                    System.IO.Directory.Delete(kept, true);
                     Say(ring.Trace());
                 };
                 return 5;
