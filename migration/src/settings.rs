@@ -23,7 +23,8 @@ Letter case, `-` and `_` in a name do not count. Times need a unit (`500 ms`, `3
 that unit. An environment variable that makes no sense is logged and ignored.
 
 New services get their defaults from `Replicated`, `Setup::for_new_service` with `ConfigBuilder::for_new_service`,
-`UseRSLNewServiceDefaults`, or `rsl replica --new-service`. They are for sets without legacy members. In Rust, `rdma` needs a call of `rsl_rdma::apply`, and `memory_journal` one of
+`UseRSLNewServiceDefaults`, or `rsl replica --new-service`. They are for sets without legacy members. A ported service takes
+`UseRSLFastDefaults` instead, which changes no callback's contract. In Rust, `rdma` needs a call of `rsl_rdma::apply`, and `memory_journal` one of
 `rsl_persistent_memory::apply`.
 
 | name | default | for new services | limits | other name | meaning |

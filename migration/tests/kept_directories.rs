@@ -152,12 +152,14 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
 fn a_directory_with_generations_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("generations", base.path());
+    // Git keeps no empty directory.
+    fs::create_dir(dir.join("Temp/rsl.signed")).unwrap();
     inspected(&dir);
     let record = read_record(&OsDisk, &dir).unwrap().unwrap();
     assert!(record.generation > 0 && record.forks.len() == 1 && record.members.len() == 1, "{record:?}");
     assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["201"]);
-    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "HASH");
+    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "ddc524f1cdff4951");
     assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
 }
 

@@ -81,6 +81,8 @@ struct Loss {
     answers: BTreeMap<MemberId, Answer>,
     /// The newest vote of a primary, under its own ballot, in its first answer.
     primary: Option<Position>,
+    /// How long this replica had waited then.
+    primary_at: Duration,
     /// The number of the last inquiry.
     asked: u64,
     /// Sound members count only with an answer to this inquiry or a later one.
@@ -122,6 +124,7 @@ impl Loss {
             heard_of: mark.and_then(Promise::lost_in).unwrap_or(0),
             answers: BTreeMap::new(),
             primary: None,
+            primary_at: Duration::ZERO,
             asked,
             valid_from: asked,
             callers: BTreeMap::new(),

@@ -181,7 +181,7 @@ fn votes_below_a_deleted_copied_checkpoint_are_not_executed() {
     for _ in 0..2 {
         assert!(open(&disk).retain(Retention { max_checkpoints: 1, max_logs: 1 }).is_empty());
     }
-    assert_eq!(names(&disk), ["6.codex", "7.log", "journal.log"]);
+    assert_eq!(names(&disk), ["6.codex", "6.copied", "7.log", "journal.log"]);
 }
 
 /// The others have changed the configuration at decree 4. Votes 4 to 6 of the deposed primary mean nothing in the new one,

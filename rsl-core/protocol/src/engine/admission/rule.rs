@@ -54,7 +54,7 @@ impl Loss {
     pub(super) fn note_primary(&mut self, member: MemberId, newest: Option<Position>) {
         match (self.primary, newest) {
             (Some(first), Some(newest)) if newest.ballot <= first.ballot => {}
-            (_, Some(newest)) => self.primary = Some(newest),
+            (_, Some(newest)) => (self.primary, self.primary_at) = (Some(newest), self.waited),
             (Some(first), None) if first.ballot.member == member => self.primary = None,
             (_, None) => {}
         }
@@ -67,10 +67,9 @@ impl Loss {
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
-    /// A primary answers, so that will be the case soon.
+    /// A primary has answered lately, so that will be the case soon. It takes longer if the primary has no majority.
     fn will_be_served(&self, cx: &Context) -> bool {
-        let answer = self.primary.and_then(|first| self.answers.get(&first.ballot.member));
-        answer.is_some_and(|answer| !self.is_gone(cx, answer.heard_at))
+        self.primary.is_some() && !self.is_gone(cx, self.primary_at + 3 * cx.settings.heartbeat_interval)
     }
 
     /// Says what the word of the operator costs, as far as this replica knows.

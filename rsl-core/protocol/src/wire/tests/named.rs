@@ -132,8 +132,9 @@ fn every_kind_has_its_name_and_keeps_its_bytes() {
         );
         assert_eq!(&Named::from(envelope.clone()), named);
         assert_eq!(envelope.kind(), named.kind());
-        // Earlier releases judge a connection by the envelope.
-        assert_eq!(named.traits().is_answer, envelope.traits().is_answer, "{named:?}");
+        // Earlier releases judge a connection by the envelope. They get no reminders.
+        let is_judged_alike = named.traits().is_answer == envelope.traits().is_answer;
+        assert!(is_judged_alike || named.kind() == Kind::Reminder, "{named:?}");
     }
     let seen: BTreeSet<Kind> = all.iter().map(|(named, _)| named.kind()).collect();
     assert_eq!(Vec::from_iter(seen), Kind::ALL);
