@@ -242,7 +242,10 @@ fn check_upgrade_knows_who_has_had_the_directory() {
     assert_eq!([&found["ok"], &found["wayBack"], &found["inUse"]], [false; 3], "{found}");
 
     set.cluster.set_template(0, &Template::rsl_legacy_model(Path::new(RSL)));
-    set.cluster.restart(0, PATIENCE).unwrap();
+    // The old program writes to the log some time after this library has.
+    std::thread::sleep(Duration::from_secs(1));
+    (0..2).for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
+    set.replicate();
     set.cluster.kill(0);
     let found = check_upgrade(&directory);
     assert!(

@@ -1,11 +1,12 @@
 //! A legacy member is swapped, goes back, is re-imaged there, and is swapped again [V7-48].
 
 use std::path::Path;
+use std::time::Duration;
 
 use super::process::DIRECTORY;
 use super::world::World;
-use rsl_core_protocol::format::{IDENTITY_FILE, LEGACY_GUARD_FILE, PROGRESS_FILE};
-use rsl_core_storage::{Disk as _, OpenMode};
+use rsl_core_protocol::format::{FileName, IDENTITY_FILE, LEGACY_GUARD_FILE, PROGRESS_FILE};
+use rsl_core_storage::{Disk as _, Listing, OpenMode};
 
 impl World<'_> {
     /// Whether the node has the model of the legacy library at present.
@@ -29,6 +30,12 @@ impl World<'_> {
         self.trace
             .note(self.now, &[37, node as u64], || format!("node {node} is swapped; legacy: {is_legacy}"));
         if !is_legacy {
+            // The directory does not show a legacy program that has written nothing, and keeps its identity then.
+            let files = Listing::read(&self.nodes[node].disk, directory).unwrap_or_default();
+            let written = files.logs.last().and_then(|log| files.modified(FileName::Log(*log)));
+            let noted = files.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
+            let has_run = noted.is_some_and(|noted| written > Some(noted.modified + Duration::from_secs(1)));
+            self.identity_is_lost |= !has_run && self.knows_identity(node);
             return;
         }
         // An emptied legacy member is unsafe until it has learned everything again. Then it lacks only this library's files.

@@ -26,7 +26,7 @@ pub struct Replayed {
     pub configuration: Configuration,
     /// The version of the state.
     pub version: ProtocolVersion,
-    /// The newest vote in the logs: the one for the next decree.
+    /// The vote in the logs for the next decree.
     pub next_vote: Vote,
     /// The highest ballot promised or accepted in the files read.
     pub promised: Ballot,
@@ -64,7 +64,7 @@ pub fn offline_replay(
         configuration: replay.state_configuration,
         // A placeholder has the version of the record before it.
         version: replay.state_version.max(replay.accepted.version()),
-        next_vote: replay.accepted,
+        next_vote: replay.unpassed.pop_front().unwrap_or(replay.accepted),
         promised: replay.promised,
         notes: replay.notes,
     })
@@ -86,7 +86,7 @@ pub enum SaveReplayError {
 }
 
 /// Writes the replayed state of `target` to the directory `into`, as the checkpoint of decree `named`. The next vote
-/// is the newest vote, with that decree. The layout is the one of the vote's version [STOR-69] [STOR-70] [HARD-43].
+/// is that of the replay, with that decree. The layout is the one of the vote's version [STOR-69] [STOR-70] [HARD-43].
 ///
 /// # Errors
 /// When the file cannot be written. Then no file has the final name.

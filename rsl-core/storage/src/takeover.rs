@@ -6,14 +6,18 @@
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
-use super::checkpoint_reader::{CheckpointError, read_header};
-use super::directory::{Directory, Listing};
+use super::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
+use super::directory::{Directory, Listing, read_promise};
 use super::disk::{Disk, OpenMode};
 use super::identity::{IdentityAtStart, read_record};
 use super::progress::{is_by_earlier_release, vouch};
 use super::rewrite::is_made;
-use crate::format::{DirectoryRecord, FileName, LEGACY_GUARD_FILE, PROGRESS_FILE, TEMP_DIRECTORY, copy_mark};
+use crate::format::{
+    DirectoryRecord, FileName, LEGACY_GUARD_FILE, PROGRESS_FILE, PROMISE_FILE, Progress, Promise,
+    TEMP_DIRECTORY, VOUCH_FILE, copy_mark,
+};
 use crate::types::{Ballot, Decree, SetClaim, SetProposal};
 
 /// The names of the file and the directory in `Temp`.
@@ -21,11 +25,14 @@ pub const SIGN_FILE: &str = "rsl.ours";
 /// See [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
+/// The progress file is at most a quarter of a second behind the log, plus the time of a write.
+const LAG: Duration = Duration::from_millis(500);
+
 /// Why some of this library's files in a directory are no longer true. The text form says what a start does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
-    /// An earlier release has run. It keeps everything up but the generations of the directories.
+    /// An earlier release has run, which keeps everything up but the generations of the directories; or a program that has written nothing.
     EarlierRelease,
     /// A legacy program has run. Its operator may have replaced the history, and the members may have agreed on another identity.
     Legacy,
@@ -37,7 +44,7 @@ impl fmt::Display for Takeover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Takeover::EarlierRelease => f.write_str(
-                "an earlier release has run in this directory: the start forgets what it knew of the other members' directories",
+                "an earlier release has run in this directory, or the files in Temp were deleted: the start forgets what it knew of the other members' directories",
             ),
             Takeover::Legacy => f.write_str(
                 "a legacy program has run in this directory: the start takes its logs and checkpoints as they are, and learns the \
@@ -63,7 +70,9 @@ impl Takeover {
         let mut found = Vec::new();
         if signs(disk, dir)? == (false, true) {
             // No legacy program starts beside the guard.
-            let is_ours = listing.has(LEGACY_GUARD_FILE) || is_by_earlier_release(disk, dir)?;
+            let is_ours = listing.has(LEGACY_GUARD_FILE)
+                || !has_outrun_progress(&listing)
+                || is_by_earlier_release(disk, dir)?;
             found.push(if is_ours { Takeover::EarlierRelease } else { Takeover::Legacy });
         }
         let is_continued = |made: &Decree| {
@@ -72,7 +81,11 @@ impl Takeover {
         // The backup of a store has such a header too. A restored set waits for all its members.
         let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
         let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
-        found.extend(made.filter(|made| !is_continued(made)).map(Takeover::MadeCheckpoint));
+        let is_whole = |made: &Decree| {
+            let opened = CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(*made).to_string()));
+            opened.and_then(|mut reader| reader.verify_rest()).is_ok()
+        };
+        found.extend(made.filter(|made| !is_continued(made) && is_whole(made)).map(Takeover::MadeCheckpoint));
         Ok(found)
     }
 
@@ -90,6 +103,16 @@ impl Takeover {
             record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
         }
     }
+}
+
+/// Whether a log or checkpoint was written well after the progress file. This library keeps that up with the log, so a file that is
+/// missing in `Temp` is not the only evidence.
+fn has_outrun_progress(listing: &Listing) -> bool {
+    let progress = listing.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
+    let history = listing.entries.iter().filter(|entry| FileName::parse(&entry.name).is_some());
+    progress
+        .zip(history.map(|entry| entry.modified).max())
+        .is_some_and(|(progress, written)| written > progress.modified + LAG)
 }
 
 /// Whether `Temp` has the file, and the directory.
@@ -134,6 +157,8 @@ impl Directory {
             match takeover {
                 Takeover::EarlierRelease => {}
                 Takeover::Legacy => self.remove_durably(PROGRESS_FILE)?,
+                // In an empty directory it may only seed a wiped member, which has to ask the others as usual.
+                Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
                 Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
             }
         }
@@ -143,6 +168,18 @@ impl Directory {
         // A full disk may refuse the first signs. Without the directory, they only show nothing.
         self.sign().or_else(|error| if signs(disk, dir)? == (false, true) { Err(error) } else { Ok(()) })?;
         Ok(found)
+    }
+
+    /// The directory is a copy from another member. Nothing that it says about that member's right to vote counts for this one.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn disown(&self) -> io::Result<()> {
+        self.remove_durably(VOUCH_FILE)?;
+        self.replace(PROGRESS_FILE, &self.progress()?.without_newest().encode())?;
+        let promised = read_promise(&*self.disk, self.path()).unwrap_or_default().promised;
+        let lost = Promise { promised, relearn: Some(Promise::all_lost(0)) };
+        self.guarded(|| self.replace(PROMISE_FILE, &lost.encode()))
     }
 
     fn sign(&self) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{OtherMember, Start, StartError, StartJournal};
-use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey, Promise};
+use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey};
 use rsl_core_protocol::types::DirectoryId;
 use rsl_core_storage::{
     Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
@@ -152,7 +152,7 @@ pub(super) fn open_identity(
             known.member
         );
         // The mark comes first, because only the old identity shows the need for it.
-        directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed)?;
+        directory.disown().map_err(failed)?;
         record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
         (record.generation, record.members) = (0, Vec::new());
         directory.write_record(&record).map_err(failed)?;

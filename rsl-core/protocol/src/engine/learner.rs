@@ -149,9 +149,14 @@ impl Learner {
         let source = self.learning.as_ref().map(|learning| learning.source);
         let source = source.or(self.copying.map(|(_, source, _)| source));
         let Some(source) = source.filter(|source| *source != member) else { return false };
-        self.silent.add(cx, source);
+        self.silent.give_up(cx, source);
         self.abandon_transfer(out);
         true
+    }
+
+    /// Whether an invitation of this member is followed.
+    pub(super) fn takes_invitation(&self, cx: &Context, member: MemberId) -> bool {
+        !self.is_busy() && !self.silent.ignores(cx, member)
     }
 
     /// Whether the log of this source may still have what this replica needs.

@@ -186,7 +186,7 @@ impl Engine {
         let trusted =
             own == 0 || self.cx.role != Role::Primary || self.membership.is_known_address(&self.cx, from);
         // An inviter that has gone silent may always be the first to invite again, and would hide the others [XFER-53].
-        let is_free = !self.learner.is_busy() && !self.learner.avoids(&self.cx, join.header.member);
+        let is_free = self.learner.takes_invitation(&self.cx, join.header.member);
         if !is_free || !trusted || (own > 0 && !self.follows_invitation(join)) {
             return;
         }

@@ -167,3 +167,12 @@ fn earlier_names_work() {
     Room::new(size, 512).make(&*file, size, size + 1).unwrap();
     assert_eq!(file.size().unwrap(), size + 1 + 512);
 }
+
+/// With several votes in flight, the newest one is not that of the next decree [V7-21].
+#[test]
+fn the_next_vote_follows_the_replayed_state() {
+    let disk = disk();
+    put_log(&disk, 0, &super::linked::chain());
+    let (replayed, _) = replay(&disk, u64::MAX);
+    assert_eq!((replayed.executed, replayed.next_vote.decree()), (Decree(3), Decree(4)));
+}

@@ -1,9 +1,10 @@
 //! What a start makes of this library's files after another program or an operator has had the directory [V7-48].
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use super::*;
-use crate::format::{Identity, Lineage, MemberRecord, PROGRESS_FILE, Progress, TEMP_DIRECTORY};
+use crate::format::{Identity, Lineage, MemberRecord, PROGRESS_FILE, Progress, Promise, TEMP_DIRECTORY};
 use crate::types::{DirectoryId, SetId};
 
 const SET: SetId = SetId::from_bytes([2; 16]).unwrap();
@@ -33,13 +34,40 @@ fn kept(disk: &MemDisk, directory: &Directory) -> (Option<SetId>, usize, u64) {
     (record.identity.claim.settled, record.members.len(), directory.progress().unwrap().chosen.0)
 }
 
+fn run_other_program(disk: &MemDisk, directory: &Directory) {
+    directory.start_as_legacy().unwrap();
+    put_log(disk, 0, &votes(0..=9));
+    disk.set_modified(&path("0.log"), Duration::from_secs(1_000_000));
+}
+
+/// `rm Temp/*` leaves the directory there.
+#[test]
+fn a_missing_file_alone_does_not_void_the_identity() {
+    let disk = disk();
+    let directory = used(&disk);
+    directory.start_as_legacy().unwrap();
+    assert_eq!(directory.take_over().unwrap(), [Takeover::EarlierRelease]);
+    assert_eq!(kept(&disk, &directory), (Some(SET), 0, 9));
+}
+
+#[test]
+fn a_copy_inherits_no_right_to_vote() {
+    let disk = disk();
+    let directory = used(&disk);
+    directory.keep_return_mark(Some(Promise::lost_before(3))).unwrap();
+    vouch(&disk, &root()).unwrap();
+    directory.disown().unwrap();
+    assert_eq!(read_promise(&disk, &root()).unwrap().relearn, Some(Promise::all_lost(0)));
+    assert!(!directory.is_vouched());
+}
+
 #[test]
 fn a_legacy_program_is_noticed_once() {
     let disk = disk();
     drop(used(&disk));
     let directory = open(&disk);
     assert_eq!((directory.take_over().unwrap(), kept(&disk, &directory)), (vec![], (Some(SET), 1, 9)));
-    directory.start_as_legacy().unwrap();
+    run_other_program(&disk, &directory);
     assert_eq!(
         (directory.take_over().unwrap(), kept(&disk, &directory)),
         (vec![Takeover::Legacy], (None, 0, 0))
@@ -52,7 +80,8 @@ fn a_legacy_program_is_noticed_once() {
 fn an_earlier_release_keeps_identity_and_progress() {
     let disk = disk();
     let directory = used(&disk);
-    directory.start_as_legacy().unwrap();
+    run_other_program(&disk, &directory);
+    disk.set_modified(&path(PROGRESS_FILE), Duration::ZERO);
     disk.open(&path(PROGRESS_FILE), OpenMode::Write).unwrap().write_at(0, &progress(12).encode()).unwrap();
     assert_eq!(directory.take_over().unwrap(), [Takeover::EarlierRelease]);
     assert_eq!(kept(&disk, &directory), (Some(SET), 0, 12));
@@ -84,6 +113,11 @@ fn a_made_checkpoint_is_the_operators_word_once() {
     assert!(directory.retain_from(Retention::default(), Decree(8)).is_empty());
     disk.remove(&path("8.log")).unwrap();
     assert_eq!((directory.take_over().unwrap(), directory.is_vouched()), (vec![], false));
+
+    let seeded = super::disk();
+    seeded.put(&path("7.codex"), &disk.get(&path("7.codex")).unwrap());
+    let seeded = open(&seeded);
+    assert!(seeded.take_over().is_ok() && !seeded.is_vouched(), "a wiped member vouches for itself");
 
     let (receiver, file) = (used(&other), disk.get(&path("7.codex")).unwrap());
     let request = CopyRequest { decree: Decree(7), size: 0, promised: Ballot::EMPTY, max_header: 1 << 20 };

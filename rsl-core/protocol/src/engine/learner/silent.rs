@@ -11,6 +11,8 @@ const MAX_SILENT: usize = 64;
 pub(super) struct SilentSources {
     /// Those whose last transfer has ended so, the latest last, and until when each is avoided.
     members: Vec<(MemberId, Instant)>,
+    /// The last one, if it was only given up for an election, before its timeout.
+    given_up: Option<MemberId>,
     wait: Wait,
 }
 
@@ -34,6 +36,16 @@ impl SilentSources {
         self.members.drain(..self.members.len().saturating_sub(MAX_SILENT));
     }
 
+    pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
+        self.add(cx, member);
+        self.given_up = Some(member);
+    }
+
+    /// Whether the invitations of that member are ignored. It may be the only inviter, so only a whole timeout counts.
+    pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
+        self.avoids(cx, member) && self.given_up != Some(member)
+    }
+
     pub(super) fn has(&self, member: MemberId) -> bool {
         self.members.iter().any(|(silent, _)| *silent == member)
     }
@@ -46,6 +58,7 @@ impl SilentSources {
     /// A transfer from this member begins.
     pub(super) fn ask(&mut self, member: MemberId) {
         self.members.retain(|(silent, _)| *silent != member);
+        self.given_up.take_if(|known| *known == member);
         self.wait_anew();
     }
 

@@ -15,7 +15,14 @@ const LONG_BATCH: u64 = 64 << 10;
 
 /// The number of the last batch that this primary has taken from each run of a member.
 #[derive(Debug, Default)]
-pub(super) struct Taken(BTreeMap<(MemberId, u64), u64>);
+pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Run {
+    last: u64,
+    /// Bit i: the batch `last - i` was refused. The sender asks again if that answer is lost.
+    refused: u64,
+}
 
 /// A batch in a vote.
 #[derive(Clone, Copy, Debug)]
@@ -40,20 +47,24 @@ impl Proposer {
     ) -> Option<Named> {
         let Forward { id, requests } = batch;
         let (Taken(taken), key) = (&self.taken, (member, id.run));
-        let last = taken.get(&key).copied().unwrap_or(0);
+        let Run { last, refused } = taken.get(&key).copied().unwrap_or_default();
         if id.number <= last {
+            if last - id.number < u64::BITS.into() && refused >> (last - id.number) & 1 == 1 {
+                return Some(Named::ForwardRefused(cx.term_header(), id));
+            }
             return Some(Named::ForwardRepeated(cx.term_header(), BatchId { number: last, ..id }));
         }
         if id.number > last + 1 || !self.takes_writes(cx) || (last == 0 && taken.len() >= MAX_RUNS) {
             return None;
         }
-        self.taken.0.insert(key, id.number);
         let envelope = envelope_len(cx.version, &self.cookie);
         let len: u64 = requests.iter().map(|request| 4 + request.len() as u64).sum();
         let queued = self.queue.len();
         // Its own are counted where they are admitted.
         let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
-        if is_full || envelope + len > cx.vote_limit {
+        let is_refused = is_full || envelope + len > cx.vote_limit;
+        self.taken.0.insert(key, Run { last: id.number, refused: refused << 1 | u64::from(is_refused) });
+        if is_refused {
             return Some(Named::ForwardRefused(cx.term_header(), id));
         }
         self.queue.push_batch((member, id), requests, envelope, self.batch_limit(cx));
