@@ -184,7 +184,7 @@ fn an_old_directory_learns_before_it_votes() {
     set.until_all_have(10);
 }
 
-/// A member whose files are deleted writes new ones. They suffice for a start while the others are down.
+/// A member whose files are deleted writes new ones. They suffice for a start while one of the others is down [HARD-399].
 #[test]
 fn deleted_files_are_replaced() {
     for deletes_directory in [false, true] {

@@ -297,6 +297,10 @@ impl<'a> Replay<'a> {
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
                 self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
             }
+            // An emptied log with a later name would pass for the start of the logs after a later checkpoint.
+            let emptied =
+                self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
+            self.repeating.extend(emptied.map(|log| log.indexed.name));
             // An existing log of that name is continued [HARD-371]. If it ends at another decree, its name is wrong
             // [STOR-17].
             let goes_on = self.logs.iter().find(|log| log.indexed.name == found.decree);

@@ -101,19 +101,22 @@ fn an_aborted_request_may_be_executed_later() {
     let (first, seen) = calm(&place, 0, &nodes);
     let (second, other) = calm(&place, 1, &nodes);
     promote(&first, &seen);
+    // A new set proposes no request before both know its identity.
+    first.replicate(&b"first"[..], Cookie(4), Grouping::Batched).unwrap();
+    wait_for(&seen, |events| executed(events).len() == 1);
     second.pause();
     first.replicate(&b"in doubt"[..], Cookie(5), Grouping::Batched).unwrap();
     until(|| first.status().unwrap().accepted.decree > first.highest_passed_sequence_number());
     first.unload();
     assert!(seen.events().contains(&Event::Aborted(3, 5)), "{:?}", seen.events());
-    assert_eq!(executed(&seen.events()), []);
+    assert_eq!(executed(&seen.events()).len(), 1);
     second.resume();
     let (again, seen) = calm(&place, 0, &nodes);
     promote(&again, &seen);
     // The other replica learns with the next vote what the primary has executed.
     again.replicate(&b"next"[..], Cookie(6), Grouping::Batched).unwrap();
-    wait_for(&seen, |events| executed(events) == [(b"in doubt".to_vec(), 0), (b"next".to_vec(), 6)]);
-    wait_for(&other, |events| executed(events) == [(b"in doubt".to_vec(), 0)]);
+    wait_for(&seen, |events| executed(events).ends_with(&[(b"in doubt".to_vec(), 0), (b"next".to_vec(), 6)]));
+    wait_for(&other, |events| executed(events) == [(b"first".to_vec(), 0), (b"in doubt".to_vec(), 0)]);
     again.unload();
     second.unload();
 }

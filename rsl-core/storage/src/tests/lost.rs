@@ -163,3 +163,15 @@ fn the_name_of_a_new_directory_is_synced() {
     put_log(&disk, 0, &votes(0..=1));
     assert_eq!(fails(0), None, "a directory in use has a durable name");
 }
+
+/// The new log continues past the name of an emptied one [HARD-398].
+#[test]
+fn an_emptied_log_beyond_the_checkpoint_is_set_aside() {
+    let disk = disk();
+    put_checkpoint(&disk, 3);
+    [4, 6].into_iter().for_each(|name| put_log(&disk, name, &[]));
+    assert!(
+        restore_or_learn(&open(&disk), &settings(), &mut App::default()).unwrap().recovered.relearn.is_some()
+    );
+    assert_eq!(Listing::read(&disk, &root()).unwrap().logs, [Decree(4)]);
+}
