@@ -111,8 +111,10 @@ impl Engine {
     /// The directory has lost something although its own files do not show it.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
+        // Even a replica that initializes may be about to stand for election.
+        let was_sound = !self.admission.is_pending();
         self.admission.begin_loss(&self.cx, held);
-        if !matches!(self.cx.role, Role::Inactive | Role::Initializing) && self.cx.is_member() {
+        if was_sound && self.cx.role != Role::Inactive && self.cx.is_member() {
             self.initialize();
         }
     }
