@@ -49,6 +49,12 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
     names
 }
 
+/// The oldest log to keep: a start takes a directory without any record for one that has lost its logs [HARD-398].
+fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
+    let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
+    used.map_or(needed, |used| needed.min(*used))
+}
+
 impl Directory {
     /// Like [`retain_from`](Self::retain_from), where nothing reads the logs that the checkpoints cover.
     pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
@@ -66,6 +72,7 @@ impl Directory {
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
+        let needed = with_last_record(&listing, needed);
         // A mark goes one round after its logs, when their deletion is durable.
         // That of the newest checkpoint stays, because it also says that the checkpoint has been in use [V7-48].
         let marks = listing.copy_marks().filter(|mark| {
@@ -106,6 +113,7 @@ impl Directory {
         let listing = Listing::read(&*self.disk, self.path()).ok()?;
         let oldest = *listing.checkpoints.first().filter(|_| listing.checkpoints.contains(&current))?;
         let logs = superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
+        let needed = with_last_record(&listing, needed);
         let log = logs.into_iter().next().filter(|name| matches!(name, FileName::Log(log) if *log < needed));
         log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Action, Mark, ReplicaNode};
-use crate::engine::{Consensus, Event, StopReason};
+use crate::engine::{Consensus, Event, Role, StopReason};
 use crate::format::{FileName, IDENTITY_FILE};
 use crate::types::{Instant, RareBranch};
 
@@ -61,6 +61,10 @@ impl<C: Consensus> ReplicaNode<C> {
         if is_news {
             RareBranch::FilesDeleted.reached();
             self.events.push(Event::FilesDamaged);
+        } else if self.presence.has_lost() && self.core.role() == Role::Secondary {
+            // The newest log may begin below its name [V7-21]. A start needs a checkpoint that reaches the name.
+            let newest = self.files.index().files().last().map(|log| log.name.previous());
+            self.events.extend(newest.map(Event::SaveCheckpoint));
         }
         None
     }

@@ -175,3 +175,14 @@ fn an_emptied_log_beyond_the_checkpoint_is_set_aside() {
     );
     assert_eq!(Listing::read(&disk, &root()).unwrap().logs, [Decree(4)]);
 }
+
+/// A member that has left the set has an empty newest log. It copies a checkpoint when it is added again [HARD-398].
+#[test]
+fn the_clean_up_keeps_the_last_record() {
+    let disk = disk();
+    put_log(&disk, 0, &votes(0..=3));
+    put_log(&disk, 4, &[]);
+    put_checkpoint(&disk, 9);
+    assert!(open(&disk).retain(Retention { max_checkpoints: 1, max_logs: 1 }).is_empty());
+    assert_eq!(Listing::read(&disk, &root()).unwrap().logs, [Decree(0), Decree(4)]);
+}
