@@ -242,7 +242,7 @@ fn check_upgrade_knows_who_has_had_the_directory() {
     assert_eq!([&found["ok"], &found["wayBack"], &found["inUse"]], [false; 3], "{found}");
 
     set.cluster.set_template(0, &Template::rsl_legacy_model(Path::new(RSL)));
-    // The old program writes to the log some time after this library has.
+    // The evidence is the time between two writes, so there is no condition to wait for.
     std::thread::sleep(Duration::from_secs(1));
     (0..2).for_each(|place| set.cluster.restart(place, PATIENCE).unwrap());
     set.replicate();

@@ -36,9 +36,8 @@ struct Mark {
 impl World<'_> {
     /// Whether the members that are sound, and not outside, suffice. Legacy members, and one that reports wrongly, give no bound.
     pub(super) fn has_sound_majority(&self) -> bool {
-        let is_whole =
-            |node: usize| !self.nodes[node].is_stranded && !self.nodes[node].slips.has_deleted_files();
-        let counts = |node| self.is_sound(node) && is_whole(node) && !self.outside.contains(&node);
+        let counts =
+            |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
         !self.plan.models.contains(&true) && self.plan.liar.is_none() && self.has_majority(counts)
     }
 

@@ -118,7 +118,7 @@ pub(super) struct Node {
     pub(super) is_stranded: bool,
     /// It is the sole founder, and has lost its disk.
     pub(super) would_found_alone: bool,
-    /// The last run before its program was changed.
+    /// Its incarnation at the last swap of its program. The next swap waits for a later one.
     pub(super) swapped_in: u64,
     pub(super) slips: Slips,
 }

@@ -25,10 +25,10 @@ pub const SIGN_FILE: &str = "rsl.ours";
 /// See [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
-/// The progress file is at most a quarter of a second behind the log, plus the time of a write.
+/// This library writes to the log for at most a quarter of a second, plus the time of a write, after it has written the progress file.
 const LAG: Duration = Duration::from_millis(500);
 
-/// Why some of this library's files in a directory are no longer true. The text form says what a start does about it.
+/// Why some of this library's files in a directory are out of date. The text form says what a start does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Takeover {
