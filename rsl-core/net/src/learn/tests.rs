@@ -247,13 +247,15 @@ fn slow_receivers_are_given_up() {
         let started = Instant::now();
         let mut stream =
             open(server.local_address(), &request, timeouts(), &LearnCanceller::default()).unwrap();
-        stream.read_exact(&mut [0; 1000]).unwrap();
+        // On a busy machine the time may be over before the first byte, so any read may find the end.
+        let mut read = |most| std::io::copy(&mut stream.by_ref().take(most), &mut std::io::sink());
+        drop(read(1000));
         while server.connections() > 0 {
             assert!(started.elapsed() < PATIENCE);
             std::thread::sleep(Duration::from_millis(10));
             if reads {
                 // This is far below the rate that would complete the transfer in time.
-                stream.read_exact(&mut [0; 20_000]).unwrap();
+                drop(read(20_000));
             }
         }
         assert!(started.elapsed() >= Duration::from_millis(150));
