@@ -8,29 +8,7 @@ use rsl_core_storage::StoredPosition;
 use super::clients::{Clients, Known};
 use super::notes::{Notebook, Notes};
 use super::request::{Kind, Request, Time};
-use super::{Answer, RequestId};
-
-/// The place of a command in the history of a set. It is the same at every member, and later commands have greater ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    /// The decree of its batch.
-    pub decree: Decree,
-    /// Its place in there.
-    pub index: u32,
-}
-
-impl Position {
-    /// The first position after this one.
-    #[must_use]
-    pub const fn next(self) -> Position {
-        Position { index: self.index.saturating_add(1), ..self }
-    }
-
-    /// The first position after a decree.
-    pub(super) const fn after(decree: Decree) -> Position {
-        Position { decree: decree.next(), index: 0 }
-    }
-}
+use super::{Answer, Position, RequestId};
 
 /// What has become of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

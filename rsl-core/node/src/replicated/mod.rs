@@ -26,11 +26,12 @@ mod submit;
 
 pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
-pub use batch::{Batch, Done, NoAnswer, Position};
+pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
 pub use machine::{Core, Create};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use recent::{AppliedDecree, Recent};
 pub use request::{BadRequest, Kind, Request, RequestId, Time};
+pub use rsl_core_protocol::types::CommandPosition as Position;
 pub use state::State;
 pub use submit::{Admission, Failure, NUMBERED_SLOTS, Next, Retries, Term};

@@ -4,6 +4,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use rsl_core_protocol::wire::Vote;
 
 const COMMAND: u8 = 0;
 const NUMBERED: u8 = 1;
@@ -33,6 +34,13 @@ impl Time {
     pub fn reaching(time: SystemTime) -> Time {
         let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         Time(u64::try_from(nanos.div_ceil(1000)).unwrap_or(u64::MAX))
+    }
+
+    /// The time of the batch of this vote, if the batch before had this time. Bytes that are no request have none.
+    #[must_use]
+    pub fn after(self, vote: &Vote) -> Time {
+        let times = vote.request_slices().filter_map(|request| Request::parse(request).ok()?.time);
+        times.fold(self, Time::max)
     }
 
     /// The same time as the standard library has it.

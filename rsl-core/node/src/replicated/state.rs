@@ -9,7 +9,7 @@ use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
 use super::notes::read_position;
-use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Request, Time, read_head};
+use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Time, read_head};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
 const SYNC: Duration = Duration::from_secs(1);
@@ -72,8 +72,7 @@ impl<A: Application> State<A> {
         clients: &RwLock<Clients>,
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> io::Result<()> {
-        let times = vote.request_slices().filter_map(|request| Request::read(request).time);
-        (self.decree, self.time) = (vote.decree(), times.fold(self.time, Time::max));
+        (self.decree, self.time) = (vote.decree(), self.time.after(vote));
         let notebook = self.notebook.as_mut().map(|(notebook, _)| {
             (notebook, StoredPosition { set: host.set_identity(), decree: vote.decree() })
         });

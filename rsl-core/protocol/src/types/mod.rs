@@ -1,6 +1,7 @@
 //! The basic values: decrees, ballots, members, versions, time. This module uses no other module of the crate.
 
 mod ballot;
+mod command;
 mod decree;
 mod identity;
 mod log_limit;
@@ -12,6 +13,7 @@ mod time;
 mod version;
 
 pub use ballot::{Ballot, Position};
+pub use command::{CommandPosition, PositionError};
 pub use decree::Decree;
 pub use identity::{DirectoryId, Fork, IdentifierError, SetClaim, SetId, SetProposal};
 pub use log_limit::LogLimit;
