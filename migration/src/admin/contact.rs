@@ -10,7 +10,7 @@ use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
 use rsl_core::types::MemberId;
 use rsl_core::wire::StatusResponse;
-use rsl_core::wire::admin::{Answer, Description, Request};
+use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 
 use crate::ask;
 
@@ -111,6 +111,16 @@ impl Contact {
 
     pub(super) fn takes_commands(&self) -> Result<(), String> {
         self.entrance().map(drop)
+    }
+
+    /// What it has executed, and where it knows members to differ.
+    pub(super) fn findings(&self) -> Result<Findings, String> {
+        match self.place.with(|way| admin::ask(way, &Request::Findings, QUICK)) {
+            Ok((Answer::Findings(findings), _)) => Ok(*findings),
+            Ok((Answer::Failed(why), _)) => Err(why),
+            Ok(_) => Err("its answer is of another kind".to_owned()),
+            Err(error) => Err(format!("it may run an earlier release, which compares nothing: {error}")),
+        }
     }
 
     /// Asks for a backup, and returns all that answers it.

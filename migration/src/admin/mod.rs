@@ -3,9 +3,12 @@
 //! A replica answers one short request at a time. The steps of a command, and the waiting between them, are here.
 
 mod backup;
+mod check;
 mod contact;
 mod member;
+mod repair;
 mod set;
+mod skip;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,8 +19,11 @@ use rsl_core::types::{Escaped, MemberId};
 use serde_json::{Value, json};
 
 pub(crate) use backup::{BackupArgs, CheckpointArgs, RestoreArgs};
+pub(crate) use check::CheckArgs;
 pub(crate) use member::{MemberArgs, TransferArgs};
+pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
 use set::Set;
+pub(crate) use skip::SkipArgs;
 
 /// The arguments that every command for a running set has.
 #[derive(Debug, clap::Args)]

@@ -33,10 +33,12 @@ pub use execution::{
     Notification, Performed, Recipient, Restoring, SPARES_PRIMARY, Snapshot, SnapshotSave, Step, WholeState,
 };
 pub use node::{
-    Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, ReplicaNode, Sources,
+    Action, Environment, Mark, NodeEvent, NodeSettings, Observation, Offer, Order, ReplicaNode,
+    ServiceStatus, Sources,
 };
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;
 pub use shared::{
-    Admission, CallbackLock, Cookie, Grouping, Inside, NodeState, Progress, Refused, Stopwatch, Stored,
+    Admission, CLOCK_TOLERANCE, CallbackLock, Cookie, Grouping, Inside, NodeState, Progress, Refused,
+    ServiceState, Stopwatch, Stored, samples_differ,
 };

@@ -33,6 +33,7 @@ impl World<'_> {
             self.nodes[node].version = self.rng.pick(&at_least(self.plan.lowest));
         }
         self.swap(node);
+        self.upgrade_service(node);
         let is_legacy = self.is_legacy(node);
         let can_spare = self.plan.frail.contains(&node) && self.may_lose(node);
         let is_listed = self.gets_founding_list(node);
@@ -59,6 +60,7 @@ impl World<'_> {
             version: known.version,
             disk: &known.disk,
             store: &known.store,
+            build: &known.build,
             has_lost_store: known.has_lost_store,
             last_stop: known.last_stop.take(),
             faulty: known.conditions.full_disk > self.now,
@@ -131,6 +133,16 @@ impl World<'_> {
                     self.nodes[node].is_stranded = !self.wipe(node);
                 }
                 let pause = self.rng.millis(100, 5_000);
+                self.after(pause, Event::Start(node));
+                Ok(())
+            }
+            Err(NoStart::Service(why)) => {
+                self.trace
+                    .note(self.now, &[44, node as u64], || format!("node {node} does not start: {why}"));
+                self.nodes[node].disk.disarm();
+                self.nodes[node].disk.crash(Crash::Kill, &mut self.rng);
+                self.note_service_end(node, &why)?;
+                let pause = self.rng.millis(100, 1_000);
                 self.after(pause, Event::Start(node));
                 Ok(())
             }

@@ -313,6 +313,9 @@ impl Checker {
             | Named::ForwardRefused(..)
             | Named::Summary(..)
             | Named::Reminder(..)
+            | Named::ForwardsEnded(..)
+            | Named::ServiceReport(..)
+            | Named::ServiceAnswer(..)
             | Named::Receipt(..) => return Ok(()),
             _ => {}
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::checker::Violation;
 use super::network::End;
 use super::plan::member;
-use super::service::{Submission, with_payload};
+use super::service::{Submission, with_payload, without_version};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_node::replicated::Failure;
 use rsl_core_node::{Cookie, Grouping, Refused};
@@ -57,7 +57,7 @@ impl World<'_> {
             let delay = self.plan.settings.election_delay;
             let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
             for _ in 0..count {
-                let request = self.request(end, Way::Anywhere(timeout))?;
+                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { break };
                 self.forward(end, request, timeout);
             }
             return Ok(());
@@ -68,7 +68,7 @@ impl World<'_> {
         let Some(end) = target else { return Ok(()) };
         for _ in 0..count {
             let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
-            let request = self.request(end, Way::MaybeOnce)?;
+            let Some(request) = self.request(end, Way::MaybeOnce)? else { break };
             self.submit(end, request, grouping);
         }
         Ok(())
@@ -78,8 +78,8 @@ impl World<'_> {
         self.nodes[node].version.has_primary_cookie() && !self.is_legacy(node)
     }
 
-    /// The bytes of the next request. `self.requests` is its token.
-    pub(super) fn request(&mut self, end: End, way: Way) -> Result<Bytes, Violation> {
+    /// The bytes of the next request. `self.requests` is its token. `None` while the member hears too few clocks.
+    pub(super) fn request(&mut self, end: End, way: Way) -> Result<Option<Bytes>, Violation> {
         let payload = self.payload();
         self.envelope(end, payload, way)
     }
@@ -94,22 +94,24 @@ impl World<'_> {
         payload
     }
 
-    fn envelope(&mut self, end: End, payload: Vec<u8>, way: Way) -> Result<Bytes, Violation> {
+    fn envelope(&mut self, end: End, mut payload: Vec<u8>, way: Way) -> Result<Option<Bytes>, Violation> {
         let process = self.nodes[end.node].process.as_ref();
-        let Some((service, state)) =
-            process.and_then(|process| Some((process.machine.service()?, &process.state)))
+        let Some((service, process)) =
+            process.and_then(|process| Some((process.machine.service()?, process)))
         else {
-            return Ok(payload.into());
+            return Ok(Some(payload.into()));
         };
-        let (at, population) = (
-            Submission { service, node: end.node, now: self.now, payload: &payload },
-            &mut self.checker.population,
-        );
+        let (population, local) = (&mut self.checker.population, process.clock.shows(self.now));
+        let Some(time) = population.admit(service, (end.node, self.now, local), &mut payload)? else {
+            return Ok(None);
+        };
+        let at = Submission { service, time, now: self.now, payload: &payload };
         match way {
             Way::Plain => Ok(population.plain(at)),
-            Way::MaybeOnce => population.write(at, state.is_primary_as_told()),
+            Way::MaybeOnce => population.write(at, process.state.is_primary_as_told()),
             Way::Anywhere(timeout) => population.forward(at, self.requests, timeout),
         }
+        .map(Some)
     }
 
     /// Gives a replica the newest request. Returns whether it is accepted.
@@ -148,20 +150,26 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn submit_special(&mut self, start: &[u8], argument: &[u8]) {
+    /// Returns whether a primary has accepted the request.
+    pub(super) fn submit_special(&mut self, start: &[u8], argument: &[u8]) -> bool {
         let open = self.open();
         if open.is_empty() {
-            return;
+            return false;
         }
         let end = self.rng.pick(&open);
         self.requests += 1;
         let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
-        let request = self.envelope(end, payload, Way::Plain).expect("a plain request is not checked");
-        self.submit(end, request, Grouping::Batched);
+        // Another request will show a wrong time too.
+        let request = self.envelope(end, payload, Way::Plain).ok().flatten();
+        request.is_some_and(|request| self.submit(end, request, Grouping::Batched))
     }
 
     /// A request ends without its answer. The core of `Replicated` decides whether it is sent again.
     pub(super) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
+        if Cookie(token).is_none() {
+            // It was a request of the library itself.
+            return Ok(());
+        }
         if let Some(left) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
             self.after(RETRY, Event::Retry(end, token, left));
         }
@@ -169,7 +177,7 @@ impl World<'_> {
     }
 
     pub(super) fn retry(&mut self, end: End, failed: u64, timeout: Duration) {
-        let payload = self.payload();
+        let payload = without_version(self.payload());
         let request = self.checker.population.retry(failed, self.requests, &payload);
         self.forward(end, request, timeout);
     }
@@ -189,7 +197,8 @@ impl World<'_> {
         let (now, wall) = (self.now, self.checker.population.wall_time(end.node, self.now));
         let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
         let Some(service) = process.machine.service() else { return };
-        let (request, pause) = service.poll_alarm(wall, process.state.admission.is_open());
+        let time = process.state.service.time(wall, process.clock.shows(now));
+        let (request, pause) = service.poll_alarm(time, process.state.admission.is_open());
         process.alarm_at = now + pause;
         self.after(pause, Event::Alarm(end, now + pause));
         if let Some(request) = request {

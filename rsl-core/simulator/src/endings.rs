@@ -44,6 +44,9 @@ impl World<'_> {
             StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(end, why),
             StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
             StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
+            StopReason::ApplicationFailed(why) if self.nodes[node].build.may_end_with(why) => {
+                self.note_service_end(node, why)?
+            }
             _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),
         }
         let (now, mut actions) = (self.now, Vec::new());

@@ -84,7 +84,7 @@ impl World<'_> {
             Task::Read => self.begin_read(end),
             Task::Forward => {
                 let timeout = self.time_bound(0) / 3;
-                let request = self.request(end, Way::Anywhere(timeout))?;
+                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { return Ok(()) };
                 examination.token = self.requests;
                 self.forward(end, request, timeout);
             }

@@ -60,6 +60,7 @@ impl World<'_> {
                 }
             }
             Fault::NewSet { left, size, tool } => return self.make_new_set(&left, size, tool),
+            Fault::WrongClock { ahead, lasts } => self.checker.population.set_wrong_clock(ahead, now + lasts),
             Fault::Vouch { node } => self.vouch(node),
             Fault::Freeze { node, lasts } => self.freeze(node, lasts),
             Fault::AtPrimary(_) => unreachable!("it has been aimed"),
@@ -120,10 +121,10 @@ impl World<'_> {
                 let told = if at_primary { self.open().last().copied() } else { self.end(node) };
                 told.into_iter().for_each(|end| self.give(end, EngineEvent::HandOver(member(node))));
             }
-            Fault::LongRequest => self.submit_special(&[b'x'; LONG_PACKET], &[]),
+            Fault::LongRequest => _ = self.submit_special(&[b'x'; LONG_PACKET], &[]),
             Fault::Reconfigure => self.reconfigure(None),
-            Fault::SaveState => self.submit_special(SAVE, &[]),
-            Fault::Pad { length } => self.submit_special(PAD, &length.to_le_bytes()),
+            Fault::SaveState => _ = self.submit_special(SAVE, &[]),
+            Fault::Pad { length } => _ = self.submit_special(PAD, &length.to_le_bytes()),
             Fault::Checkpoint { node } => {
                 let decree = self.checker.history.last_executed();
                 self.end(node)
@@ -250,7 +251,7 @@ impl World<'_> {
             return Ok(());
         }
         let end = self.rng.pick(&open);
-        let (request, last) = (self.request(end, Way::Plain)?, self.requests);
+        let (Some(request), last) = (self.request(end, Way::Plain)?, self.requests) else { return Ok(()) };
         if self.submit(end, request, Grouping::LastDecree)
             && let Some(process) = self.process(end)
         {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::app::App;
 use super::checker::Violation;
+use super::service::is_of_library;
 use rsl_core_protocol::types::{Ballot, Decree, MemberId, MemberSet, Position};
 use rsl_core_protocol::wire::{Link, Vote, checksum};
 
@@ -384,7 +385,8 @@ impl History {
                     return Err(Violation::new("PROTO-12", text));
                 }
                 self.executed.insert(decree, now);
-                for request in vote.requests() {
+                // The requests of the library itself have no client that could make their bytes unique.
+                for request in vote.requests().filter(|request| !is_of_library(request)) {
                     if let Some(before) = self.requests.insert(request.to_vec(), decree) {
                         let text = format!("a request of decree {before} is executed again in {decree}");
                         return Err(Violation::new("DEC-12", text));

@@ -18,6 +18,7 @@
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
 //! | `disk.rs`, `disk/damage.rs`, `network.rs`, `transfer.rs` | what it runs on |
+//! | `incidents.rs` | the mistakes of a service, and the operator who repairs them |
 //! | `misreport.rs` | a member whose words are wrong in one value |
 //! | `checker.rs`, `history.rs`, `written.rs` | what must hold |
 //! | `rng.rs`, `trace.rs`, `counts.rs` | chance; the trace and its hash; what happened how often |
@@ -49,6 +50,10 @@
 //! | HARD-398 | a replica starts | `Start::check`: a sound directory finds no loss |
 //! | consistent reads | a read gets its decree, or is answered | `World::index_reads`, `World::check_read`: not before any decree that was executed when it began |
 //! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
+//! | V7-49 | a node has had a turn | `World::check_service`: no difference is found unless one was planted |
+//! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends it; a command is skipped everywhere or nowhere |
+//! | V7-51 | a request gets its time | `Population::admit`: no wrong clock of a minority is in it |
+//! | V7-53 | a service executes a decree | `Audit::executed`: no command comes before its version; `World::note_service_end`: no member is left behind |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::look`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
@@ -75,6 +80,7 @@ mod examination;
 mod faults;
 mod history;
 mod identity;
+mod incidents;
 mod liveness;
 mod log;
 mod loss;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::app::App;
 use super::plan::Plan;
-use super::service::{Executed, Service, Store, digest_of_saved};
+use super::service::{Build, Executed, Service, Store, digest_of_saved};
 use rsl_core_node::{
     Admission, CallbackLock, Cookie, Executor, Host, NodeState, Notification, Refused, Snapshot,
 };
@@ -58,18 +58,21 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(plan: &Plan, store: &Store, now: Instant) -> Machine {
-        let service = plan.service;
+    pub(super) fn new(plan: &Plan, store: &Store, build: &Build, now: Instant) -> Machine {
+        let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
+        let state = Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default()));
+        let (service, shared) = (plan.service, &state.service);
         let application = if service.stores_state {
-            Application::Replicated(Box::new(Service::on_disk(store)))
+            Application::Replicated(Box::new(Service::on_disk(store, build).within(shared)))
         } else if service.is_replicated {
-            Application::Replicated(Box::new(Service::in_memory(service.saves_aside, service.is_timed)))
+            Application::Replicated(Box::new(
+                Service::in_memory(service.saves_aside, service.is_timed, build).within(shared),
+            ))
         } else {
             Application::Ported(RefCell::default())
         };
-        let admission = Admission::new(plan.node.queue_limit, plan.settings.max_vote_len);
         Machine {
-            state: Arc::new(NodeState::new(admission, plan.node.execution_limit, CallbackLock::default())),
+            state,
             application,
             has_snapshots: service.saves_aside,
             saves_like_ported: service.saves_like_ported,
@@ -161,8 +164,10 @@ impl Host for Machine {
             Application::Replicated(service) => {
                 let saved = saved.map(|(decree, reader)| (reader as &mut dyn Read, decree));
                 let loaded = service.load(saved, *self.state.set_identity.lock(), self.now.get());
-                if let Some(error) =
-                    loaded.as_ref().err().filter(|_| service.failed_load_is_fatal(decree.is_some()))
+                if let Some(error) = loaded
+                    .as_ref()
+                    .err()
+                    .filter(|error| service.failed_load_is_fatal(error, decree.is_some()))
                 {
                     self.executor().fail(error.to_string());
                 }

@@ -25,6 +25,7 @@ pub(super) struct Sockets<'a> {
     /// The clock of the process, and what it shows when the sockets are read.
     pub(super) now: Instant,
     pub(super) read_at: Instant,
+    pub(super) date: Duration,
 }
 
 impl Environment for Sockets<'_> {
@@ -38,7 +39,7 @@ impl Environment for Sockets<'_> {
     }
 
     fn date(&self) -> Duration {
-        self.now.since(Instant(0))
+        self.date
     }
 
     fn links(&self) -> Vec<PeerLink> {

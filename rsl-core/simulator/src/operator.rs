@@ -71,7 +71,8 @@ impl World<'_> {
         let (status, executed) = (process.core().status(), process.state.configuration.lock().clone());
         // A new member without history needs a checkpoint to join [PROTO-152].
         if status.log_range.checkpointed_decree == Decree::ZERO {
-            return self.submit_special(SAVE, &[]);
+            self.submit_special(SAVE, &[]);
+            return;
         }
         let present = nodes_of(&executed.members);
         let members = wanted.unwrap_or_else(|| self.one_step_from(&present));

@@ -89,6 +89,7 @@ impl World<'_> {
         let actions = self.run_node(end)?;
         let after = self.process(end).map_or(before, |process| process.core().role());
         self.check_leases()?;
+        self.check_service(node)?;
         if before != after {
             self.interrupt(node);
         }
@@ -126,8 +127,9 @@ impl World<'_> {
             });
         }
         let (has_messages, network) = (!sockets.is_empty(), &self.network);
+        let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
         let mut sockets =
-            Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at };
+            Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
         if node.turn(&mut sockets, &mut actions) < read_at && has_messages {
             let text =
                 format!("node {} dates messages before their arrival, so its leases end too early", end.node);

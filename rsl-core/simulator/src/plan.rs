@@ -21,7 +21,7 @@ use node::NodePlan;
 use rsl_core_protocol::engine::{Settings, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
-pub(super) use service::Service;
+pub(super) use service::{Incident, Service};
 
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;
@@ -158,7 +158,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
         if profile == Profile::Swarm {
-            return Plan::swarm(seed).with_node().with_defaults();
+            return Plan::swarm(seed).with_node().with_defaults().with_mistakes();
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));

@@ -12,7 +12,7 @@ use super::machine::{Call, Machine};
 use super::plan::{self, Defaults, Plan, member};
 use super::process::{Clock, DIRECTORY, JOURNAL, Process};
 use super::rng::Rng;
-use super::service::Store;
+use super::service::{Build, Store};
 use super::soundness::Standing;
 use legacy_model::Core;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
@@ -46,6 +46,8 @@ pub(super) enum NoStart {
     Store,
     /// The only member has lost its store.
     NoSource,
+    /// The service has a mistake, or is too old for its set.
+    Service(String),
     /// It should have started.
     Violation(Violation),
 }
@@ -65,6 +67,7 @@ pub(super) struct Start<'a> {
     pub(super) version: ProtocolVersion,
     pub(super) disk: &'a SimDisk,
     pub(super) store: &'a Store,
+    pub(super) build: &'a Build,
     pub(super) has_lost_store: bool,
     pub(super) last_stop: Option<StopReason>,
     /// Its disk may fail: a failed start proves nothing.
@@ -108,6 +111,9 @@ impl Start<'_> {
                 return Err(Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into());
             }
             Err(StartError::NoSource) if self.has_lost_store => return Err(NoStart::NoSource),
+            Err(StartError::Application(why)) if self.build.may_end_with(&why) => {
+                return Err(NoStart::Service(why));
+            }
             Err(error) => return Err(failed(&error)),
         };
         let (is_model, now, mut actions) = (self.is_legacy, clock.shows(self.now), Vec::new());
@@ -155,6 +161,7 @@ impl Start<'_> {
             scrub_interval: plan.node.scrub_interval.filter(|_| is_ours),
             last_stop: self.last_stop.clone(),
             client_address: None,
+            stop_if_answers_differ: plan.service.stops_for_answers,
             engine,
         }
     }
@@ -187,7 +194,7 @@ impl Start<'_> {
             timer: Arc::new(StoppedTimer),
         };
         let (clock, id) = (Clock::new(rng, self.now), rng.bits());
-        let machine = Machine::new(plan, self.store, clock.shows(self.now));
+        let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         machine.refuses_saves.set(self.refuses_saves);
         machine.fails_to_load.set(self.fails_to_load);
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));

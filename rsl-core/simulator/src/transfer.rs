@@ -93,7 +93,9 @@ pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
     match request {
         _ if !process.state.serves(request.header()) => Vec::new(),
         Message::FetchVotes(header) => votes(process, header.decree),
-        Message::FetchCheckpoint(header) if process.files.is_current(header.decree) => {
+        Message::FetchCheckpoint(header)
+            if process.files.is_current(header.decree) && process.state.service.serves_checkpoints() =>
+        {
             checkpoint(process.files.directory(), header.decree)
         }
         _ => Vec::new(),

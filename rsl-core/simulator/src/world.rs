@@ -8,6 +8,7 @@ use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::SimDisk;
 use super::examination::Examination;
+use super::incidents::Course;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
 use super::operator::Change;
@@ -16,7 +17,7 @@ use super::perform::FileTask;
 use super::plan::{Plan, member};
 use super::process::{DIRECTORY, Process};
 use super::rng::Rng;
-use super::service::Store;
+use super::service::{Build, Store};
 use super::slips::Slips;
 use super::soundness::Standing;
 use super::trace::Trace;
@@ -71,6 +72,8 @@ pub(super) enum Event {
     PutBack(usize),
     /// A replica connects to a node that has started.
     Greet(End, usize),
+    /// The operator looks after the incident of the plan.
+    Incident,
     Heal,
     /// The liveness phase looks whether its goal is reached.
     Look,
@@ -98,7 +101,9 @@ pub(super) struct Node {
     pub(super) disk: SimDisk,
     /// The database of an application with a state on disk.
     pub(super) store: Store,
-    /// That was deleted, and the member has not had a state since.
+    /// The program of its service.
+    pub(super) build: Build,
+    /// The store was deleted, and the member has not had a state since.
     pub(super) has_lost_store: bool,
     /// Why its last run has ended, if it restarts in place.
     pub(super) last_stop: Option<StopReason>,
@@ -188,15 +193,18 @@ pub(super) struct World<'a> {
     pub(super) deposed: u64,
     /// Members that became primary before the healing. Afterwards each one is asked to take over.
     pub(super) elected: u64,
+    pub(super) course: Course,
 }
 
 impl<'a> World<'a> {
     pub(super) fn new(plan: &Plan, trace: Trace<'a>) -> World<'a> {
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
+        let course = Course::default();
         let node = |version: &ProtocolVersion| Node {
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
             store: Store::default(),
+            build: Build::first(plan, &course.mended),
             has_lost_store: false,
             last_stop: None,
             version: *version,
@@ -237,7 +245,9 @@ impl<'a> World<'a> {
             misreport: None,
             deposed: 0,
             elected: 0,
+            course,
         };
+        world.plan_incident();
         for node in 0..world.nodes.len() {
             let after = world.rng.millis(0, 2_000);
             world.after(after, Event::Start(node));
@@ -403,6 +413,11 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Greet(end, node) => self.greet(end, node),
+            Event::Incident => self.attend_incident(),
+            Event::Heal if self.course.is_open() => {
+                self.after(Duration::from_secs(1), Event::Heal);
+                Ok(())
+            }
             Event::Heal => {
                 self.heal();
                 Ok(())

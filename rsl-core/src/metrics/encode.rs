@@ -22,6 +22,7 @@ impl Collector for Readings {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
         let mut out = Families { encoder, readings: &self.0 };
         out.replicas()?;
+        out.service()?;
         out.requests()?;
         out.storage()?;
         out.network()
@@ -43,6 +44,12 @@ enum Value {
 impl From<u64> for Value {
     fn from(value: u64) -> Value {
         Value::Whole(value)
+    }
+}
+
+impl From<f64> for Value {
+    fn from(value: f64) -> Value {
+        Value::Real(value)
     }
 }
 
@@ -244,6 +251,27 @@ impl Families<'_, '_> {
         self.gauge_of_loop("members", "The number of members", |part| {
             Some(part.status.state_members.nodes.len() as u64)
         })
+    }
+
+    /// Those that only a `Replicated` has.
+    fn service(&mut self) -> Result {
+        let help = "1 while members are known to have given different answers";
+        self.gauge_of_loop("answers_differ", help, |part| Some(part.service?.answers_differ))?;
+        let help = "1 while members are known to have different states";
+        self.gauge_of_loop("states_differ", help, |part| Some(part.service?.states_differ))?;
+        let help = "The version of the service at this member, and that of the set";
+        self.labelled(MetricType::Gauge, "service_version", help, "of", |reading| {
+            let service = reading.of_loop.as_ref().and_then(|part| part.service);
+            let versions = service
+                .into_iter()
+                .flat_map(|service| [("member", service.own_version), ("set", service.set_version)]);
+            versions.map(|(of, version)| (of.to_owned(), u64::from(version))).collect()
+        })?;
+        let help =
+            "How far the clock of this member is ahead of those of a majority; negative if it is behind";
+        self.gauge_of_loop("clock_skew_seconds", help, |part| part.service?.skew)?;
+        let help = "How far the time of the set is ahead of the clocks of a majority";
+        self.gauge_of_loop("set_time_ahead_seconds", help, |part| part.service?.time_ahead)
     }
 
     fn requests(&mut self) -> Result {

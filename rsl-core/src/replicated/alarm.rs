@@ -48,7 +48,11 @@ impl AlarmTimer {
     fn run(&self, replica: &Replica) {
         let mut setting = self.setting.lock();
         while !setting.has_ended {
-            let (request, sleep) = setting.alarm.poll(wall_time(), replica.is_primary());
+            let now = {
+                let run = replica.shared();
+                run.service.time(wall_time(), run.clock.now())
+            };
+            let (request, sleep) = setting.alarm.poll(now, replica.is_primary());
             if let Some(request) = request {
                 // Whatever refuses it, the next try follows.
                 let _ = replica.replicate(request, Cookie::NONE, Grouping::Batched);

@@ -52,14 +52,14 @@ impl<A: Replicable> Replicated<A> {
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
         let (machine, begun, until) = (&self.0.machine, Instant::now(), timer::deadline(timeout));
-        let request = self.request(Kind::forwarded(id), command)?;
+        let request = self.request(Kind::forwarded(id), command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(id, timeout).map_err(WriteError::unanswered)?;
         loop {
             let (call, run) = (machine.calls.begin_until(until + VERDICT), machine.progress.borrow().run);
             let (cookie, left) = (cookie_of(call.number()), retries.time_left(begun.elapsed()));
             // A replica that restores its state would hold the request for that long, and nobody could say that it was not taken.
             let is_restoring = self.0.replica.shared().is_starting();
-            let submitted = if is_restoring {
+            let submitted = if is_restoring || machine.is_closing() {
                 Err(Refused::ShuttingDown)
             } else {
                 self.0.replica.forward(request.clone(), cookie, left)
@@ -76,7 +76,7 @@ impl<A: Replicable> Replicated<A> {
                     result => return result,
                 },
                 // The replica restarts in place.
-                Err(Refused::ShuttingDown) if !self.has_ended() => {
+                Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
                     let mut progress = self.watch();
                     let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 use std::time::SystemTime;
 
-use super::Snapshot;
+use super::{Codec, Snapshot, StoreResult};
 
 /// A state that is replicated. All members apply the same commands in the same order, so that the state and the command
 /// alone decide the result: no clock, no random number, no file.
@@ -13,7 +13,8 @@ pub trait Application: Send + Sync + 'static {
     /// What a write returns.
     type Answer: Codec;
 
-    /// Applies a command. A panic ends every member, again at each start: an invalid command needs an answer that says so.
+    /// Applies a command. A panic ends every member, again at each start, until the service is mended or an operator has the command
+    /// skipped. An invalid command needs an answer that says so.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
 
     /// Writes the state to a checkpoint. No command is applied meanwhile, but reads are answered.
@@ -39,12 +40,39 @@ pub trait Application: Send + Sync + 'static {
     fn timed(&mut self) -> Option<&mut dyn Timed> {
         None
     }
+
+    /// An application that implements [`StateDigest`] returns `Some(self)`.
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        None
+    }
+
+    /// The version of this build of the service. Raise it with each change of what commands do, answer or look like. The version of
+    /// the set begins at 0, and rises when all members have a higher one. A member with a lower one cannot run from then on.
+    fn service_version(&self) -> u32 {
+        0
+    }
+
+    /// The version of the set that a command needs. Before the set has it, a write of the command fails with
+    /// [`WriteError::TooEarly`](super::WriteError::TooEarly).
+    fn required_version(command: &Self::Command) -> u32
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        0
+    }
+
+    /// Tells the version of the set, after a load and before each batch of commands. An old command must keep its old meaning until the
+    /// version is that of the change, because the other members and the log have that meaning.
+    fn use_set_version(&mut self, version: u32) {
+        let _ = version;
+    }
 }
 
 /// An [`Application`] with a clock that all members agree on.
 pub trait Timed {
     /// Tells the time of the commands that follow, of which there may be none. It is the latest time at which a member has submitted
-    /// a request so far, so it never goes back.
+    /// a request so far, by the clocks of a majority. It never goes back, unless an operator resets it.
     fn advance(&mut self, now: SystemTime);
 
     /// When [`advance`](Self::advance) should be called next at the latest, for instance to end a lease. It is asked after each batch
@@ -52,93 +80,16 @@ pub trait Timed {
     fn alarm(&self) -> Option<SystemTime>;
 }
 
-/// How commands and answers become bytes. Members with an earlier version of the service have to read the commands of a
-/// later one during an upgrade.
-///
-/// For types of `serde`, one line implements it: [`json_codec!`](crate::json_codec).
-pub trait Codec: Sized + Send + 'static {
-    /// Writes the bytes of the value.
+/// A state that can be compared with those of the other members. One that differs from a majority stops serving.
+pub trait StateDigest {
+    /// A hash of all that the commands have made of the state, and of nothing else: not of the order of a `HashMap`, of the layout of
+    /// a file, or of the [`Notes`](super::Notes). Members with the same [version](Application::service_version) must compute it in the
+    /// same way, so avoid `DefaultHasher`, which may change with the compiler.
+    ///
+    /// It is taken every two seconds while there are writes, or so rarely that it takes a hundredth of the time. No command is applied
+    /// meanwhile, so a large state should keep it up to date in `apply`.
     ///
     /// # Errors
-    /// When the value has no such form. A command is not replicated then.
-    fn encode(&self, into: &mut dyn Write) -> io::Result<()>;
-
-    /// Reads the value from exactly these bytes.
-    ///
-    /// # Errors
-    /// When they are none. Then the command is not replicated. A replica with another version of the service that cannot read it
-    /// ends, because the others have applied it.
-    fn decode(bytes: &[u8]) -> io::Result<Self>;
-}
-
-impl Codec for () {
-    fn encode(&self, _: &mut dyn Write) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn decode(_: &[u8]) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Codec for Vec<u8> {
-    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
-        into.write_all(self)
-    }
-
-    fn decode(bytes: &[u8]) -> io::Result<Vec<u8>> {
-        Ok(bytes.to_vec())
-    }
-}
-
-impl Codec for String {
-    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
-        into.write_all(self.as_bytes())
-    }
-
-    fn decode(bytes: &[u8]) -> io::Result<String> {
-        String::from_utf8(bytes.to_vec()).map_err(io::Error::other)
-    }
-}
-
-impl Codec for u64 {
-    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
-        into.write_all(&self.to_le_bytes())
-    }
-
-    fn decode(bytes: &[u8]) -> io::Result<u64> {
-        bytes.try_into().map(u64::from_le_bytes).map_err(io::Error::other)
-    }
-}
-
-impl<T: Codec> Codec for Option<T> {
-    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
-        into.write_all(&[self.is_some().into()])?;
-        self.as_ref().map_or(Ok(()), |value| value.encode(into))
-    }
-
-    fn decode(bytes: &[u8]) -> io::Result<Option<T>> {
-        match bytes {
-            [0] => Ok(None),
-            [1, value @ ..] => T::decode(value).map(Some),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
-    }
-}
-
-/// Implements [`Codec`](crate::replicated::Codec) with JSON for types that implement `Serialize` and `Deserialize`. The calling
-/// crate needs `serde_json`.
-#[macro_export]
-macro_rules! json_codec {
-    ($($type:ty),+ $(,)?) => {$(
-        impl $crate::replicated::Codec for $type {
-            fn encode(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-                ::serde_json::to_writer(into, self).map_err(::std::io::Error::other)
-            }
-
-            fn decode(bytes: &[u8]) -> ::std::io::Result<Self> {
-                ::serde_json::from_slice(bytes).map_err(::std::io::Error::other)
-            }
-        }
-    )+};
+    /// Then this digest is left out, and the member continues.
+    fn digest(&self) -> StoreResult<u64>;
 }

@@ -23,8 +23,14 @@ impl<Command, Answer> fmt::Debug for Batch<'_, Command, Answer> {
 }
 
 impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
-    /// The time that all members agree on. It is the latest at which a member has submitted a request so far, so it never goes
-    /// back, and the fastest clock sets it.
+    /// The [version](super::Application::service_version) of the set.
+    #[must_use]
+    pub const fn version(&self) -> u32 {
+        self.untyped.version()
+    }
+
+    /// The time that all members agree on. It is the latest at which a member has submitted a request so far, by the clocks of a
+    /// majority. It never goes back, unless an operator resets it.
     #[must_use]
     pub fn time(&self) -> SystemTime {
         self.untyped.time().system()

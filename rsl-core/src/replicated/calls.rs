@@ -128,6 +128,11 @@ impl<T> Calls<T> {
         self.end(left.into_iter().map(|number| (number, answer())));
     }
 
+    /// Whether a caller waits for its answer.
+    pub(super) fn are_awaited(&self) -> bool {
+        self.0.lock().calls.iter().any(|(_, call)| matches!(call, Call::Waiting(..)))
+    }
+
     #[cfg(test)]
     fn len(&self) -> usize {
         self.0.lock().calls.len()

@@ -12,7 +12,7 @@ pub enum WriteError {
     /// This member does not lead the set. Nothing was executed. Write to the leader, or try again when there is one.
     #[error("not the leader{}", named(.0))]
     NotLeader(Option<Leader>),
-    /// No leader has taken the command in time, or this member still copies its state. Nothing was executed.
+    /// No leader has taken the command in time, or this member still copies its state or hears too few clocks. Nothing was executed.
     #[error("no leader has taken the command")]
     NotTaken,
     /// Too many requests wait. Nothing was executed.
@@ -21,7 +21,16 @@ pub enum WriteError {
     /// The command is too large, cannot be encoded, or cannot be read again. Nothing was executed.
     #[error("the command cannot be replicated: {0}")]
     Invalid(io::Error),
-    /// The replica has ended. Nothing was executed.
+    /// The command needs a [version](super::Application::required_version) that not all members have yet. Nothing was executed.
+    #[error("the command needs version {needs} of the service, and the set has version {version}")]
+    #[non_exhaustive]
+    TooEarly {
+        /// The version that the command needs.
+        needs: u32,
+        /// The version of the set, as far as this member knows.
+        version: u32,
+    },
+    /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
     Stopped,
     /// The leadership was lost meanwhile, or the time is over. The command may have been executed, or may still be. A client that numbers its
@@ -32,7 +41,7 @@ pub enum WriteError {
     #[error("a later request of this client was executed")]
     Outdated,
     /// This request was executed before, and its answer cannot be repeated: later answers have taken its room, or it has no encoded
-    /// form, or one of another version.
+    /// form, or one of another version. A request that an operator has had skipped gets this too.
     #[error("the request was executed before, and its answer cannot be repeated")]
     AnswerLost,
     /// The outcome is unknown, and stays so: the set has forgotten this client, and may have executed the request before. This call

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
+use super::alarm::AlarmTimer;
 use super::calls::{Answer, before};
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
-use super::request::{encode, wall_time};
+use super::request::too_large;
 use super::settings::members_of;
 use super::state::{State, Typed};
 use super::{
@@ -23,7 +25,7 @@ use crate::node::replicated::{Admission, Kind};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::types::{Decree, MemberId, MemberSet};
 
-/// How long a leader waits for its successor before it ends.
+/// How long a member waits for the answers to its writes before it ends, and a leader for its successor.
 const HANDOVER: Duration = Duration::from_secs(10);
 
 /// The member that leads the set.
@@ -126,6 +128,12 @@ pub(super) async fn blocking<T: Send + 'static>(
     receiver.await.map_err(std::io::Error::other)
 }
 
+/// Runs something that spawns its tasks on the caller's runtime, if there is one.
+fn within<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
+    let _entered = runtime.map(Handle::enter);
+    body()
+}
+
 impl<A: Application> Replicated<A> {
     /// Restores the state from the directory and joins the set. `create` makes an application without any state; it is called
     /// again when the replica loads a checkpoint.
@@ -136,8 +144,11 @@ impl<A: Application> Replicated<A> {
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
-        let machine = Machine::new(create(), Some(Box::new(move || Typed(create()))), settings.stream_memory);
-        Replicated::launch(settings, machine).await
+        let memory = settings.stream_memory;
+        Replicated::launch(settings, move || {
+            Machine::new(create(), Some(Box::new(move || Typed(create()))), memory)
+        })
+        .await
     }
 }
 
@@ -148,35 +159,30 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
     /// # Errors
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
     pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
-        let machine = Machine::new(OnDisk(application), None, settings.stream_memory);
-        Replicated::launch(settings, machine).await
+        let memory = settings.stream_memory;
+        Replicated::launch(settings, move || Machine::new(OnDisk(application), None, memory)).await
     }
 }
 
 impl<A: Replicable> Replicated<A> {
-    async fn launch(settings: Settings, machine: Machine<A>) -> Result<Replicated<A>, StartFailure> {
-        let read_timeout = settings.read_timeout;
+    async fn launch(
+        settings: Settings,
+        machine: impl FnOnce() -> Machine<A> + Send + 'static,
+    ) -> Result<Replicated<A>, StartFailure> {
+        let (read_timeout, runtime) = (settings.read_timeout, Handle::try_current().ok());
         let setup = settings.into_setup()?;
-        let tls = setup.tls.clone();
-        let machine = Arc::new(machine);
-        let for_replica = Arc::clone(&machine);
-        let started =
-            blocking(move || Replica::start(setup, for_replica)).await.map_err(StartFailure::Thread)?;
-        let replica = started?;
-        let reads = Reads::new(replica.clone(), read_timeout);
-        let members = Mutex::new(replica.configuration().1);
-        let inner = Inner { replica, machine, reads, tls, changing: Arc::default(), members };
-        inner
-            .machine
-            .alarm
-            .iter()
-            .try_for_each(|alarm| alarm.start(inner.replica.clone()))
-            .map_err(StartFailure::Thread)?;
-        Ok(Replicated(Arc::new(inner)))
-    }
-
-    pub(super) fn request(&self, kind: Kind, command: &A::Command) -> Result<Bytes, WriteError> {
-        encode(kind, self.0.machine.core.timestamp(wall_time), command).map_err(WriteError::Invalid)
+        // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
+        let start = move || {
+            let (tls, machine) = (setup.tls.clone(), Arc::new(within(runtime.as_ref(), machine)));
+            let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
+            let reads = within(runtime.as_ref(), || Reads::new(replica.clone(), read_timeout));
+            let members = Mutex::new(replica.configuration().1);
+            let inner = Inner { replica, machine, reads, tls, changing: Arc::default(), members };
+            let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
+            inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;
+            Ok(Replicated(Arc::new(inner)))
+        };
+        blocking(start).await.map_err(StartFailure::Thread)?
     }
 
     /// Replicates a command and returns the answer of the application. The command is on stable storage of a majority by then.
@@ -185,7 +191,7 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let request = self.request(Kind::Command, command)?;
+        let request = self.request(Kind::Command, command, None).await?;
         answer_of(self.submit(request, cookie_of)?.await)
     }
 
@@ -205,7 +211,7 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and those of the table.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let mut request = self.request(Kind::Numbered(id), command)?;
+        let mut request = self.request(Kind::Numbered(id), command, None).await?;
         let Inner { replica, machine, .. } = &*self.0;
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
@@ -241,19 +247,18 @@ impl<A: Replicable> Replicated<A> {
         cookie: fn(usize) -> Cookie,
     ) -> Result<Answer<'_, Outcome<A::Answer>>, WriteError> {
         let call = self.0.machine.calls.begin();
-        let Err(refused) = self.0.replica.replicate(request, cookie(call.number()), Grouping::Batched) else {
-            return Ok(call);
-        };
+        let replicate = |()| self.0.replica.replicate(request, cookie(call.number()), Grouping::Batched);
+        let Err(refused) = self.0.machine.check_open().and_then(replicate) else { return Ok(call) };
         call.withdraw();
         Err(self.refusal(refused))
     }
 
     pub(super) fn refusal(&self, refused: Refused) -> WriteError {
         match refused {
-            _ if self.has_ended() => WriteError::Stopped,
+            _ if self.is_ending() => WriteError::Stopped,
             Refused::QueueFull => WriteError::Busy,
             Refused::NotForwarded => WriteError::NotTaken,
-            Refused::InvalidParameter => WriteError::Invalid(std::io::Error::other("it is too large")),
+            Refused::InvalidParameter => WriteError::Invalid(too_large()),
             _ => WriteError::NotLeader(self.leader()),
         }
     }
@@ -271,14 +276,32 @@ impl<A: Replicable> Replicated<A> {
         let mut until = None;
         loop {
             let run = self.catch_up(&mut until).await?;
-            // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
-            if let Some(state) = self.0.machine.core.state_of(run) {
-                return if state.is_torn() { Err(ReadError::Stopped) } else { Ok(read(&state)) };
+            let Machine { core, turnstile, .. } = &*self.0.machine;
+            let mut ticket = None;
+            loop {
+                let mut queued = None;
+                let short_wait = || core.state_within(turnstile.patience());
+                let last_try = || {
+                    queued = Some(turnstile.queue());
+                    core.state_within(Duration::ZERO)
+                };
+                match core.state_within(Duration::ZERO).or_else(short_wait).or_else(last_try) {
+                    // Any time may pass before this future is polled again. A restart in place meanwhile begins with an older state.
+                    Some(state) if state.run() != run => break,
+                    Some(state) if state.is_torn() => return Err(ReadError::Stopped),
+                    Some(state) => return Ok(read(&state)),
+                    None => drop(ticket.take()),
+                }
+                let until = *until.get_or_insert_with(|| self.0.reads.deadline());
+                if let Some(queued) = queued {
+                    ticket = before(until, queued).await.ok_or(ReadError::TimedOut)?.ok();
+                }
             }
         }
     }
 
-    /// Reads the state of this member at once. It may be old, and while the replica restarts in place older than before.
+    /// Reads the state of this member without asking anybody. It may be old, and while the replica restarts in place older than
+    /// before. The call blocks its thread while a batch is applied.
     pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.0.machine.core.state().application().0)
     }
@@ -366,6 +389,17 @@ impl<A: Replicable> Replicated<A> {
         self.0.machine.progress.borrow().has_ended
     }
 
+    /// Whether it has ended, or an orderly stop has begun.
+    pub(super) fn is_ending(&self) -> bool {
+        self.0.machine.is_closing() || self.has_ended()
+    }
+
+    /// The [version](Application::service_version) of the set, as far as this member has applied the log.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.0.machine.core.version()
+    }
+
     /// Waits until the replica has ended, by [`shutdown`](Self::shutdown) or because it cannot continue, and returns the reason.
     pub async fn ended(&self) -> Option<StopReason> {
         // The rest is short: a caller that gives up leaves no thread behind.
@@ -389,17 +423,25 @@ impl<A: Replicable> Replicated<A> {
         self.members().iter().filter(|member| member.is_voting()).count() > 1
     }
 
-    /// Ends the replica. A leader hands over first, so that the others need no election delay.
+    /// Ends the replica. Further writes here fail with [`WriteError::Stopped`], and those that are under way get their answers first.
+    /// A leader then hands over, so that the others need no election delay, and their writes go to its successor. While the set has a
+    /// majority, no write at any member is left with an unknown outcome.
     pub async fn shutdown(&self) {
-        let replica = self.0.replica.clone();
+        let (replica, machine) = (self.0.replica.clone(), Arc::clone(&self.0.machine));
         let has_others = self.has_other_voters();
         let ended = blocking(move || {
+            let until = Instant::now() + HANDOVER;
+            let wait_while = |holds: &dyn Fn() -> bool| {
+                while holds() && Instant::now() < until {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            };
+            machine.close();
+            wait_while(&|| machine.calls.are_awaited() && replica.leader().is_some());
+            drop(machine);
             if has_others && replica.is_primary() {
                 replica.relinquish_primary();
-                let until = Instant::now() + HANDOVER;
-                while replica.is_primary() && Instant::now() < until {
-                    std::thread::sleep(Duration::from_millis(5));
-                }
+                wait_while(&|| replica.is_primary());
             }
             replica.unload();
         });

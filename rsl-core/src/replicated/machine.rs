@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -12,7 +13,9 @@ use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc, oneshot, watch};
 use super::alarm::AlarmTimer;
 use super::calls::Calls;
 use super::state::Typed;
+use super::turnstile::Turnstile;
 use super::{ChangeError, Progress, Replicable, WriteError};
+use crate::node::ServiceState;
 use crate::node::replicated::{Alarm, Callers, Core, Create, Done, Failure, Host, NUMBERED_SLOTS, Term};
 use crate::replica::{
     Cookie, Execution, Refused, Replica, SaveAnswer, Snapshot, StateMachine, StateReader, StoredPosition,
@@ -45,6 +48,9 @@ pub(super) struct Change {
 pub(super) struct Machine<A: Replicable> {
     /// The watchers of `progress` wake when its term ends, and when it has recovered.
     pub(super) core: Core<Typed<A>>,
+    pub(super) turnstile: Turnstile,
+    /// An orderly stop has begun, so no further request is submitted.
+    is_closing: AtomicBool,
     /// For an application that keeps time.
     pub(super) alarm: Option<Arc<AlarmTimer>>,
     /// The zero of the core's clock.
@@ -68,6 +74,8 @@ impl<A: Replicable> Machine<A> {
         Machine {
             alarm: core.keeps_time().then(Arc::default),
             core,
+            turnstile: Turnstile::default(),
+            is_closing: AtomicBool::new(false),
             created: std::time::Instant::now(),
             numbered_slots: Semaphore::new(NUMBERED_SLOTS),
             replica: OnceLock::new(),
@@ -77,6 +85,19 @@ impl<A: Replicable> Machine<A> {
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
         }
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closing.store(true, Ordering::SeqCst);
+    }
+
+    /// A call begins before it asks this, so an orderly stop either sees the call or is seen by it.
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), Refused> {
+        if self.is_closing() { Err(Refused::ShuttingDown) } else { Ok(()) }
     }
 
     pub(super) fn expect_change(&self, change: Change) -> Cookie {
@@ -127,7 +148,7 @@ impl<A: Replicable> Machine<A> {
         unsent.into_iter().for_each(|answers| self.calls.end(answers));
     }
 
-    fn fail(&self, error: &io::Error) {
+    fn fail(&self, error: &dyn std::error::Error) {
         self.replica.get().into_iter().for_each(|replica| replica.fail(error.to_string()));
     }
 }
@@ -143,6 +164,10 @@ impl<A: Replicable> Host for Machine<A> {
 
     fn set_alarm(&self, alarm: Alarm) {
         self.alarm.iter().for_each(|timer| timer.set(alarm));
+    }
+
+    fn service(&self) -> Arc<ServiceState> {
+        self.replica.get().map(|replica| Arc::clone(&replica.shared().service)).unwrap_or_default()
     }
 }
 
@@ -165,6 +190,7 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
                 machine.replica.get().into_iter().for_each(|replica| replica.want_checkpoint(self.decree));
                 Ok(Reply::Checkpoint(self.decree, machine.core.term()))
             }
+            Done::Skipped => Err(WriteError::Invalid(io::Error::other("an operator has had it skipped"))),
             Done::Alarm => Err(WriteError::Stopped),
         };
         self.held.extend(machine.end_request((self.cookies)()).map(|call| (call, outcome)));
@@ -175,9 +201,11 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
     }
 
     fn applied(&mut self, decree: Decree) {
-        if self.machine.progress.receiver_count() > 0 {
-            self.machine.progress.send_modify(|progress| progress.applied = decree);
-        }
+        // Waking costs even without a watcher. One that comes later must still find this decree.
+        self.machine.progress.send_if_modified(|progress| {
+            progress.applied = decree;
+            self.machine.progress.receiver_count() > 0
+        });
     }
 }
 
@@ -231,11 +259,11 @@ impl<A: Replicable> StateMachine for Machine<A> {
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
         let (run, has_checkpoint) = (self.progress.borrow().run + 1, checkpoint.is_some());
-        let decree = checkpoint.as_ref().map(|from| from.decree());
+        let (decree, _closed) = (checkpoint.as_ref().map(|from| from.decree()), self.turnstile.close());
         let loaded = self.core.load(checkpoint.map(|from| from as &mut dyn Read).zip(decree), run, self);
         if let Err(error) = &loaded {
             tracing::error!(%error, "the application cannot load its state");
-            if self.core.failed_load_is_fatal(has_checkpoint) {
+            if self.core.failed_load_is_fatal(error, has_checkpoint) {
                 self.fail(error);
             }
         }
@@ -251,11 +279,23 @@ impl<A: Replicable> StateMachine for Machine<A> {
 
     fn execute_decree(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie, _: &dyn Fn() -> bool) -> bool {
         let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
-        self.core.execute(vote, self, &mut waiting).unwrap_or_else(|error| self.fail(&error));
+        let _closed = self.turnstile.close();
+        match self.core.execute(vote, self, &mut waiting) {
+            // A start has no thread of its own that a panic could end, and returns the failure instead.
+            Err(ended)
+                if ended.is_panic
+                    && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>
+            {
+                std::panic::resume_unwind(Box::new(ended.why))
+            }
+            Err(ended) => self.fail(&ended),
+            Ok(()) => {}
+        }
         false
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
+        let _closed = self.turnstile.close();
         self.core.stored_position(self)
     }
 

@@ -13,11 +13,16 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// If [`WriteError::is_not_executed`], none of the commands is. After [`WriteError::Unknown`] any number of the first ones may be.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
-        let requests = commands.iter().map(|command| self.request(Kind::Command, command));
-        let requests = requests.collect::<Result<Vec<_>, _>>()?;
+        let mut requests = Vec::with_capacity(commands.len());
+        for command in commands {
+            requests.push(self.request(Kind::Command, command, None).await?);
+        }
         let calls = self.0.machine.calls.begin_many(requests.len());
         let cookies = calls.iter().map(|call| cookie_of(call.number()));
-        if let Err(refused) = self.0.replica.replicate_all(requests.into_iter().zip(cookies).collect()) {
+        let requests = requests.into_iter().zip(cookies).collect();
+        if let Err(refused) =
+            self.0.machine.check_open().and_then(|()| self.0.replica.replicate_all(requests))
+        {
             calls.into_iter().for_each(Answer::withdraw);
             return Err(self.refusal(refused));
         }

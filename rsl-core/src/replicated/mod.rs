@@ -48,9 +48,24 @@
 //! | save checkpoints without a pause | [`Application::snapshot`] |
 //! | let something expire | [`Timed`], [`DiskApplication::alarm`] |
 //! | follow the applied commands | [`Replicated::follow`] |
+//! | notice members whose states differ | [`StateDigest`] |
+//! | upgrade the service while it runs | [`Application::service_version`] |
 //!
-//! The calls need no particular async runtime.
+//! The calls need no particular async runtime. None of them blocks its thread for more than a millisecond, apart from your own code in it
+//! and [`read_local`](Replicated::read_local). Every future may be dropped at any time:
+//!
+//! | call | if its future is dropped |
+//! |---|---|
+//! | `start`, `start_on_disk` | the start continues, and the replica then ends. Until then its directory and its ports are in use |
+//! | `write`, `write_many`, `write_anywhere` | the commands may still be applied, once at most |
+//! | `write_once`, `write_once_anywhere` | the same, and nothing is repeated any more. A call with the same id tells the outcome |
+//! | `read`, `follow`, `ready`, `ended`, [`Stream::next`] | nothing has happened, and nothing is lost |
+//! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
+//! | `add_member` | the member may stay in the set without a vote. Another call continues from there |
+//! | `promote_member`, `remove_member` | the change may still be made |
+//! | `transfer_leadership`, `transfer_leadership_to`, `shutdown` | it continues to its end |
 
+mod admission;
 mod alarm;
 mod anywhere;
 mod application;
@@ -58,9 +73,12 @@ mod backups;
 mod batch;
 mod calls;
 mod changes;
+mod codec;
 mod control;
 mod error;
 mod handle;
+#[doc(hidden)]
+pub mod json;
 mod machine;
 mod many;
 mod on_disk;
@@ -73,11 +91,13 @@ mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod turnstile;
 
 pub use crate::replica::{BackupError, Snapshot};
-pub use application::{Application, Codec, Timed};
+pub use application::{Application, StateDigest, Timed};
 pub use backups::{restore_backup, restore_backup_with_token};
 pub use batch::Batch;
+pub use codec::Codec;
 pub use control::ReplicaControl;
 pub use error::{ChangeError, ReadError, WriteError};
 pub use handle::{Leader, Progress, Replicated};

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::ops::Deref;
 use std::time::SystemTime;
 
-use super::{Batch, Codec, Notes, Replicable, Snapshot};
+use super::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest};
 use crate::node::replicated::Store;
 
 /// Any error of an application's store. It ends this member alone, which loses nothing by it.
@@ -65,6 +65,25 @@ pub trait DiskApplication: Send + Sync + 'static {
     fn alarm(&self) -> StoreResult<Option<SystemTime>> {
         Ok(None)
     }
+
+    /// An application that implements [`StateDigest`] returns `Some(self)`.
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        None
+    }
+
+    /// See [`Application::service_version`](super::Application::service_version). [`Batch::version`] has that of the set.
+    fn service_version(&self) -> u32 {
+        0
+    }
+
+    /// See [`Application::required_version`](super::Application::required_version).
+    fn required_version(command: &Self::Command) -> u32
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        0
+    }
 }
 
 /// A [`DiskApplication`] inside a [`Replicated`](super::Replicated). Reads reach it through `Deref`.
@@ -85,6 +104,18 @@ impl<D: DiskApplication> Replicable for OnDisk<D> {
 
     fn keeps_time(&mut self) -> bool {
         true
+    }
+
+    fn own_version(&self) -> u32 {
+        self.0.service_version()
+    }
+
+    fn version_for(command: &D::Command) -> u32 {
+        D::required_version(command)
+    }
+
+    fn as_digest(&self) -> Option<&dyn StateDigest> {
+        self.0.state_digest()
     }
 
     fn run_batch(&mut self, batch: Batch<'_, D::Command, D::Answer>) -> io::Result<()> {

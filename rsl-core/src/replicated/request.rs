@@ -1,10 +1,10 @@
 //! Typed commands as requests of the log, and back.
 
-use std::cell::RefCell;
-use std::io;
+use std::cell::Cell;
+use std::io::{self, Write};
 use std::time::SystemTime;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 use super::Codec;
 use crate::node::replicated::{Kind, Time};
@@ -13,7 +13,7 @@ use crate::node::replicated::{Kind, Time};
 const PIECE: usize = 64 << 10;
 
 thread_local! {
-    static SPACE: RefCell<BytesMut> = RefCell::default();
+    static SPACE: Cell<BytesMut> = Cell::default();
 }
 
 pub(super) fn wall_time() -> Time {
@@ -22,24 +22,47 @@ pub(super) fn wall_time() -> Time {
 
 /// All replicas have to apply the same commands, so one that cannot read a command ends.
 pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
-    C::decode(command).unwrap_or_else(|error| {
+    C::decode_command(command).unwrap_or_else(|error| {
         panic!("a command that another version of the service has written cannot be read: {error}")
     })
 }
 
-/// The bytes of a request. A command that cannot be read again would end every replica, so it is refused.
-pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C) -> io::Result<Bytes> {
-    let (request, head) = SPACE.with_borrow_mut(|space| {
-        if space.capacity() < PIECE / 64 {
-            *space = BytesMut::with_capacity(PIECE);
+/// Takes the bytes of a request, and refuses those beyond its limit before they need memory.
+struct Limited<'a>(&'a mut BytesMut, u64);
+
+impl Write for Limited<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if (self.0.len() + bytes.len()) as u64 > self.1 {
+            return Err(too_large());
         }
-        kind.write_head(time, space);
-        let head = space.len();
-        let encoded = command.encode(&mut space.writer());
-        // Also after an error, so that the next request does not begin with the rest of this one.
-        let request = space.split().freeze();
-        encoded.map(|()| (request, head))
-    })?;
-    C::decode(&request[head..])?;
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) fn too_large() -> io::Error {
+    io::Error::other("it is too large")
+}
+
+/// The bytes of a request, of which there may be `limit`. A command that cannot be read again would end every replica, so it is refused.
+pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C, limit: u64) -> io::Result<Bytes> {
+    // The codec is the user's code, and may panic or write a command itself.
+    let mut space = SPACE.take();
+    if space.capacity() < PIECE / 64 {
+        space = BytesMut::with_capacity(PIECE);
+    }
+    kind.write_head(time, &mut space);
+    let head = space.len();
+    command.encode(&mut Limited(&mut space, limit))?;
+    let seal = C::seal_command(&space[head..])?;
+    space.extend_from_slice(seal);
+    let request = space.split().freeze();
+    if request.len() <= PIECE {
+        SPACE.set(space);
+    }
     Ok(request)
 }

@@ -5,8 +5,8 @@ use std::io::{self, Read, Write};
 use std::marker::PhantomData;
 use std::time::SystemTime;
 
-use super::{Application, Batch, Codec, Snapshot};
-use crate::node::replicated::{self as untyped, Store, Time};
+use super::{Application, Batch, Codec, Snapshot, StateDigest};
+use crate::node::replicated::{self as untyped, Store, Time, Traits};
 
 /// What a [`Replicated`](super::Replicated) can hold: every [`Application`], and [`OnDisk`](super::OnDisk). Do not implement it.
 pub trait Replicable: Send + Sync + 'static {
@@ -17,6 +17,16 @@ pub trait Replicable: Send + Sync + 'static {
 
     #[doc(hidden)]
     fn keeps_time(&mut self) -> bool;
+    #[doc(hidden)]
+    fn own_version(&self) -> u32;
+    #[doc(hidden)]
+    fn version_for(command: &Self::Command) -> u32
+    where
+        Self: Sized;
+    #[doc(hidden)]
+    fn tell_version(&mut self, _: u32) {}
+    #[doc(hidden)]
+    fn as_digest(&self) -> Option<&dyn StateDigest>;
     #[doc(hidden)]
     fn run_batch(&mut self, batch: Batch<'_, Self::Command, Self::Answer>) -> io::Result<()>;
     #[doc(hidden)]
@@ -39,7 +49,24 @@ impl<A: Application> Replicable for A {
         self.timed().is_some()
     }
 
+    fn own_version(&self) -> u32 {
+        self.service_version()
+    }
+
+    fn version_for(command: &A::Command) -> u32 {
+        A::required_version(command)
+    }
+
+    fn tell_version(&mut self, version: u32) {
+        self.use_set_version(version);
+    }
+
+    fn as_digest(&self) -> Option<&dyn StateDigest> {
+        self.state_digest()
+    }
+
     fn run_batch(&mut self, batch: Batch<'_, A::Command, A::Answer>) -> io::Result<()> {
+        self.use_set_version(batch.version());
         self.timed().into_iter().for_each(|timed| timed.advance(batch.time()));
         drop(batch.run(|command, _| Ok::<_, Infallible>(self.apply(command))));
         Ok(())
@@ -72,9 +99,8 @@ pub(super) struct Typed<T>(pub(super) T);
 pub(super) type State<A> = untyped::State<Typed<A>>;
 
 impl<T: Codec> untyped::Answer for Typed<T> {
-    fn encode(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        self.0.encode(&mut bytes).map(|()| bytes)
+    fn encode(&self, into: &mut Vec<u8>) -> io::Result<()> {
+        self.0.encode(into)
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Self> {
@@ -85,8 +111,24 @@ impl<T: Codec> untyped::Answer for Typed<T> {
 impl<A: Replicable> untyped::Application for Typed<A> {
     type Answer = Typed<A::Answer>;
 
-    fn keeps_time(&mut self) -> bool {
-        self.0.keeps_time()
+    fn traits(&mut self) -> Traits {
+        Traits {
+            keeps_time: self.0.keeps_time(),
+            has_digest: self.0.as_digest().is_some(),
+            version: self.0.own_version(),
+        }
+    }
+
+    fn loaded(&mut self, version: u32) {
+        self.0.tell_version(version);
+    }
+
+    fn digest(&self) -> io::Result<u64> {
+        self.0
+            .as_digest()
+            .ok_or_else(|| io::Error::other("it offers none any more"))?
+            .digest()
+            .map_err(io::Error::other)
     }
 
     fn apply(&mut self, untyped: untyped::Batch<'_, Self::Answer>) -> io::Result<()> {

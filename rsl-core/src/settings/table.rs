@@ -100,7 +100,7 @@ settings! {
         /// With TLS, a member is known by its certificate from whatever address it calls, as behind source NAT or a sidecar. **A copy
         /// of a member that runs elsewhere with that certificate is heard too**.
         known_by_certificate: bool = "off", by bool;
-        /// How `rsl member`, `transfer`, `checkpoint` and `backup` may reach the replica: through a local socket (`socket` is
+        /// How `rsl member`, `backup` and the other commands for a running set may reach the replica: through a local socket (`socket` is
         /// `admin.sock` in the data directory), or with `tls` and a certificate that has the alternative name `URI:rsl:admin`.
         admin: Option<Admin> = "";
         /// A change of the members is refused unless a majority of the new ones takes part at present; otherwise it is only logged.
@@ -123,6 +123,9 @@ settings! {
         /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual
         /// machine that is paused. Every member needs the setting; before a start with a shorter time, wait for the longer one.
         read_lease: Option<Duration> = "", by Duration;
+        /// A member of a `Replicated` stops serving and voting when it has given other answers than a majority. Without it, that is
+        /// only reported, because the encoding of an answer may vary. A member with another digest of its state stops in any case.
+        stop_if_answers_differ: bool = "off", by bool;
         /// Secondaries save their checkpoints one after the other, so that one of them can always lead.
         save_in_turn: bool = "off", new "on", by bool;
         /// After a copied checkpoint or a handover the replica does not end: it aborts its requests, calls

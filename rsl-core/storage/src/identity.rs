@@ -86,10 +86,12 @@ pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Line
 /// What the operator has to know about a directory whose replica has stopped for a difference [V7-47].
 #[must_use]
 pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
-    let (first, last) = read_record(disk, directory).ok()??.differs?;
+    let record = read_record(disk, directory).ok()??;
+    let ((first, last), what, section) =
+        (record.differs?, record.differs_in.difference(), record.differs_in.section());
     Some(format!(
-        "its replica has executed other requests than a majority, in the decrees {first} to {last}, and has stopped (see \
-         docs/RECOVERY.md, \"Members that differ\")"
+        "its replica has {what} than a majority, in the decrees {first} to {last}, and has stopped (see docs/RECOVERY.md, \
+         \"{section}\")"
     ))
 }
 

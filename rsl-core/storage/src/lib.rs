@@ -83,6 +83,7 @@ mod plan;
 mod preallocation;
 mod progress;
 mod reclaim;
+mod repairs;
 mod replay;
 mod restore;
 mod retention;
@@ -126,6 +127,7 @@ pub use preallocation::Preallocation;
 #[expect(deprecated, reason = "earlier names keep working")]
 pub use preallocation::Room;
 pub use progress::vouch;
+pub use repairs::{read_repairs, read_unfinished};
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
     restore_or_repair,

@@ -211,6 +211,12 @@ impl Resume {
         }
     }
 
+    /// The last decree in the stored state. 0 if that is half loaded.
+    #[must_use]
+    pub const fn stored_decree(&self) -> Decree {
+        self.stored.decree
+    }
+
     /// Checks the state against the log. A replica executes a decree only when its own log has it, so the state is never ahead
     /// unless the directory has been in use and knows of a loss.
     ///

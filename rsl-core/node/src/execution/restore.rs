@@ -5,9 +5,12 @@ use std::path::Path;
 
 use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
-use crate::format::FileName;
+use crate::format::{FileName, Repair, Repairs};
+use crate::shared::Breadcrumb;
 use crate::start::StartTarget;
-use crate::storage::{CheckpointReader, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition};
+use crate::storage::{
+    CheckpointReader, Directory, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
+};
 use crate::types::{Configuration, Decree};
 use crate::wire::Vote;
 
@@ -35,23 +38,46 @@ impl<'a> Restoring<'a> {
         Restoring { executor, directory, resumes: false, resume: None, provenance: Provenance::default() }
     }
 
-    /// Whether the application is given the checkpoint. One with a state on disk may not need it.
+    /// Whether the application is given the checkpoint. One with a state on disk may not need it, and one under repair gets none.
     fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host } = self.executor;
+        let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         let stored = if self.resumes { host.stored_position() } else { Ok(None) };
-        match stored
+        let needs = match stored
             .inspect_err(|error| self.executor.fail(format!("its stored position cannot be read: {error}")))?
         {
             Some(stored) => {
                 let resume = self.resume.insert(Resume::of(stored, &self.provenance, checkpoint)?);
                 state.stored.resume(resume);
-                Ok(resume.loads_checkpoint())
+                resume.loads_checkpoint()
             }
             None if checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten().is_some() => {
-                Err(io::Error::other("it points to a state on disk, which this application does not keep"))
+                return Err(io::Error::other(
+                    "it points to a state on disk, which this application does not keep",
+                ));
             }
-            None => Ok(true),
+            None => true,
+        };
+        let reached = self.resume.filter(|_| !needs).map_or(saved, |resume| resume.stored_decree());
+        Ok(!self.is_under_repair(reached) && needs)
+    }
+
+    /// Whether the application has to wait for a repair. Its state would begin after `reached` [V7-50] [V7-52].
+    fn is_under_repair(&self, reached: Decree) -> bool {
+        let state = self.executor.state;
+        let pending = &mut state.service.repairs.lock().pending;
+        if let Some(Repair::Skip { position, .. }) = *pending
+            && reached >= position.decree
+        {
+            tracing::error!(
+                "the command at position {position} is not skipped: the state of this member has it already"
+            );
+            *pending = None;
         }
+        if pending.is_some() {
+            state.stored.skip_through(Decree(u64::MAX));
+        }
+        pending.is_some()
     }
 }
 
@@ -120,6 +146,12 @@ impl StartTarget for Restoring<'_> {
     fn identified(&mut self, directory: Provenance) {
         *self.executor.state.set_identity.lock() = directory.set();
         self.provenance = directory;
+    }
+
+    fn opened(&mut self, directory: &Directory, repairs: Repairs) {
+        let service = &self.executor.state.service;
+        *service.repairs.lock() = repairs;
+        *service.breadcrumb.lock() = Breadcrumb::open(directory.disk(), directory.path());
     }
 
     fn resume(&self) -> Option<Resume> {

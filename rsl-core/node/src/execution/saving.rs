@@ -92,6 +92,9 @@ impl Executor<'_> {
             // The name of such a file would not match its contents.
             return Err(io::Error::other(format!("the state is at decree {executed} already")));
         }
+        if self.is_state_ahead() {
+            return Err(io::Error::other("the state is a copy that the execution has not reached yet"));
+        }
         let next = request.at.next();
         let vote = match (&request.next_vote, head) {
             (Some(vote), _) => Some(vote.clone()),
@@ -117,7 +120,9 @@ impl Executor<'_> {
 
     /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on disk.
     pub(super) fn write_state(&self, into: &mut dyn Write) -> SaveAnswer {
-        if !self.state.stored.is_on() {
+        if self.is_state_ahead() {
+            return SaveAnswer::Failed;
+        } else if !self.state.stored.is_on() {
             return self.host.save(into);
         }
         match self.sync_store().and_then(|stored| stored.write_pointer(self.state.progress.executed(), into))
@@ -125,6 +130,11 @@ impl Executor<'_> {
             Ok(()) => SaveAnswer::Saved,
             Err(_) => SaveAnswer::Failed,
         }
+    }
+
+    /// Whether a state in memory is missing, or is that after a later decree than the last executed one.
+    fn is_state_ahead(&self) -> bool {
+        !self.state.stored.is_on() && self.state.progress.executed() < self.state.stored.skips_through()
     }
 
     /// Has the application make its state on disk durable. The replica ends if that lacks something.

@@ -1,5 +1,6 @@
 //! Both ends of the copy of a state on disk. A replica whose own state is older than its checkpoint executes nothing before it has
-//! the copy, but follows the log meanwhile. So catching up ends, however long the copy takes.
+//! the copy, but follows the log meanwhile. So catching up ends, however long the copy takes. The repair of a `Replicated` copies a state
+//! in the same way, also one in memory.
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::Ordering;
@@ -119,7 +120,7 @@ impl<'a> Executor<'a> {
             Recipient::Member(at_least) | Recipient::Spare(at_least) => at_least,
             Recipient::Backup => Decree::ZERO,
         };
-        if !state.stored.is_on() {
+        if !state.offers_state() {
             return Err(refused("its state is not on disk"));
         } else if !host.is_running() || state.failure().is_some() || state.stored.is_torn() {
             return Err(refused("it does not run"));
@@ -167,7 +168,7 @@ impl<'a> Executor<'a> {
     #[must_use]
     pub fn refuse_member(self, request: &Request) -> Option<Answer> {
         let why = match request {
-            _ if self.state.differs() => "it has executed other requests than its set",
+            _ if self.state.differs() => "it differs from its set",
             Request::CopyWithin { set, .. } if *self.state.set_identity.lock() != Some(*set) => {
                 "it belongs to another set"
             }
@@ -206,8 +207,12 @@ impl<'a> Executor<'a> {
     /// What a replica that lacks its state sends to each of its [sources](crate::ReplicaNode::state_sources) in turn.
     #[must_use]
     pub fn state_request(&self, receive_timeout: Duration, watch: &Watch) -> Request {
-        Request::copy(Some(self.state.progress.executed()), receive_timeout, watch.is_spare())
+        Request::copy(Some(self.needed_decree()), receive_timeout, watch.is_spare())
             .within(*self.state.set_identity.lock())
+    }
+
+    fn needed_decree(&self) -> Decree {
+        self.state.progress.executed().max(self.state.service.needed_decree())
     }
 
     /// Reads the answer, and keeps the state that follows it in a file.
@@ -221,7 +226,7 @@ impl<'a> Executor<'a> {
         files: &'f Files,
     ) -> io::Result<(TemporaryCheckpoint<'f>, CopyPosition)> {
         match watch.receive_answer(stream)? {
-            Answer::State(decree, number, members) if decree >= self.state.progress.executed() => {
+            Answer::State(decree, number, members) if decree >= self.needed_decree() => {
                 let configuration = Configuration { number, initial_decree: decree, members: members.into() };
                 let file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
@@ -241,7 +246,7 @@ impl<'a> Executor<'a> {
             return self.fail("it cannot load the state of another member".to_owned());
         }
         self.state.stored.give(decree);
-        if self.sync_store().is_err() {
+        if self.state.stored.is_on() && self.sync_store().is_err() {
             return;
         }
         self.state.stored.skip_through(decree);

@@ -1,14 +1,15 @@
-//! The last line of defence: which members have executed other requests than this one, and what follows from that [V7-47].
+//! The last line of defence: which members have another running checksum than this one, and who is right [V7-47].
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use crate::format::Subject;
 use crate::shared::{Checksums, Comparison, samples_differ};
-use crate::types::{Decree, Instant, MemberId, MemberSet};
+use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
-const GRACE: Duration = Duration::from_secs(2);
+pub(super) const GRACE: Duration = Duration::from_secs(2);
 /// A member that differs is forgotten when it has been silent for so long. It repeats its checksums more often.
 const SILENCE: Duration = Duration::from_secs(15);
 
@@ -37,27 +38,53 @@ pub(super) enum Difference {
     Own(Decrees),
 }
 
-impl fmt::Display for Difference {
+/// A difference as the operator is told of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) subject: Subject,
+    pub(super) difference: Difference,
+    /// The first command that was answered differently, if that is known.
+    pub(super) first: Option<CommandPosition>,
+    /// The member that differs from a majority stops for it.
+    pub(super) stops: bool,
+}
+
+impl Finding {
+    pub(super) const fn of(subject: Subject, difference: Difference) -> Finding {
+        Finding { subject, difference, first: None, stops: true }
+    }
+
+    /// Whether the set cannot count on this replica.
+    pub(super) const fn is_unready(self) -> bool {
+        self.stops && !matches!(self.difference, Difference::Theirs(..))
+    }
+}
+
+impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Difference::Theirs(member, (first, last)) => {
+        let (Difference::Theirs(_, (from, to))
+        | Difference::Undecided(_, (from, to))
+        | Difference::Own((from, to))) = self.difference;
+        let place = match self.first {
+            Some(first) => format!("first at position {first}"),
+            None => format!("in the decrees {from} to {to}"),
+        };
+        let what = self.subject.difference();
+        match self.difference {
+            Difference::Theirs(member, _) => write!(f, "member {member} has {what} than a majority, {place}"),
+            Difference::Undecided(member, _) => {
                 write!(
                     f,
-                    "member {member} has executed other requests than a majority, in the decrees {first} to {last}"
+                    "member {member} has {what} than this replica, {place}, and no majority shows which are right"
                 )
             }
-            Difference::Undecided(member, (first, last)) => write!(
+            Difference::Own(_) if self.stops => write!(
                 f,
-                "member {member} and this replica have executed different requests in the decrees {first} to {last}, and no majority \
-                 shows which are right"
+                "this replica has {what} than a majority, {place}: it neither serves nor votes, and keeps its files"
             ),
-            Difference::Own((first, last)) => write!(
-                f,
-                "this replica has executed other requests than a majority, in the decrees {first} to {last}: it neither serves nor \
-                 votes, and keeps its files"
-            ),
+            Difference::Own(_) => write!(f, "this replica has {what} than a majority, {place}"),
         }?;
-        f.write_str(" (see docs/RECOVERY.md, \"Members that differ\")")
+        write!(f, " (see docs/RECOVERY.md, \"{}\")", self.subject.section())
     }
 }
 
@@ -86,6 +113,11 @@ impl Differences {
     /// Whether any member is known to differ.
     pub(super) fn exist(&self) -> bool {
         self.peers.values().any(|peer| peer.different.is_some())
+    }
+
+    /// The decrees in which a member is known to differ.
+    pub(super) fn of(&self, member: MemberId) -> Option<Decrees> {
+        Some(self.peers.get(&member)?.different?.0)
     }
 
     /// Compares with the last samples of the others. This replica may have executed more since they have arrived.

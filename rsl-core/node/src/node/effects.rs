@@ -155,6 +155,7 @@ impl<C: Consensus> ReplicaNode<C> {
                 .generations
                 .enter(members.filter(|member| *member != self.settings.engine.member).collect());
             self.summaries.enter(&configuration.members);
+            self.service.has_news = true;
             self.links.enter(&configuration, self.settings.engine.member);
             self.agree_on_limit(now);
         }

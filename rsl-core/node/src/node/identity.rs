@@ -9,7 +9,7 @@ use super::generations::Generations;
 use super::{Action, Environment, Mark};
 use crate::engine::{Consensus, Destination, Origin, Sender, SetIdentity, Step, View};
 use crate::files::Files;
-use crate::format::DirectoryRecord;
+use crate::format::{DirectoryRecord, Subject};
 use crate::types::{Ballot, Decree, Instant, MemberSet, SetClaim};
 use crate::wire::{Announcement, Header, Kind, Message, Named, Standing};
 
@@ -169,12 +169,17 @@ impl IdentityState {
     }
 
     /// The replica has stopped for a difference in these decrees, in this run or an earlier one.
-    pub(super) const fn differs(&self) -> Option<(Decree, Decree)> {
-        self.record.differs
+    pub(super) fn differs(&self) -> Option<(Subject, (Decree, Decree))> {
+        Some((self.record.differs_in, self.record.differs?))
     }
 
-    pub(super) fn note_difference(&mut self, decrees: (Decree, Decree), actions: &mut Vec<Action>) {
-        self.record.differs = Some(decrees);
+    pub(super) fn note_difference(
+        &mut self,
+        difference: Option<(Subject, (Decree, Decree))>,
+        actions: &mut Vec<Action>,
+    ) {
+        let (subject, decrees) = difference.unzip();
+        (self.record.differs_in, self.record.differs) = (subject.unwrap_or(Subject::Requests), decrees);
         self.write_first(actions);
     }
 

@@ -39,7 +39,7 @@ pub trait Environment {
     /// The monotonic clock.
     fn now(&self) -> Instant;
 
-    /// The time since 1970. It only dates the identity file.
+    /// The wall clock, as the time since 1970.
     fn date(&self) -> Duration;
 
     /// The connections to the peers of the last [`Action::Peers`].

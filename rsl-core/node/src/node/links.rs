@@ -126,6 +126,16 @@ impl Links {
         announcement.standing.map(|_| announcement.incarnation)
     }
 
+    /// The incarnation of the process that answers at the address of this member, whatever its release.
+    pub(super) fn process(&self, member: MemberId) -> Option<u64> {
+        Some(self.links.get(&member)?.announcement?.incarnation)
+    }
+
+    /// Whether the process that has answered last at the address of this member knows no summaries.
+    pub(super) fn is_earlier_release(&self, member: MemberId) -> bool {
+        self.process(member).is_some() && self.summarized_process(member).is_none()
+    }
+
     /// A long message to or from this member has advanced, and an answer may be queued after it.
     pub(super) fn moved(&mut self, now: Instant, member: MemberId) {
         if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
@@ -192,6 +202,9 @@ const fn is_question(kind: Kind) -> bool {
             | Kind::Busy
             | Kind::Summary
             | Kind::Reminder
+            | Kind::ServiceReport
+            | Kind::ServiceAnswer
+            | Kind::ForwardsEnded
     )
 }
 

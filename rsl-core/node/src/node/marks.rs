@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Action;
 use crate::engine::{Consensus, Event, StopReason};
 use crate::files::Files;
+use crate::format::Repairs;
 use crate::storage::Directory;
 use crate::types::{Instant, Position};
 
@@ -12,7 +13,7 @@ use crate::types::{Instant, Position};
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A change of what the directory says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// The operator's word is used up. It must not count for a later loss.
     ForgetVouch,
@@ -24,6 +25,8 @@ pub enum Mark {
     Identity,
     /// Files were deleted, so the small ones may be missing too.
     Renew,
+    /// The repairs file has these contents.
+    Repairs(Repairs),
 }
 
 impl Mark {
@@ -38,6 +41,7 @@ impl Mark {
             Mark::Returning(mark) => directory.keep_return_mark(mark),
             Mark::Relearned => directory.finish_relearning(),
             Mark::Identity => files.write_identity(),
+            Mark::Repairs(repairs) => directory.write_repairs(&repairs),
             Mark::Renew => {
                 // Nothing waits for them, and the replica has to live until it has saved its state.
                 if let Err(error) = directory.renew_marks().and_then(|()| files.write_identity()) {

@@ -16,6 +16,7 @@ mod presence;
 mod queries;
 mod receive;
 mod reports;
+mod service;
 mod sources;
 mod stranded;
 mod summaries;
@@ -40,6 +41,8 @@ use self::marks::Marks;
 use self::pipelining::PipeliningSwitch;
 use self::presence::Presence;
 use self::reports::Reports;
+use self::service::Service;
+pub use self::service::{Order, ServiceStatus};
 use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use self::stranded::Founding;
@@ -50,6 +53,7 @@ use crate::engine::{
     Question, Restart, Role, SaveOutcome, StopReason,
 };
 use crate::files::{Files, Schedule};
+use crate::format::{Repair, Subject};
 use crate::shared::NodeState;
 use crate::start::Started;
 use crate::types::{Instant, MemberId};
@@ -74,6 +78,8 @@ pub struct NodeSettings {
     pub last_stop: Option<StopReason>,
     /// Where the clients of the service reach this member.
     pub client_address: Option<Bytes>,
+    /// A replica stops when its application has given other answers than those of a majority.
+    pub stop_if_answers_differ: bool,
 }
 
 impl From<Parameters> for NodeSettings {
@@ -86,6 +92,7 @@ impl From<Parameters> for NodeSettings {
             scrub_interval: None,
             last_stop: None,
             client_address: None,
+            stop_if_answers_differ: false,
         }
     }
 }
@@ -116,6 +123,7 @@ pub struct ReplicaNode<C> {
     moving: Vec<MemberId>,
     absences: Absences,
     summaries: Summaries,
+    service: Service,
     presence: Presence,
     reports: Reports,
     scrub: Option<Schedule>,
@@ -157,7 +165,14 @@ impl<C: Consensus> ReplicaNode<C> {
         let open = |record| {
             IdentityState::new(record, (&core, &started.files), settings.engine.max_vote_len, random, now)
         };
-        let identity = started.identity.take().map(open);
+        let mut identity = started.identity.take().map(open);
+        let takes_state = matches!(state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
+        // Another state does not mend a wrong log.
+        if let Some(identity) = identity.as_mut().filter(|_| takes_state)
+            && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests)
+        {
+            identity.note_difference(None, actions);
+        }
         let differs = identity.as_ref().is_some_and(|identity| identity.differs().is_some());
         state
             .client_addresses
@@ -183,6 +198,7 @@ impl<C: Consensus> ReplicaNode<C> {
             moving: Vec::new(),
             absences: Absences::new(&settings.engine),
             summaries: Summaries::default(),
+            service: Service::new(started),
             presence: Presence::default(),
             reports: Reports::default(),
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
@@ -304,6 +320,8 @@ impl<C: Consensus> ReplicaNode<C> {
         arrived.drain(..).for_each(|event| self.handle(now, event, actions));
         self.arrived = arrived;
         self.take_summaries(now, environment);
+        let is_due = now >= self.absences.check_at();
+        let restart = self.watch_service(now, is_due, environment, actions);
         self.note_served_logs();
         self.add_conditions(now, environment);
         self.watch_links(now, environment, actions);
@@ -324,7 +342,6 @@ impl<C: Consensus> ReplicaNode<C> {
         if self.scrub.as_mut().is_some_and(|scrub| scrub.is_due(now)) {
             actions.push(Action::Scrub);
         }
-        let is_due = now >= self.absences.check_at();
         let stop = if is_due { self.check_files(now, actions) } else { None };
         if is_due {
             self.check_differences(now, actions);
@@ -332,10 +349,10 @@ impl<C: Consensus> ReplicaNode<C> {
             self.check_stranded(now);
         }
         self.watch_founding(now);
-        self.output.effects.extend(stop.map(Effect::Stop));
+        self.output.effects.extend(stop.or(restart).map(Effect::Stop));
         self.send_summaries(now, is_due, environment, actions);
         self.order_effects(now, actions);
-        if self.state.stored.is_on() {
+        if self.state.offers_state() {
             *self.state.stored.promised.lock() = (!self.core.must_relearn()).then(|| self.core.promised());
         }
         if self.state.progress.lacks_state() {

@@ -51,6 +51,7 @@ impl<C: Consensus> ReplicaNode<C> {
         self.presence.lost = lost;
         if is_news || directory.has_lost(IDENTITY_FILE, 0) {
             actions.push(Action::Mark(Mark::Renew));
+            self.service.forget_written_repairs();
             actions.extend(self.core.return_mark().map(|mark| Action::Mark(Mark::Returning(Some(mark)))));
         }
         match self.presence.problem() {

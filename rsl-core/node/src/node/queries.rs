@@ -3,9 +3,9 @@
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use super::differences::Difference;
 use super::{ReplicaNode, Sources};
 use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
+use crate::format::{Repair, Subject};
 use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::Message;
 
@@ -28,7 +28,7 @@ impl<C: Consensus> ReplicaNode<C> {
     /// Why the set cannot count on this replica at present: to vote, and to lead within an election delay.
     pub fn unready(&self, now: Instant) -> Option<String> {
         let (lately, progress) = (self.absences.lately(), &self.state.progress);
-        let own = self.difference().or_else(|| self.presence.problem());
+        let own = self.difference().or_else(|| self.presence.problem()).or_else(|| self.awaited_repair());
         own.or_else(|| self.core.unready(now).map(|why| why.to_string())).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
@@ -37,10 +37,17 @@ impl<C: Consensus> ReplicaNode<C> {
         })
     }
 
-    /// What this replica has executed that it knows to differ from other members, unless a majority agrees with it [V7-47].
+    /// In what this replica knows to differ from other members, unless a majority agrees with it [V7-47].
     pub fn difference(&self) -> Option<String> {
-        let own = self.summaries.difference.filter(|found| !matches!(found, Difference::Theirs(..)));
-        own.map(|found| found.to_string())
+        self.summaries.findings.iter().find(|finding| finding.is_unready()).map(ToString::to_string)
+    }
+
+    /// Whether it has executed other requests than another member, and no majority agrees with it.
+    pub fn has_other_history(&self) -> bool {
+        self.summaries
+            .findings
+            .iter()
+            .any(|finding| finding.subject == Subject::Requests && finding.is_unready())
     }
 
     /// Whether files are missing that a restart needs.
@@ -59,6 +66,12 @@ impl<C: Consensus> ReplicaNode<C> {
         links.retain(|link| {
             self.identity.as_ref().is_none_or(|identity| identity.machine.is_of_this_set(link.member))
         });
+        if let Some(Repair::TakeState(source)) = self.state.service.repairs.lock().pending
+            && self.summaries.members.contains(source)
+        {
+            links.retain(|link| link.member == source);
+            return self.learn_ports(links);
+        }
         let peers = self.learn_ports(links);
         peers.iter().copied().chain(self.inviters.take().filter(|port| !peers.contains(port))).collect()
     }

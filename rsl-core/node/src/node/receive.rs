@@ -45,12 +45,19 @@ impl<C: Consensus> ReplicaNode<C> {
         if from.direction == Direction::Outbound {
             self.absences.hear(now, &message);
             self.summaries.has_answer |= announcement.is_some();
-            if self.links.answered(&message, announcement) {
+            let (member, links) = (message.header().member, &mut self.links);
+            let (before, has_other_limit) = (links.process(member), links.answered(&message, announcement));
+            self.service.has_news |= links.process(member) != before;
+            if has_other_limit {
                 self.agree_on_limit(now);
             }
         }
         match (&message, announcement) {
-            _ if matches!(kind, Kind::Summary | Kind::Reminder) => {
+            _ if matches!(
+                kind,
+                Kind::Summary | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer
+            ) =>
+            {
                 return self.summaries.arrived.push((from, message));
             }
             _ if self.state.differs() => return self.answer_only(from, &message),

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use super::absences::News;
-use super::differences::Difference;
+use super::differences::{Difference, Finding};
 use crate::engine::Report;
+use crate::format::Subject;
 use crate::types::{Instant, LogLimit, MemberId};
 
 /// Logs reports of the engine.
@@ -13,6 +14,8 @@ use crate::types::{Instant, LogLimit, MemberId};
 pub(super) struct Reports {
     /// The rate limit, by text and peer.
     said: LogLimit<(&'static str, MemberId)>,
+    /// The same for differences: by subject, kind, peer, and whether the position is known.
+    differences: LogLimit<(Subject, &'static str, MemberId, bool)>,
     /// Since when a legacy member is connected that cannot read the votes of the set.
     excluded_since: Option<Instant>,
 }
@@ -68,14 +71,42 @@ impl Reports {
         }
     }
 
-    pub(super) fn tell_difference(&mut self, now: Instant, difference: Difference) {
-        let key = match difference {
+    pub(super) fn tell_difference(&mut self, now: Instant, finding: Finding) {
+        let (kind, member) = match finding.difference {
             Difference::Theirs(member, _) => ("it differs", member),
             Difference::Undecided(member, _) => ("both differ", member),
             Difference::Own(_) => ("differs", MemberId::EMPTY),
         };
-        if self.said.allows(now, key).is_some() {
-            tracing::error!(alert = true, "{difference}");
+        if self.differences.allows(now, (finding.subject, kind, member, finding.first.is_some())).is_some() {
+            tracing::error!(alert = true, "{finding}");
+        }
+    }
+
+    pub(super) fn tell_wrong_clock(&mut self, now: Instant, seconds_ahead: f64) {
+        if self.said.allows(now, ("wrong clock", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                seconds_ahead,
+                "the clock of this machine differs from those of a majority, whose time is used in its place (see \
+                 docs/RECOVERY.md, \"A wrong clock\")"
+            );
+        }
+    }
+
+    pub(super) fn tell_time_ahead(&mut self, now: Instant, ahead: Duration) {
+        if self.said.allows(now, ("time ahead", MemberId::EMPTY)).is_some() {
+            tracing::error!(
+                alert = true,
+                seconds = ahead.as_secs(),
+                "the time of the set is ahead of a majority of the clocks, and stands still until they reach it (see \
+                 docs/RECOVERY.md, \"A wrong clock\")"
+            );
+        }
+    }
+
+    pub(super) fn tell_repair(&mut self, now: Instant, waits_for: &str) {
+        if self.said.allows(now, ("repair", MemberId::EMPTY)).is_some() {
+            tracing::warn!("this replica is under repair: {waits_for}");
         }
     }
 

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::differences::{Difference, Differences};
+use super::differences::{Difference, Differences, Finding};
 use super::{Action, Environment, ReplicaNode};
 use crate::engine::{Consensus, Destination, Effect, Event, Origin, Role};
-use crate::types::{Decree, Instant, MemberId, MemberSet};
+use crate::format::Subject;
+use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
 use crate::wire::{Message, Named, Summary};
 
 /// A summary is repeated after this time although nothing has changed, because it may have been lost.
-const REPEAT: Duration = Duration::from_secs(10);
+pub(super) const REPEAT: Duration = Duration::from_secs(10);
 /// Longer lists and addresses are no summaries of this release.
-const MAX_CHECKSUMS: usize = 256;
+pub(super) const MAX_CHECKSUMS: usize = 256;
 const MAX_CLIENT_ADDRESS: usize = 4096;
 
 /// The last summary for one member.
@@ -30,7 +31,7 @@ struct Sent {
 
 #[derive(Debug, Default)]
 pub(super) struct Summaries {
-    /// Those that have arrived, and the reminders. A turn checks their senders.
+    /// Those that have arrived, the reminders, and the reports of services. A turn checks their senders.
     pub(super) arrived: Vec<(Origin, Message)>,
     /// A member has answered, perhaps from a new process.
     pub(super) has_answer: bool,
@@ -40,7 +41,8 @@ pub(super) struct Summaries {
     pub(super) members: Arc<MemberSet>,
     sent: BTreeMap<MemberId, Sent>,
     differences: Differences,
-    pub(super) difference: Option<Difference>,
+    /// The gravest difference in each subject, also those of the service.
+    pub(super) findings: Vec<Finding>,
 }
 
 impl Summaries {
@@ -60,8 +62,13 @@ impl<C: Consensus> ReplicaNode<C> {
         for (from, message) in mem::take(&mut self.summaries.arrived) {
             let member = message.header().member;
             let is_peer = links.iter().any(|link| link.member == member && link.ip == *from.address.ip());
+            let message = Named::from(message);
+            if let Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report) = message {
+                self.take_report(now, (from, member, is_peer), report);
+                continue;
+            }
             let Some(identity) = self.identity.as_mut().filter(|_| is_peer) else { continue };
-            match Named::from(message) {
+            match message {
                 Named::Summary(_, summary) if summary.checksums.len() <= MAX_CHECKSUMS => {
                     identity.generations.note_summary(member, &summary);
                     self.take_summary(now, member, summary);
@@ -145,20 +152,34 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    /// Compares the checksums, says what differs, and stops a replica that differs from a majority.
+    /// Compares the checksums and digests, says what differs, and stops a replica that differs from a majority.
     pub(super) fn check_differences(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let mut findings = self.compare_service(now);
         let Some(identity) = &mut self.identity else { return };
-        let Summaries { differences, difference, members, .. } = &mut self.summaries;
+        let Summaries { differences, members, .. } = &mut self.summaries;
         differences.compare(now, &self.state.checksums.lock());
-        let own = self.settings.engine.member;
-        *difference =
-            identity.differs().map(Difference::Own).or_else(|| differences.judge(now, own, members));
-        let Some(difference) = *difference else { return };
-        self.reports.tell_difference(now, difference);
-        if let (Difference::Own(decrees), None) = (difference, identity.differs()) {
-            identity.note_difference(decrees, actions);
+        let of_requests = differences.judge(now, self.settings.engine.member, members);
+        findings.extend(of_requests.map(|difference| Finding::of(Subject::Requests, difference)));
+        findings.sort_by_key(|finding| finding.subject);
+        let cause = |finding: &Finding| match finding.difference {
+            Difference::Own(decrees) if finding.stops => Some((finding.subject, decrees)),
+            _ => None,
+        };
+        if let Some((subject, decrees)) = identity.differs() {
+            // The answers still show where it began.
+            findings.retain(|finding| {
+                finding.subject == Subject::Answers && (!finding.stops || cause(finding).is_some())
+            });
+            if !findings.iter().any(|finding| finding.subject == subject) {
+                findings.insert(0, Finding::of(subject, Difference::Own(decrees)));
+            }
+        } else if let Some(cause) = findings.iter().find_map(cause) {
+            RareBranch::StoppedForDifference.reached();
+            identity.note_difference(Some(cause), actions);
             self.state.differs.store(true, Ordering::Relaxed);
             self.events.insert(0, Event::Differs);
         }
+        findings.iter().for_each(|finding| self.reports.tell_difference(now, *finding));
+        self.summaries.findings = findings;
     }
 }

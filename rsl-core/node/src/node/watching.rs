@@ -49,6 +49,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_told = self.core.role() == Role::Inactive
             || self.difference().is_some()
             || self.presence.has_lost()
+            || self.awaited_repair().is_some()
             || self.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
         let unready = self.unready(now).filter(|_| !is_told);
         let serves_set = self.core.role() == Role::Primary && unready.is_none();

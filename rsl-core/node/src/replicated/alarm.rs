@@ -26,8 +26,9 @@ impl Alarm {
     }
 
     /// The request to submit, if any, and the pause before the next poll. A member that becomes the leader polls at once. If the
-    /// request is refused or lost, a later poll gives another one.
-    pub fn poll(&self, now: Time, is_leader: bool) -> (Option<Bytes>, Duration) {
+    /// request is refused or lost, a later poll gives another one. `now` is [the time for a request](crate::ServiceState::time).
+    pub fn poll(&self, now: Option<Time>, is_leader: bool) -> (Option<Bytes>, Duration) {
+        let Some(now) = now else { return (None, if is_leader { AGAIN } else { LONGEST }) };
         match self.at.filter(|_| is_leader) {
             Some(at) if at <= now.max(self.reached) => (Some(Kind::Alarm.bare(Some(now))), AGAIN),
             Some(at) => (None, LONGEST.min(Duration::from_micros(at.0 - now.0))),
@@ -45,10 +46,10 @@ mod tests {
         let mut alarm = Alarm::default();
         let due = |now| (Some(Kind::Alarm.bare(Some(Time(now)))), AGAIN);
         assert!(alarm.update(Alarm { at: Some(Time(10)), reached: Time(1) }));
-        assert_eq!(alarm.poll(Time(7), true), (None, Duration::from_micros(3)));
-        assert_eq!(alarm.poll(Time(10), true), due(10));
-        assert_eq!(alarm.poll(Time(10), false), (None, LONGEST));
+        assert_eq!(alarm.poll(Some(Time(7)), true), (None, Duration::from_micros(3)));
+        assert_eq!(alarm.poll(Some(Time(10)), true), due(10));
+        assert_eq!(alarm.poll(Some(Time(10)), false), (None, LONGEST));
         assert!(!alarm.update(Alarm { reached: Time(10), ..alarm }));
-        assert_eq!(alarm.poll(Time(7), true), due(7));
+        assert_eq!(alarm.poll(Some(Time(7)), true), due(7));
     }
 }

@@ -1,10 +1,12 @@
 //! What the core needs of an application, and of the code that runs it. Every error is one of the application or its store.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 
-use super::{Alarm, Batch, Done, Notes, Time};
+use super::{Alarm, Batch, Done, Notes, Time, Traits};
+use crate::ServiceState;
 
 /// Writes the state as it was when the application handed this out.
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
@@ -14,8 +16,12 @@ pub trait Application {
     /// What a command returns.
     type Answer: Answer;
 
-    /// Whether its requests carry a time. It is asked once.
-    fn keeps_time(&mut self) -> bool;
+    /// What it says about itself. It is asked once.
+    fn traits(&mut self) -> Traits;
+    /// Tells a loaded state the version of the set. A [`Batch`] has it too.
+    fn loaded(&mut self, version: u32);
+    /// A digest of the state, if its traits offer one.
+    fn digest(&self) -> io::Result<u64>;
     /// Applies a batch with [`Batch::run`]. A state on disk stores the notes from that in the same transaction.
     fn apply(&mut self, batch: Batch<'_, Self::Answer>) -> io::Result<()>;
     /// When it wants its next batch at the latest.
@@ -38,17 +44,17 @@ pub trait Store {
     fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>>;
 }
 
-/// An answer reaches its caller as it is. Only that of a numbered request is encoded, and only a repeat decodes it.
+/// An answer reaches its caller as it is. It is encoded for the comparison with the other members, and only a repeat decodes it.
 pub trait Answer: Sized {
-    /// The bytes to remember.
-    fn encode(&self) -> io::Result<Vec<u8>>;
+    /// Appends its bytes.
+    fn encode(&self, into: &mut Vec<u8>) -> io::Result<()>;
     /// The answer that has these bytes.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 }
 
 impl Answer for Vec<u8> {
-    fn encode(&self) -> io::Result<Vec<u8>> {
-        Ok(self.clone())
+    fn encode(&self, into: &mut Vec<u8>) -> io::Result<()> {
+        into.write_all(self)
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Vec<u8>> {
@@ -64,6 +70,8 @@ pub trait Host {
     fn set_identity(&self) -> Option<SetId>;
     /// Takes the alarm of an application that keeps time, after each batch and each load.
     fn set_alarm(&self, alarm: Alarm);
+    /// What the core shares with the node of the present run.
+    fn service(&self) -> Arc<ServiceState>;
 }
 
 /// Those who wait for the requests of one decree.

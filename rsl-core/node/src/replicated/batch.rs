@@ -5,10 +5,11 @@ use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::answers::Answers;
 use super::clients::{Clients, Known};
 use super::notes::{Notebook, Notes};
 use super::request::{Kind, Request, Time};
-use super::{Answer, Position, RequestId};
+use super::{Answer, Position, RequestId, Rules};
 
 /// What has become of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,8 +20,10 @@ pub enum Done<Answer> {
     Repeated(Result<Answer, NoAnswer>),
     /// It wants a checkpoint after its decree.
     Checkpoint,
-    /// It has only brought its time.
+    /// It has no command: it has brought its time, or is one of the library's own.
     Alarm,
+    /// An operator has had it skipped.
+    Skipped,
 }
 
 /// Why a numbered request is neither applied nor answered.
@@ -28,7 +31,7 @@ pub enum Done<Answer> {
 pub enum NoAnswer {
     /// A later request of its client was executed.
     Outdated,
-    /// It was executed before, and its answer cannot be repeated.
+    /// It was executed or skipped before, and its answer cannot be repeated.
     Lost,
     /// It may have been executed before its client was forgotten.
     Forgotten {
@@ -42,7 +45,11 @@ pub enum NoAnswer {
 pub struct Batch<'a, Answer> {
     pub(super) vote: &'a Vote,
     pub(super) time: Time,
+    pub(super) rules: &'a Rules,
     pub(super) clients: &'a RwLock<Clients>,
+    pub(super) answers: &'a mut Answers,
+    /// Is told the index of each command before it is applied, and `None` after the last one.
+    pub(super) applying: &'a mut dyn FnMut(Option<u32>),
     /// Of a state on disk, with its position after this batch.
     pub(super) notebook: Option<(&'a mut Notebook, StoredPosition)>,
     /// Takes the result of each request, in order.
@@ -55,7 +62,12 @@ impl<T> Batch<'_, T> {
         self.vote.decree()
     }
 
-    /// The time that all members agree on. It never goes back.
+    /// The version of the set.
+    pub const fn version(&self) -> u32 {
+        self.rules.version
+    }
+
+    /// The time that all members agree on. Only an operator can take it back.
     pub const fn time(&self) -> Time {
         self.time
     }
@@ -67,22 +79,37 @@ impl<T: Answer> Batch<'_, T> {
     /// # Errors
     /// The first one of `apply`.
     pub fn run<E>(mut self, mut apply: impl FnMut(&[u8], Position) -> Result<T, E>) -> Result<Notes, E> {
+        let skipped = &self.rules.skipped;
+        let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             let at = Position { decree: self.vote.decree(), index };
+            let id = match request.kind {
+                Kind::Numbered(id) | Kind::Checked(id) => Some(id),
+                _ => None,
+            };
             let done = match request.kind {
-                Kind::Command => Done::Applied(apply(request.command, at)?),
-                Kind::Numbered(id) | Kind::Checked(id) => match self.repeat(id, request.kind) {
-                    Some(answer) => Done::Repeated(answer),
-                    None => {
-                        Done::Applied(apply(request.command, at).inspect(|answer| self.remember(id, answer))?)
-                    }
-                },
                 Kind::Checkpoint => Done::Checkpoint,
-                Kind::Alarm => Done::Alarm,
+                kind if !kind.has_command() => Done::Alarm,
+                kind if let Some(answer) = id.and_then(|id| self.repeat(id, kind)) => Done::Repeated(answer),
+                _ if skipped.contains(&at) => {
+                    tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
+                    // Otherwise its client would repeat it.
+                    id.into_iter().for_each(|id| self.remember(id, None));
+                    Done::Skipped
+                }
+                _ => {
+                    (self.applying)(Some(index));
+                    let answer = apply(request.command, at)?;
+                    self.note_answer(index, id, &answer);
+                    Done::Applied(answer)
+                }
             };
             (self.done)(done);
         }
-        let notes = self.notebook.map(|(notebook, at)| notebook.notes(at, self.time, &self.clients.read()));
+        (self.applying)(None);
+        let notes = self
+            .notebook
+            .map(|(notebook, at)| notebook.notes(at, self.time, self.rules, &self.clients.read()));
         Ok(notes.unwrap_or_default())
     }
 
@@ -96,12 +123,17 @@ impl<T: Answer> Batch<'_, T> {
             .or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
     }
 
-    fn remember(&mut self, id: RequestId, answer: &T) {
-        let encoded = answer.encode();
+    fn note_answer(&mut self, index: u32, id: Option<RequestId>, answer: &T) {
+        let encoded = self.answers.add(index, answer);
+        let Some(id) = id else { return };
         if let Err(error) = &encoded {
             tracing::warn!(%error, "an answer cannot be encoded, so it cannot be repeated");
         }
-        let answer = encoded.ok();
+        let answer = encoded.ok().map(<[u8]>::to_vec);
+        self.remember(id, answer);
+    }
+
+    fn remember(&mut self, id: RequestId, answer: Option<Vec<u8>>) {
         self.notebook.iter_mut().for_each(|(notebook, _)| notebook.answered(id, answer.as_deref()));
         self.clients.write().answered(id.client, id.number, answer);
     }

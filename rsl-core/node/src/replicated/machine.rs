@@ -1,17 +1,54 @@
 //! An application with its clients and its time: execution, loading and saving.
 
+use std::any::Any;
 use std::io::{self, Read, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
-use parking_lot::{RwLock, RwLockReadGuard};
-use rsl_core_protocol::types::Decree;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use rsl_core_protocol::format::Unfinished;
+use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::request::Head;
+use super::rules::TooOld;
 use super::submit::Leadership;
-use super::{Alarm, Application, Callers, Clients, Done, Host, Recent, Snapshot, State};
+use super::{Alarm, Application, Callers, Clients, Done, Host, Recent, Snapshot, State, Traits};
+use crate::shared::{DIGESTS, ServiceState};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is executed.
 const ANSWERS: u32 = 128;
+
+/// A member leaves digests out rather than spend more than one part in so many of its time on them, as it would in a replay.
+const DIGEST_SHARE: u32 = 10;
+
+/// Why a member must end.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub struct Ended {
+    /// The reason, with the position if the application has failed at one.
+    pub why: String,
+    /// The application has panicked.
+    pub is_panic: bool,
+}
+
+impl From<io::Error> for Ended {
+    fn from(error: io::Error) -> Ended {
+        Ended { why: error.to_string(), is_panic: false }
+    }
+}
+
+impl Ended {
+    fn of_panic(payload: &(dyn Any + Send)) -> Ended {
+        let text = payload
+            .downcast_ref::<&str>()
+            .copied()
+            .or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        Ended { why: text.unwrap_or("a panic without a text").to_owned(), is_panic: true }
+    }
+}
 
 /// Makes an application without any state.
 pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
@@ -20,7 +57,11 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 pub struct Core<A> {
     /// A state on disk has none, and is loaded in place.
     create: Option<Create<A>>,
-    keeps_time: bool,
+    traits: Traits,
+    /// The highest version of the set that a state here has had.
+    version: AtomicU32,
+    /// No digest is taken before this time, unless an operator waits for it.
+    digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
     /// It has a lock of its own, so that a write does not wait for the application.
     clients: RwLock<Clients>,
@@ -33,7 +74,9 @@ impl<A: Application> Core<A> {
     pub fn new(mut application: A, create: Option<Create<A>>, stream_memory: usize) -> Core<A> {
         Core {
             create,
-            keeps_time: application.keeps_time(),
+            traits: application.traits(),
+            version: AtomicU32::new(0),
+            digest_at: Mutex::default(),
             state: RwLock::new(State::new(application)),
             clients: RwLock::default(),
             recent: Recent::new(stream_memory),
@@ -47,7 +90,12 @@ impl<A: Application> Core<A> {
 
     /// Whether commands carry a time, and the application has an alarm.
     pub const fn keeps_time(&self) -> bool {
-        self.keeps_time
+        self.traits.keeps_time
+    }
+
+    /// The version of the set, as far as this member has executed.
+    pub fn version(&self) -> u32 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// The state as it is. Execution waits for the lock.
@@ -55,9 +103,9 @@ impl<A: Application> Core<A> {
         self.state.read()
     }
 
-    /// The state, unless it was loaded anew since `run`. The lock keeps it in that run.
-    pub fn state_of(&self, run: u64) -> Option<RwLockReadGuard<'_, State<A>>> {
-        Some(self.state()).filter(|state| state.run == run)
+    /// The same, unless the application changes it for longer than `patience`.
+    pub fn state_within(&self, patience: Duration) -> Option<RwLockReadGuard<'_, State<A>>> {
+        if patience.is_zero() { self.state.try_read() } else { self.state.try_read_for(patience) }
     }
 
     /// The clients of `write_once`. Whoever needs the state too locks that first.
@@ -79,10 +127,11 @@ impl<A: Application> Core<A> {
         vote: &Vote,
         host: &impl Host,
         callers: &mut impl Callers<A::Answer>,
-    ) -> io::Result<()> {
+    ) -> Result<(), Ended> {
+        let (service, decree) = (host.service(), vote.decree());
         let (mut repeats, mut count) = (Vec::new(), 0);
         let mut done = |done| {
-            if matches!(done, Done::Repeated(_)) {
+            if matches!(done, Done::Repeated(_) | Done::Skipped) {
                 repeats.push(count);
             }
             count += 1;
@@ -93,23 +142,99 @@ impl<A: Application> Core<A> {
             }
         };
         let mut state = self.state.write();
+        let head = Head::of(vote, state.time);
         state.is_torn = true;
-        // The clients may have answers of the failed transaction, which a leader would give to repeats.
-        state.apply(vote, host, &self.clients, &mut done).inspect_err(|_| self.end_term())?;
+        // The clients may have answers of a failed transaction, which a leader would give to repeats.
+        let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
+            state.enter(decree, head, service.skips_in(decree));
+            self.apply(&mut state, vote, (host, &service), &mut done)
+        });
+        applied.inspect_err(|_| self.end_term())?;
         if count != vote.request_count() {
-            return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands"));
+            return Err(io::Error::other("`apply` has returned before `Batch::run` had all commands").into());
         }
         state.is_torn = false;
         self.recent.add(vote, state.time, repeats);
+        self.publish(&mut state, &service, head.check.is_some());
         self.set_alarm(&mut state, host)?;
         drop(state);
         callers.release();
-        callers.applied(vote.decree());
-        if self.is_on_disk() { self.state.write().sync_if_due(host) } else { Ok(()) }
+        callers.applied(decree);
+        head.check.into_iter().for_each(|is_demanded| self.take_digest(is_demanded, host, &service));
+        if self.is_on_disk() && self.state.read().is_sync_due(host) {
+            self.state.write().stored_position(host)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the application a batch. Its failure names the command, in the error and in the directory [V7-52].
+    fn apply(
+        &self,
+        state: &mut State<A>,
+        vote: &Vote,
+        (host, service): (&impl Host, &ServiceState),
+        done: &mut dyn FnMut(Done<A::Answer>),
+    ) -> Result<(), Ended> {
+        let mut unfinished = Unfinished { decree: vote.decree(), index: None };
+        let is_traced = service.breadcrumb.lock().begin(unfinished.decree);
+        let mut applying = |index| {
+            unfinished.index = index;
+            if is_traced {
+                service.breadcrumb.lock().note(Some(unfinished));
+            }
+        };
+        let failure = match catch_unwind(AssertUnwindSafe(|| {
+            state.apply(vote, host, &self.clients, &mut applying, done)
+        })) {
+            Ok(Ok(())) => {
+                if is_traced {
+                    service.breadcrumb.lock().finish();
+                }
+                return Ok(());
+            }
+            Ok(Err(error)) => Ended::from(error),
+            Err(payload) => Ended::of_panic(&*payload),
+        };
+        service.breadcrumb.lock().fail(unfinished, &failure.why);
+        let why = format!(
+            "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md, \"A poison command\")"
+        );
+        Err(Ended { why, ..failure })
+    }
+
+    /// Shows the node how far the state is. `is_checked`: the members take a digest of it.
+    fn publish(&self, state: &mut State<A>, service: &ServiceState, is_checked: bool) {
+        let applied = &mut *service.applied.lock();
+        (applied.decree, applied.time, applied.is_unchecked) = (state.decree, state.time, !is_checked);
+        if applied.rules != state.rules {
+            applied.rules = state.rules.clone();
+            self.version.fetch_max(state.rules.version, Ordering::Release);
+        }
+        state.answers.publish(applied);
+    }
+
+    /// Execution waits meanwhile, and reads do not [V7-49].
+    fn take_digest(&self, is_demanded: bool, host: &impl Host, service: &ServiceState) {
+        let (begun, mut next_at) = (host.now(), self.digest_at.lock());
+        if !self.traits.has_digest || (begun < *next_at && !is_demanded) {
+            return;
+        }
+        let state = self.state.read();
+        let (digest, took) = (state.application.digest(), host.now().since(begun));
+        *next_at = begun + took * DIGEST_SHARE;
+        let applied = &mut *service.applied.lock();
+        applied.digest_took = took;
+        match digest {
+            Ok(digest) => applied.digests.push_back((state.decree, digest)),
+            Err(error) => tracing::warn!(%error, "the application cannot give a digest of its state"),
+        }
+        if applied.digests.len() > DIGESTS {
+            applied.digests.pop_front();
+        }
     }
 
     fn set_alarm(&self, state: &mut State<A>, host: &impl Host) -> io::Result<()> {
-        if self.keeps_time {
+        if self.keeps_time() {
             host.set_alarm(Alarm { at: state.application.alarm()?, reached: state.time });
         }
         Ok(())
@@ -123,27 +248,35 @@ impl<A: Application> Core<A> {
     pub fn load(&self, saved: Option<(&mut dyn Read, Decree)>, run: u64, host: &impl Host) -> io::Result<()> {
         let (from, decree) = saved.unzip();
         let position = StoredPosition { set: host.set_identity(), decree: decree.unwrap_or(Decree::ZERO) };
+        let (service, version) = (host.service(), self.traits.version);
+        service.attach(self.traits);
         // In memory the last state stays readable meanwhile.
         let (clients, mut state) = match &self.create {
             Some(create) => {
                 let mut loaded = State::new(create());
-                let (clients, mut state) = (loaded.load(from, position, host)?, self.state.write());
+                let (clients, mut state) = (loaded.load(from, position, version, host)?, self.state.write());
                 *state = loaded;
                 (clients, state)
             }
             None => {
                 let mut state = self.state.write();
-                (state.load(from, position, host)?, state)
+                (state.load(from, position, version, host)?, state)
             }
         };
         (*self.clients.write(), state.run) = (clients, run);
         self.recent.restart(state.decree);
+        self.publish(&mut state, &service, false);
+        let mut applied = service.applied.lock();
+        applied.restart(state.decree);
+        applied.digests.clear();
+        drop(applied);
         self.set_alarm(&mut state, host)
     }
 
-    /// Whether the member must end after a load has failed: a store that cannot be opened leaves nothing else to try.
-    pub const fn failed_load_is_fatal(&self, had_saved_state: bool) -> bool {
-        self.is_on_disk() && !had_saved_state
+    /// Whether the member must end after a load has failed. A store that cannot be opened leaves nothing else to try, and an older
+    /// checkpoint leads to the same version.
+    pub fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
+        TooOld::is(error) || (self.is_on_disk() && !had_saved_state)
     }
 
     /// Makes a state on disk durable, and returns how far it is. `None` for a state in memory.
@@ -154,6 +287,7 @@ impl<A: Application> Core<A> {
     /// Everything of a checkpoint that precedes the application's state.
     fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
+        state.rules.save(&mut head)?;
         self.clients.read().save(state.time, &mut head).map(|()| head)
     }
 

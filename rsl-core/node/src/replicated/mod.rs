@@ -7,6 +7,8 @@
 //! | `state` | the application with its time and position; when a store is synced |
 //! | `batch` | which requests of a decree reach the application |
 //! | `request` | the envelope of a command in the log |
+//! | `rules` | the version of the set, and the commands that it has skipped |
+//! | `answers` | the checksums of the answers |
 //! | `clients` | the last request and answer of each client of `write_once` |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
@@ -14,6 +16,7 @@
 //! | `recent` | the newest decrees, for streams |
 
 mod alarm;
+mod answers;
 mod application;
 mod batch;
 mod clients;
@@ -21,17 +24,20 @@ mod machine;
 mod notes;
 mod recent;
 mod request;
+mod rules;
 mod state;
 mod submit;
 
+pub use crate::shared::Traits;
 pub use alarm::Alarm;
 pub use application::{Answer, Application, Callers, Host, Snapshot, Store};
 pub use batch::{Batch, Done, NoAnswer};
 pub use clients::Clients;
-pub use machine::{Core, Create};
+pub use machine::{Core, Create, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use recent::{AppliedDecree, Recent};
 pub use request::{BadRequest, Kind, Request, RequestId, Time};
 pub use rsl_core_protocol::types::CommandPosition as Position;
+pub use rules::Rules;
 pub use state::State;
-pub use submit::{Admission, Failure, NUMBERED_SLOTS, Next, Retries, Term};
+pub use submit::{Admission, Failure, NUMBERED_SLOTS, Next, Retries, Term, TooEarly};

@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | 0 | `RSLNOTE1`, the position, the time, and the highest key that counts |
-//! | 1 | the clients of `write_once`, as a checkpoint has them |
+//! | 1 | the rules and the clients of `write_once`, as a checkpoint has them |
 //! | from 2 | the answers to them since then, a batch each |
 
 use std::io::{self, Read};
@@ -11,9 +11,9 @@ use std::io::{self, Read};
 use byteorder::{LE, ReadBytesExt as _};
 use rsl_core_storage::StoredPosition;
 
-use super::RequestId;
 use super::clients::{Clients, read_answer, write_answer};
 use super::request::Time;
+use super::{RequestId, Rules};
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// The clients are written anew when the answers since then are so many batches, or longer than the clients by so many bytes.
@@ -67,14 +67,17 @@ pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
 
 impl Notebook {
     /// Reads all notes of a store.
-    pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Clients)> {
+    pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last) = read_head(note)?;
         let (mut notebook, mut clients) = (Notebook { last, ..Notebook::default() }, Clients::default());
+        let mut rules = Rules::default();
         for key in 1..=last {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
             let mut rest = &bytes[..];
             if key == 1 {
-                (notebook.base, clients) = (bytes.len(), Clients::load(&mut rest)?.0);
+                let mut after;
+                (rules, after) = Rules::load(&mut rest)?;
+                (notebook.base, clients) = (bytes.len(), Clients::load(&mut after)?.0);
                 continue;
             }
             notebook.later += bytes.len();
@@ -83,26 +86,35 @@ impl Notebook {
                 clients.answered(client, number, answer);
             }
         }
-        Ok((notebook, time, clients))
+        Ok((notebook, time, rules, clients))
     }
 
     pub(super) fn answered(&mut self, id: RequestId, answer: Option<&[u8]>) {
         write_answer(id.client, id.number, answer, &mut self.answers).expect("memory takes it");
     }
 
-    /// The clients have changed in another way than by an answer.
+    /// The rules have changed, or the clients have in another way than by an answer.
     pub(super) const fn rewrite(&mut self) {
         self.is_outdated = true;
     }
 
     /// The notes that bring the store to this state.
-    pub(super) fn notes(&mut self, position: StoredPosition, time: Time, clients: &Clients) -> Notes {
+    pub(super) fn notes(
+        &mut self,
+        position: StoredPosition,
+        time: Time,
+        rules: &Rules,
+        clients: &Clients,
+    ) -> Notes {
         let (answers, mut notes) = (std::mem::take(&mut self.answers), Vec::new());
         let is_full =
             self.last == 0 || self.last >= MOST_KEYS || self.later + answers.len() > self.base + SLACK;
         if self.is_outdated || (is_full && !answers.is_empty()) {
             let mut base = Vec::new();
-            clients.save(Time::default(), &mut base).expect("memory takes it");
+            rules
+                .save(&mut base)
+                .and_then(|()| clients.save(Time::default(), &mut base))
+                .expect("memory takes it");
             *self = Notebook { last: 1, base: base.len(), ..Notebook::default() };
             notes.push((1, base));
         } else if !answers.is_empty() {
@@ -139,10 +151,10 @@ mod tests {
                 clients.answered(id.client, id.number, Some(answer));
             }
             let position = StoredPosition { set: None, decree: Decree(number) };
-            store.extend(notebook.notes(position, Time(number), &clients));
+            store.extend(notebook.notes(position, Time(number), &Rules::default(), &clients));
             if number % 100 == 0 {
                 let note = |key| Ok(store.get(&key).cloned());
-                let (read, time, found) = Notebook::read(&note).unwrap();
+                let (read, time, _, found) = Notebook::read(&note).unwrap();
                 assert_eq!(
                     (read_head(&note).unwrap().0, time, saved(&found)),
                     (position, Time(number), saved(&clients))

@@ -16,7 +16,7 @@ const OVERHEAD: usize = 512;
 pub struct AppliedDecree {
     vote: Vote,
     time: Time,
-    /// The places of the repeats among its requests, in order.
+    /// The places of the repeated and the skipped ones among its requests, in order.
     repeats: Vec<u32>,
 }
 
@@ -35,8 +35,9 @@ impl AppliedDecree {
     pub fn commands(&self, from: Position) -> impl Iterator<Item = (Position, Option<&[u8]>)> {
         (0..).zip(self.vote.request_slices().map(Request::read)).filter_map(move |(index, request)| {
             let position = Position { decree: self.vote.decree(), index };
-            let is_applied = request.kind != Kind::Checkpoint && self.repeats.binary_search(&index).is_err();
-            let command = (request.kind != Kind::Alarm).then_some(request.command);
+            let command = request.kind.has_command().then_some(request.command);
+            let is_seen = command.is_some() || matches!(request.kind, Kind::Alarm | Kind::ResetTime);
+            let is_applied = is_seen && self.repeats.binary_search(&index).is_err();
             (position >= from && is_applied).then_some((position, command))
         })
     }

@@ -11,6 +11,11 @@ const NUMBERED: u8 = 1;
 const CHECKPOINT: u8 = 2;
 const ALARM: u8 = 3;
 const CHECKED: u8 = 4;
+const VERSION: u8 = 5;
+const RESET_TIME: u8 = 6;
+/// An alarm with one of these in place of a command asks for a digest. An earlier release applies the same empty batch.
+const CHECK: &[u8] = b"RSLCHECK";
+const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// Added to the kind of a request with a time.
 const TIMED: u8 = 0x80;
 
@@ -32,15 +37,18 @@ pub struct Time(pub u64);
 impl Time {
     /// The first one that is not before `time`.
     pub fn reaching(time: SystemTime) -> Time {
-        let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        Time(u64::try_from(nanos.div_ceil(1000)).unwrap_or(u64::MAX))
+        Time::since_1970(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+    }
+
+    /// The same, for a clock that shows the time since 1970.
+    pub fn since_1970(time: Duration) -> Time {
+        Time(u64::try_from(time.as_nanos().div_ceil(1000)).unwrap_or(u64::MAX))
     }
 
     /// The time of the batch of this vote, if the batch before had this time. Bytes that are no request have none.
     #[must_use]
     pub fn after(self, vote: &Vote) -> Time {
-        let times = vote.request_slices().filter_map(|request| Request::parse(request).ok()?.time);
-        times.fold(self, Time::max)
+        Head::of(vote, self).time
     }
 
     /// The same time as the standard library has it.
@@ -62,6 +70,42 @@ pub enum Kind {
     Checkpoint,
     /// It only brings its time.
     Alarm,
+    /// The members take a digest of their state after its decree.
+    Check {
+        /// An operator waits for it, so no member leaves it out to save time.
+        is_demanded: bool,
+    },
+    /// The set has this version of its service from this decree on, unless it has a higher one.
+    Version(u32),
+    /// Its time replaces that of the set, even if it is earlier.
+    ResetTime,
+}
+
+/// What the requests of a decree mean for the whole batch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Head {
+    pub(super) time: Time,
+    /// The highest version that they name.
+    pub(super) version: u32,
+    /// Whether they ask for a digest, and whether an operator waits for that.
+    pub(super) check: Option<bool>,
+}
+
+impl Head {
+    /// `before` is the time of the batch before.
+    pub(super) fn of(vote: &Vote, before: Time) -> Head {
+        let (mut head, mut reset) = (Head { time: before, version: 0, check: None }, None);
+        for request in vote.request_slices().filter_map(|request| Request::parse(request).ok()) {
+            head.time = head.time.max(request.time.unwrap_or_default());
+            match request.kind {
+                Kind::Check { is_demanded } => head.check = head.check.max(Some(is_demanded)),
+                Kind::Version(version) => head.version = head.version.max(version),
+                Kind::ResetTime => reset = request.time,
+                _ => {}
+            }
+        }
+        Head { time: reset.unwrap_or(head.time), ..head }
+    }
 }
 
 impl Kind {
@@ -73,12 +117,25 @@ impl Kind {
             Kind::Numbered(id) => (NUMBERED, Some(id)),
             Kind::Checked(id) => (CHECKED, Some(id)),
             Kind::Checkpoint => (CHECKPOINT, None),
-            Kind::Alarm => (ALARM, None),
+            Kind::Alarm | Kind::Check { .. } => (ALARM, None),
+            Kind::Version(_) => (VERSION, None),
+            Kind::ResetTime => (RESET_TIME, None),
         };
         into.put_u8(if time.is_some() { byte | TIMED } else { byte });
         let numbers =
             time.map(|time| time.0).into_iter().chain(id.into_iter().flat_map(|id| [id.client, id.number]));
         numbers.for_each(|number| into.put_u64_le(number));
+        match self {
+            Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),
+            Kind::Version(version) => into.put_u64_le(version.into()),
+            _ => {}
+        }
+    }
+
+    /// Whether it has a command for the application.
+    #[must_use]
+    pub const fn has_command(self) -> bool {
+        matches!(self, Kind::Command | Kind::Numbered(_) | Kind::Checked(_))
     }
 
     /// A request without a command.
@@ -105,7 +162,7 @@ pub enum BadRequest {
 pub struct Request<'a> {
     /// What it wants.
     pub kind: Kind,
-    /// When it was submitted, by the clock of that member.
+    /// When it was submitted.
     pub time: Option<Time>,
     /// The bytes for the application.
     pub command: &'a [u8],
@@ -128,8 +185,17 @@ impl Request<'_> {
             CHECKED => Kind::Checked(RequestId { client: number()?, number: number()? }),
             CHECKPOINT => Kind::Checkpoint,
             ALARM => Kind::Alarm,
+            VERSION => Kind::Version(u32::try_from(number()?).unwrap_or(u32::MAX)),
+            RESET_TIME => Kind::ResetTime,
             kind => return Err(BadRequest::Kind(kind)),
         };
+        if kind == Kind::Alarm && [CHECK, DEMANDED_CHECK].contains(&rest) {
+            return Ok(Request {
+                kind: Kind::Check { is_demanded: rest == DEMANDED_CHECK },
+                time,
+                command: &[],
+            });
+        }
         Ok(Request { kind, time, command: rest })
     }
 
@@ -152,6 +218,8 @@ mod tests {
             (Kind::Command, None, &b"\x00x"[..]),
             (Kind::Numbered(id), None, b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0x"),
             (Kind::Checkpoint, None, b"\x02x"),
+            (Kind::Version(7), None, b"\x05\x07\0\0\0\0\0\0\0x"),
+            (Kind::ResetTime, Some(Time(3)), b"\x86\x03\0\0\0\0\0\0\0x"),
             (Kind::Alarm, Some(Time(3)), b"\x83\x03\0\0\0\0\0\0\0x"),
             (
                 Kind::Checked(id),
@@ -164,6 +232,13 @@ mod tests {
                 assert_eq!(Request::parse(&bytes[..length]), Err(BadRequest::Short));
             }
             assert_eq!(Request::read(bytes), Request { kind, time, command: b"x" });
+        }
+        for (is_demanded, bytes) in [(false, &b"\x03RSLCHECK"[..]), (true, b"\x03RSLCHECK!")] {
+            let kind = Kind::Check { is_demanded };
+            assert_eq!(
+                (&kind.bare(None)[..], Request::read(bytes)),
+                (bytes, Request { kind, time: None, command: b"" })
+            );
         }
     }
 }

@@ -1,15 +1,18 @@
-//! The replicated state: an application of either kind, with the time and the position that belong to it.
+//! The replicated state: an application of either kind, with the time, the rules and the position that belong to it.
 
 use std::io::{self, Read};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
+use super::answers::Answers;
 use super::notes::read_position;
-use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Time, read_head};
+use super::request::Head;
+use super::rules::TooOld;
+use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Rules, Time, read_head};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
 const SYNC: Duration = Duration::from_secs(1);
@@ -17,11 +20,12 @@ const SYNC: Duration = Duration::from_secs(1);
 /// The application as it was loaded last.
 pub struct State<A> {
     pub(super) application: A,
-    /// The run of the replica that loaded it. Within a run the state only advances.
     pub(super) run: u64,
     /// It has no command after this decree.
     pub(super) decree: Decree,
     pub(super) time: Time,
+    pub(super) rules: Rules,
+    pub(super) answers: Answers,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
     /// Of a state on disk, with the time of its last sync.
@@ -35,6 +39,8 @@ impl<A: Application> State<A> {
             run: 0,
             decree: Decree::ZERO,
             time: Time::default(),
+            rules: Rules::default(),
+            answers: Answers::default(),
             is_torn: false,
             notebook: None,
         }
@@ -43,6 +49,11 @@ impl<A: Application> State<A> {
     /// Whether the application has failed in the middle of a batch. No consistent read may see it then.
     pub const fn is_torn(&self) -> bool {
         self.is_torn
+    }
+
+    /// The run of the replica that has loaded it. Within a run the state only advances.
+    pub const fn run(&self) -> u64 {
+        self.run
     }
 
     /// The application, to read it.
@@ -65,24 +76,42 @@ impl<A: Application> State<A> {
         self.time
     }
 
+    /// The version of the set, and the commands that it has skipped.
+    pub const fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// Takes what holds for the whole batch of a decree.
+    pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
+        (self.decree, self.time) = (decree, head.time);
+        if head.version > self.rules.version || !skips.is_empty() {
+            if head.version > self.rules.version {
+                RareBranch::VersionRaised.reached();
+                tracing::info!(version = head.version, %decree, "the set has a new version of its service");
+            }
+            self.rules.version = self.rules.version.max(head.version);
+            self.rules.skipped.extend(skips);
+            self.notebook.iter_mut().for_each(|(notebook, _)| notebook.rewrite());
+        }
+    }
+
     pub(super) fn apply(
         &mut self,
         vote: &Vote,
         host: &impl Host,
         clients: &RwLock<Clients>,
+        applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> io::Result<()> {
-        (self.decree, self.time) = (vote.decree(), self.time.after(vote));
         let notebook = self.notebook.as_mut().map(|(notebook, _)| {
             (notebook, StoredPosition { set: host.set_identity(), decree: vote.decree() })
         });
-        let batch = Batch { vote, time: self.time, clients, notebook, done };
-        self.application.apply(batch)
+        let (time, rules, answers) = (self.time, &self.rules, &mut self.answers);
+        self.application.apply(Batch { vote, time, rules, clients, answers, applying, notebook, done })
     }
 
-    pub(super) fn sync_if_due(&mut self, host: &impl Host) -> io::Result<()> {
-        let is_due = self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC);
-        if is_due { self.stored_position(host).map(drop) } else { Ok(()) }
+    pub(super) fn is_sync_due(&self, host: &impl Host) -> bool {
+        self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC)
     }
 
     /// Makes a state on disk durable, and asks it how far it is.
@@ -98,29 +127,36 @@ impl<A: Application> State<A> {
         &mut self,
         from: Option<&mut dyn Read>,
         position: StoredPosition,
+        own_version: u32,
         host: &impl Host,
     ) -> io::Result<Clients> {
         let (mut clients, application) = (Clients::default(), &mut self.application);
         self.decree = position.decree;
         if let Some(from) = from {
-            (clients, self.time) = Clients::load(from)?;
+            let (rules, mut rest) = Rules::load(from)?;
+            TooOld::check(rules.version, own_version)?;
+            let from = &mut rest;
+            (self.rules, (clients, self.time)) = (rules, Clients::load(from)?);
             // A crash from here on leaves a part of a state, and `read_position` recognizes these notes.
             let mut notebook = Notebook::default();
-            let loading = notebook.notes(StoredPosition::default(), Time::default(), &clients);
+            let loading =
+                notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);
             application.as_store().map_or(Ok(()), |store| store.sync(loading))?;
             application.load(from)?;
             if let Some(store) = application.as_store() {
                 notebook.rewrite();
-                store.sync(notebook.notes(position, self.time, &clients))?;
+                store.sync(notebook.notes(position, self.time, &self.rules, &clients))?;
             }
         }
         if let Some(store) = application.as_store() {
             let (note, notebook) = (|key| store.note(key), &mut self.notebook);
             let read;
-            (read, self.time, clients) = Notebook::read(&note)?;
+            (read, self.time, self.rules, clients) = Notebook::read(&note)?;
+            TooOld::check(self.rules.version, own_version)?;
             *notebook = Some((read, host.now()));
             self.decree = read_head(&note)?.0.decree;
         }
+        application.loaded(self.rules.version);
         Ok(clients)
     }
 }

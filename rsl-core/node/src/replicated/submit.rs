@@ -3,10 +3,12 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use rsl_core_protocol::types::Instant;
+
 use super::batch::{forgotten, repeated};
 use super::clients::MAX_CLIENTS;
 use super::{Application, Core, Kind, NoAnswer, RequestId, Time};
-use crate::Refused;
+use crate::{Refused, ServiceState};
 
 /// The most requests of [`Core::submit_numbered`] that may be neither executed nor aborted. Further callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
@@ -21,6 +23,20 @@ pub(super) struct Leadership {
     is_recovered: AtomicBool,
     /// How often this member has stopped leading.
     ended_terms: AtomicU64,
+}
+
+/// Why a command may not enter the log yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TooEarly {
+    /// It needs a higher version of the set.
+    Version {
+        /// The version of the set, as far as this member has executed.
+        version: u32,
+        /// No member that this one hears lacks the needed version, so it is worth a wait.
+        may_rise: bool,
+    },
+    /// It needs a time, and this member has not heard the clocks of a majority.
+    Clocks,
 }
 
 /// What becomes of a numbered request that is given to a member.
@@ -58,9 +74,28 @@ impl<A: Application> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// The time that a new command carries.
-    pub fn timestamp(&self, now: impl FnOnce() -> Time) -> Option<Time> {
-        self.keeps_time().then(now)
+    /// Lets a command that needs this version of the set become a request. Returns the time that it carries. `clocks` reads the wall
+    /// clock, and the monotonic one of the node.
+    ///
+    /// # Errors
+    /// When it may not enter the log yet. The version never falls, so a command that passes here is never too early there [V7-53].
+    pub fn admit(
+        &self,
+        needs: u32,
+        service: &ServiceState,
+        clocks: impl FnOnce() -> (Time, Instant),
+    ) -> Result<Option<Time>, TooEarly> {
+        let version = self.version();
+        if needs > version {
+            return Err(TooEarly::Version {
+                version,
+                may_rise: needs <= service.lowest_version.load(Ordering::Relaxed),
+            });
+        } else if !self.keeps_time() {
+            return Ok(None);
+        }
+        let (own, now) = clocks();
+        service.time(own, now).map(Some).ok_or(TooEarly::Clocks)
     }
 
     /// Calls `submit` if a request of [`Kind::Numbered`] may enter the log. The caller holds one of the [`NUMBERED_SLOTS`].

@@ -156,6 +156,11 @@ impl Admission {
         len + ENVELOPE + state.cookie_len <= state.limit
     }
 
+    /// No longer request is accepted, whatever the other members take.
+    pub const fn longest_request(&self) -> u64 {
+        self.max_vote_len
+    }
+
     /// Sets the longest vote that all members take, and returns the earlier one.
     pub(crate) fn set_limit(&self, limit: u64) -> u64 {
         std::mem::replace(&mut self.state.lock().limit, limit)

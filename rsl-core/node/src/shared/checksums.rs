@@ -1,4 +1,4 @@
-//! The running checksum of the requests that a replica has executed since its start [V7-47].
+//! The running checksum of the requests that a replica has executed since its start, or of their answers [V7-47].
 //!
 //! Members start from different checkpoints, so their sums differ. But the sum grows by the same amount between two decrees at all that
 //! have executed the same. Each keeps it at the same decrees: the newest ones, and rounder and rounder ones before.
@@ -38,7 +38,7 @@ impl Checksums {
         *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
     }
 
-    /// Adds the next decree, with the checksum of its requests.
+    /// Adds the next decree, with its checksum.
     pub(crate) fn add(&mut self, decree: Decree, checksum: u64) {
         if decree <= self.last.0 {
             return;
@@ -67,8 +67,13 @@ impl Checksums {
 
     /// The sums for another member, in ascending order: the first, and of each level the oldest and the newest ones.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
+        self.sample_of(SENT)
+    }
+
+    /// The same with about so many sums, and two of each level at least.
+    pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
-        let each = (SENT / levels().count().max(1)).max(2) - 1;
+        let each = (size / levels().count().max(1)).max(2) - 1;
         let mut sums = vec![(self.first, 0)];
         sums.extend(levels().flat_map(|kept| kept.iter().rev().take(each).chain(kept.front())));
         sums.sort_unstable();
@@ -104,7 +109,8 @@ impl Checksums {
 }
 
 /// Whether the samples of two members show that they have executed something else.
-pub(crate) fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
+#[must_use]
+pub fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
     let mut offsets = one.iter().filter_map(|(decree, sum)| {
         let place = other.binary_search_by_key(decree, |(decree, _)| *decree).ok()?;
         Some(other[place].1.wrapping_sub(*sum))

@@ -1,11 +1,15 @@
 //! What the loop of a node shares with the threads of the application.
 
 mod admission;
+mod breadcrumb;
 mod callbacks;
 mod checksums;
+mod clocks;
 mod progress;
 mod result;
+mod service;
 mod stored;
+mod trail;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +19,18 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::admission::{Admission, Grouping, Stopwatch};
+pub(crate) use self::breadcrumb::Breadcrumb;
 pub use self::callbacks::{CallbackLock, Inside};
-pub(crate) use self::checksums::{Checksums, Comparison, samples_differ};
+pub use self::checksums::samples_differ;
+pub(crate) use self::checksums::{Checksums, Comparison};
+pub use self::clocks::CLOCK_TOLERANCE;
+pub(crate) use self::clocks::{MajorityClock, Offset};
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
+pub(crate) use self::service::{Applied, DIGESTS};
+pub use self::service::{ServiceState, Traits};
 pub use self::stored::Stored;
+pub(crate) use self::trail::{PARTS, Span, Trail, span_of};
 use crate::engine::{Command, StopReason, Write};
 use crate::execution::ExecutionOrder;
 use crate::start::Started;
@@ -39,6 +50,8 @@ pub struct NodeState {
     pub callbacks: CallbackLock,
     /// The position of a state on disk.
     pub stored: Stored,
+    /// What a `Replicated` has done, and what the other members say about theirs.
+    pub service: Arc<ServiceState>,
     /// The configuration in the executed state [API-93].
     pub configuration: Mutex<Configuration>,
     /// The identity of the set, after the members have agreed on it.
@@ -46,7 +59,7 @@ pub struct NodeState {
     /// Where the clients reach the members, as these have said themselves.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
     pub(crate) checksums: Mutex<Checksums>,
-    /// The replica has executed other requests than a majority.
+    /// The replica has stopped, because it differs from a majority.
     pub(crate) differs: AtomicBool,
     allows_saving: AtomicBool,
     /// Why the application cannot continue.
@@ -63,6 +76,7 @@ impl NodeState {
             order: Mutex::new(ExecutionOrder::new(execution_limit)),
             callbacks,
             stored: Stored::default(),
+            service: Arc::default(),
             configuration: Mutex::new(Configuration::empty(0)),
             set_identity: Mutex::new(None),
             client_addresses: Mutex::default(),
@@ -76,7 +90,9 @@ impl NodeState {
     /// Publishes what a start in this version has restored.
     pub fn restored<J>(&self, started: &Started<J>, version: ProtocolVersion) {
         let (progress, recovered) = (&self.progress, &started.recovered);
-        progress.set_lacks_state(started.resume.is_some_and(|resume| resume.lacks_state()));
+        let is_under_repair = self.service.repairs.lock().pending.is_some();
+        progress
+            .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
         progress.set_executed(recovered.executed);
         progress.set_finished(recovered.executed);
         progress.set_passed(recovered.executed);
@@ -97,11 +113,17 @@ impl NodeState {
     pub(crate) fn add_to_checksum(&self, vote: &Vote) {
         let checksum = if vote.request_count() > 0 { vote.checksum_of_requests() } else { 0 };
         self.checksums.lock().add(vote.decree(), checksum);
+        self.service.finish(vote.decree(), vote.decree() > self.stored.skips_through());
     }
 
-    /// Whether the replica has stopped, because it has executed other requests than a majority [V7-47].
+    /// Whether the replica has stopped, because it differs from a majority [V7-47].
     pub fn differs(&self) -> bool {
         self.differs.load(Ordering::Relaxed)
+    }
+
+    /// Whether the replica gives its whole state to a member that asks for it.
+    pub(crate) fn offers_state(&self) -> bool {
+        self.stored.is_on() || self.service.is_on()
     }
 
     /// What a request for votes or a checkpoint has in place of its checksum: the fingerprint of the set, or 0 as with legacy.

@@ -12,19 +12,22 @@ pub use errors::{OtherMember, StartError};
 
 use crate::files::{FileSettings, Files, Timer};
 use rsl_core_protocol::engine::Recovered;
-use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress};
+use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
 use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
     Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, Provenance,
-    RestoreError, RestoreSettings, RestoreTarget, Restored, Resume, data_directory, restore_or_learn,
-    restore_or_repair,
+    RestoreError, RestoreSettings, RestoreTarget, Restored, Resume, data_directory, read_repairs,
+    restore_or_learn, restore_or_repair,
 };
 
 /// The application, as a start calls it.
 pub trait StartTarget: RestoreTarget {
     /// Reports the history that the directory belongs to, before any other call.
     fn identified(&mut self, directory: Provenance);
+
+    /// Gives it the open directory, and what operators have ordered for that.
+    fn opened(&mut self, directory: &Directory, repairs: Repairs);
 
     /// What has followed from the position of its state on disk. `None` if its state is in memory.
     fn resume(&self) -> Option<Resume>;
@@ -99,6 +102,8 @@ pub struct Started<J> {
     pub votes: Vec<Vote>,
     /// What the logs are known to have held.
     pub progress: Progress,
+    /// The contents of the repairs file.
+    pub repairs: Repairs,
     /// What follows from the state on disk, which fits the log. `None` for a state in memory.
     pub resume: Option<Resume>,
     /// Whether the application declined to save during the replay. Automatic saving is then off [XFER-46].
@@ -140,6 +145,9 @@ impl Start<'_> {
         provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);
         provenance.is_unused = directory.progress().is_ok_and(|progress| progress == Progress::default());
         target.identified(provenance);
+        let repairs = read_repairs(&**self.disk, directory.path())
+            .map_err(|source| DirectoryError::Io { path: directory.path().join(REPAIRS_FILE), source })?;
+        target.opened(&directory, repairs.clone());
 
         let restored = self.restore(&directory, target)?;
         let resume = target.resume();
@@ -173,6 +181,7 @@ impl Start<'_> {
             recovered,
             votes,
             progress,
+            repairs,
             resume,
             saving_refused,
             notes,

@@ -2,7 +2,8 @@
 //!
 //! A primary [takes](super::proposer) each batch once, and says where it has put it. When its term ends first, this replica waits
 //! until nothing of that term can be chosen any more. A request whose bytes have not passed by then was not executed, and goes to
-//! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else.
+//! the next primary. Of any other one the outcome is unknown: the same bytes may have come from somebody else. A primary that gives up
+//! its leadership says which batches it has not proposed, so nothing is unknown then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -69,6 +70,8 @@ pub(super) struct Forwarder {
     sent: BTreeMap<u64, Batch>,
     term: Term,
     last: u64,
+    /// The primary of this term has said that it takes no more.
+    ended: Option<Term>,
     resend_at: Instant,
     /// For the bytes of each sent request: how many have them, and the last decree that had them for an unknown caller.
     sightings: BTreeMap<Bytes, (usize, Decree)>,
@@ -186,7 +189,7 @@ impl Forwarder {
         if !self.has_writes() {
             return self.has_news.then_some(cx.now);
         }
-        let is_current = self.term == cx.term() && can_forward(cx, proposer, subscription);
+        let is_current = self.can_send(cx, proposer, subscription);
         let resend = (is_current && self.open().next().is_some()).then_some(self.resend_at);
         [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
     }
@@ -203,7 +206,7 @@ impl Forwarder {
         } else if self.term != cx.term() {
             return self.is_term_settled(cx, proposer, subscription);
         }
-        !self.waiting.is_empty() && can_forward(cx, proposer, subscription) && self.open().count() < WINDOW
+        !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.open().count() < WINDOW
     }
 
     pub(super) fn run(
@@ -230,7 +233,7 @@ impl Forwarder {
             self.expire(cx.now);
             self.forget_abandoned();
         }
-        if self.term != cx.term() || !can_forward(cx, proposer, subscription) {
+        if !self.can_send(cx, proposer, subscription) {
             return;
         }
         let open: Vec<u64> = self.open().collect();
@@ -243,6 +246,19 @@ impl Forwarder {
         while !self.waiting.is_empty() && self.open().count() < WINDOW {
             let number = self.make_batch(cx);
             self.send_batch(cx, out, proposer, number);
+        }
+    }
+
+    fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+        self.term == cx.term() && self.ended != Some(self.term) && can_forward(cx, proposer, subscription)
+    }
+
+    /// Keeps the requests of the batches after `last` for the next primary.
+    fn take_back(&mut self, last: u64) {
+        while let Some(number) = self.sent.keys().next_back().copied().filter(|number| *number > last) {
+            RareBranch::ForwardTakenBack.reached();
+            let writes = self.remove(number).into_iter().rev().filter_map(|(write, _)| write);
+            writes.for_each(|write| self.waiting.push_front(write));
         }
     }
 
@@ -316,6 +332,12 @@ impl Forwarder {
     pub(super) fn on_receipt(&mut self, cx: &Context, receipt: Named) {
         let (run, is_current) = (cx.run, self.term == cx.term());
         match receipt {
+            Named::ForwardsEnded(_, proposed) => {
+                self.ended = Some(cx.term());
+                if is_current {
+                    self.take_back(proposed.iter().find(|id| id.run == run).map_or(0, |id| id.number));
+                }
+            }
             _ if !is_current => return,
             Named::ForwardPlaced(_, Placement { decree, batches }) => {
                 for (id, index) in batches.into_iter().filter(|(id, _)| id.run == run) {

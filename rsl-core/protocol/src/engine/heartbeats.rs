@@ -57,6 +57,10 @@ impl Heartbeats {
         self.idle_at
     }
 
+    pub(super) fn subscribers(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.subscribers.keys().copied()
+    }
+
     pub(super) fn has_subscribers(&self) -> bool {
         !self.subscribers.is_empty()
     }

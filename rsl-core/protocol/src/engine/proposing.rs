@@ -81,6 +81,9 @@ impl Engine {
                 self.pace.spend();
             }
             self.tell_places(vote.decree(), shares);
+            if vote.relinquish() {
+                self.end_forwarding();
+            }
             self.propose(vote, proposal);
         }
     }
@@ -94,6 +97,15 @@ impl Engine {
             let batches = own.iter().map(|share| (share.id, share.first)).collect();
             let receipt = Named::ForwardPlaced(self.cx.term_header(), Placement { decree, batches });
             self.forwarder.send_receipt(&self.cx, &mut self.out, member, receipt);
+        }
+    }
+
+    /// Tells the members which of their batches this term will never propose, so that the next primary can have them. Their own search
+    /// for the bytes of a request cannot tell it from an equal one of somebody else.
+    fn end_forwarding(&mut self) {
+        for member in self.heartbeats.subscribers().chain([self.cx.settings.member]) {
+            let ended = Named::ForwardsEnded(self.cx.term_header(), self.proposer.last_proposed(member));
+            self.forwarder.send_receipt(&self.cx, &mut self.out, member, ended);
         }
     }
 

@@ -35,6 +35,7 @@ macro_rules! subscriber_message {
             | Named::ForwardPlaced(..)
             | Named::ForwardRepeated(..)
             | Named::ForwardRefused(..)
+            | Named::ForwardsEnded(..)
     };
 }
 
@@ -65,7 +66,10 @@ impl Engine {
                 }
             }
             // The node around the engine takes these.
-            Named::Summary(..) | Named::Reminder(..) => {}
+            Named::Summary(..)
+            | Named::Reminder(..)
+            | Named::ServiceReport(..)
+            | Named::ServiceAnswer(..) => {}
             Named::Unknown(_) => {
                 let what = "a message was dropped: it is malformed, or of a later release";
                 self.out.warn_about(&self.cx, &from, message.header().member, what);
@@ -167,6 +171,8 @@ impl Engine {
             | Named::Receipt(..)
             | Named::Summary(..)
             | Named::Reminder(..)
+            | Named::ServiceReport(..)
+            | Named::ServiceAnswer(..)
             | Named::Unknown(_)
             | leadership_signal!()
             | subscriber_message!() => {}

@@ -130,6 +130,38 @@ pub struct MemberRecord {
     pub incarnation: u64,
 }
 
+/// What the members of a set compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// The requests that they have executed.
+    Requests = 0,
+    /// What their applications have answered.
+    Answers = 1,
+    /// The states of their applications.
+    State = 2,
+}
+
+impl Subject {
+    /// What a member has that differs, to stand between "has" and "than".
+    #[must_use]
+    pub const fn difference(self) -> &'static str {
+        match self {
+            Subject::Requests => "executed other requests",
+            Subject::Answers => "given other answers",
+            Subject::State => "another state",
+        }
+    }
+
+    /// The section of the manual on recovery.
+    #[must_use]
+    pub const fn section(self) -> &'static str {
+        match self {
+            Subject::Requests => "Members that differ",
+            Subject::Answers | Subject::State => "A service that is not deterministic",
+        }
+    }
+}
+
 /// The whole identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -142,8 +174,10 @@ pub struct DirectoryRecord {
     pub generation: u64,
     /// The other members.
     pub members: Vec<MemberRecord>,
-    /// Among these decrees, the replica has executed other requests than a majority has [V7-47].
+    /// Among these decrees, the replica has come to differ from a majority [V7-47].
     pub differs: Option<(Decree, Decree)>,
+    /// In what it differs.
+    pub differs_in: Subject,
     /// The configuration has non-voting members.
     pub has_non_voting: bool,
 }
@@ -156,6 +190,7 @@ impl From<Identity> for DirectoryRecord {
             generation: 0,
             members: Vec::new(),
             differs: None,
+            differs_in: Subject::Requests,
             has_non_voting: false,
         }
     }
@@ -192,8 +227,9 @@ impl DirectoryRecord {
                 .iter()
                 .for_each(|number| out.put_u64_le(*number));
         }
-        if self.has_non_voting {
-            out.put_u8(1);
+        let flags = u8::from(self.has_non_voting) | (self.differs_in as u8) << 1;
+        if flags != 0 {
+            out.put_u8(flags);
         }
         out
     }
@@ -225,7 +261,13 @@ impl DirectoryRecord {
                 incarnation: reader.u64("incarnation")?,
             });
         }
-        record.has_non_voting = reader.u8("flags").is_ok_and(|flags| flags & 1 != 0);
+        let flags = reader.u8("flags").unwrap_or_default();
+        record.has_non_voting = flags & 1 != 0;
+        record.differs_in = match flags >> 1 & 3 {
+            1 => Subject::Answers,
+            2 => Subject::State,
+            _ => Subject::Requests,
+        };
         Ok(record)
     }
 }

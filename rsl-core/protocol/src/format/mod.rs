@@ -20,13 +20,14 @@ mod journal;
 mod names;
 mod progress;
 mod record;
+mod repairs;
 mod scan;
 mod small;
 mod stream;
 
 pub use body::{BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout};
 pub use checkpoint::{CheckpointHeader, HeaderEncodeError, HeaderError};
-pub use identity::{DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord};
+pub use identity::{DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord, Subject};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
 pub use journal::{FileNote, journal_id};
 pub use names::{
@@ -36,6 +37,7 @@ pub use names::{
 pub use names::{copy_mark, parse_copy_mark};
 pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
+pub use repairs::{COMMAND_FILE, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
 pub use small::{Promise, PromiseError, decode_defunct, encode_defunct};
 pub use stream::{RecordStream, StreamError};

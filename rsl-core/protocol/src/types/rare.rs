@@ -99,6 +99,16 @@ branches! {
     Outdated,
     /// A running replica finds that its files were deleted.
     FilesDeleted,
+    /// A primary that gives up its leadership returns a forwarded batch.
+    ForwardTakenBack,
+    /// A set gets a higher version of its service.
+    VersionRaised,
+    /// A replica stops, because it differs from a majority.
+    StoppedForDifference,
+    /// A repair ends with the state of another member.
+    StateTaken,
+    /// The members agree to skip a command.
+    SkipAgreed,
 }
 
 thread_local! {

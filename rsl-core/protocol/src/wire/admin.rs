@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{CookieLimit, Reader, encode_member_set, put_member_id};
-use super::{DecodeError, EncodeError};
+use super::parcel::Field;
+use super::{DecodeError, EncodeError, ServiceReport};
 use crate::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 
 /// The first bytes. No message of the learn port begins so.
@@ -66,6 +67,14 @@ pub enum Request {
         /// As in a `Copy`.
         is_spare: bool,
     },
+    /// Answers with [`Findings`]. It needs no permission, like [`Describe`](Request::Describe).
+    Findings,
+    /// Has the primary ask all members for a digest of their state.
+    Check,
+    /// Gives up the state of the application, and copies that of this member.
+    TakeState(MemberId),
+    /// Has the primary set the time of the set to that of a majority of the clocks.
+    ResetTime,
 }
 
 /// One change of the members.
@@ -96,6 +105,26 @@ pub enum Answer {
     File(u64),
     /// The state after this decree follows, in pieces with a length and a checksum. It has this configuration, and these members.
     State(Decree, u32, MemberSet),
+    /// To [`Request::Findings`].
+    Findings(Box<Findings>),
+}
+
+/// What a replica has executed, and where it knows members to differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    /// Its running checksum of the requests after some decrees, in ascending order.
+    pub requests: Vec<(Decree, u64)>,
+    /// The report of its application, if that is a `Replicated`.
+    pub service: Option<ServiceReport>,
+    /// Whether that offers a digest.
+    pub has_digest: bool,
+    /// The differences that it has found, a line each.
+    pub differences: String,
+    /// It has stopped for one of them.
+    pub has_stopped: bool,
+    /// It waits for an operator's repair to end.
+    pub is_under_repair: bool,
 }
 
 /// A replica and its set.
@@ -247,6 +276,10 @@ impl Request {
                     Ok(())
                 })
             }
+            Request::Findings => frame(10, |_| Ok(())),
+            Request::Check => frame(11, |_| Ok(())),
+            Request::TakeState(id) => frame(12, |out| put_member_id(*id, LAYOUT, out)),
+            Request::ResetTime => frame(13, |_| Ok(())),
             Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(9, |out| {
                 out.put_u64_le(at_least.0);
                 out.put_u32_le(*pause_ms);
@@ -275,6 +308,10 @@ impl Request {
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
             6 => Request::Checkpoint(Decree(reader.u64("decree")?)),
             8 => Request::CopyCheckpoint(Decree(reader.u64("decree")?)),
+            10 => Request::Findings,
+            11 => Request::Check,
+            12 => Request::TakeState(reader.member_id(LAYOUT)?),
+            13 => Request::ResetTime,
             7 | 9 => {
                 let at_least = (kind == 9).then(|| reader.u64("decree").map(Decree)).transpose()?;
                 if bytes.len() > HEAD + 1 + at_least.map_or(0, |_| size_of::<u64>()) {
@@ -320,6 +357,10 @@ impl Answer {
                 out.put_u32_le(*configuration);
                 encode_member_set(members, LAYOUT, CookieLimit::OwnLog, out)
             }),
+            Answer::Findings(findings) => frame(7, |out| {
+                findings.put(out);
+                Ok(())
+            }),
             Answer::File(length) => frame(5, |out| {
                 out.put_u64_le(*length);
                 Ok(())
@@ -344,7 +385,28 @@ impl Answer {
                 reader.u32("configuration")?,
                 reader.member_set(LAYOUT, CookieLimit::OwnLog)?,
             ),
+            7 => Answer::Findings(Box::new(Findings::read(&mut reader)?)),
             other => return Err(DecodeError::UnknownId(other.into())),
+        })
+    }
+}
+
+impl Findings {
+    fn put(&self, out: &mut BytesMut) {
+        self.requests.put(out);
+        put_text(&self.differences, out);
+        [self.has_digest, self.has_stopped, self.is_under_repair].iter().for_each(|flag| flag.put(out));
+        self.service.put(out);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
+        Ok(Findings {
+            requests: Field::read(reader)?,
+            differences: text(reader)?,
+            has_digest: Field::read(reader)?,
+            has_stopped: Field::read(reader)?,
+            is_under_repair: Field::read(reader)?,
+            service: Field::read(reader)?,
         })
     }
 }
@@ -446,6 +508,10 @@ mod tests {
             Request::State(Decree(9)),
             Request::Backup,
             Request::CopyCheckpoint(Decree(9)),
+            Request::Findings,
+            Request::Check,
+            Request::TakeState(id),
+            Request::ResetTime,
         ]) {
             round_trip(&request, &request.encode().unwrap(), Request::decode);
         }
@@ -469,6 +535,14 @@ mod tests {
         ] {
             round_trip(&answer, &answer.encode().unwrap(), Answer::decode);
         }
+        let findings = Answer::Findings(Box::new(Findings {
+            requests: vec![(Decree(2), 3)],
+            service: Some(ServiceReport { digests: vec![(Decree(4), 5)], ..ServiceReport::default() }),
+            differences: "which".into(),
+            has_stopped: true,
+            ..Findings::default()
+        }));
+        assert_eq!(Answer::decode(&findings.encode().unwrap()), Ok(findings));
         assert!(size(b"RSLADMIN\x01\x10\0\0", 4096).is_err());
         assert!(size(b"RSLADMIX\x01\0\0\0", 4096).is_err());
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::parcel::bodies;
-use crate::types::{Decree, Instant};
+use crate::types::{CommandPosition, Decree, Instant};
 
 bodies! {
     /// What a primary tells a subscribed secondary several times in each election delay.
@@ -89,6 +89,33 @@ bodies! {
         pub wants_checkpoint: Decree,
         /// Where the clients of its service reach it.
         pub client_address: Option<Bytes>,
+    }
+
+    /// What a member that runs a `Replicated` tells each of the others about its application and its clock.
+    #[non_exhaustive]
+    pub struct ServiceReport {
+        /// The incarnation in its announcement.
+        pub incarnation: u64,
+        /// Its monotonic clock. Later reports of a process have later times.
+        pub sent_at: Instant,
+        /// It lacks a recent report of the receiver, and asks for one on the same connection.
+        pub wants_answer: bool,
+        /// The version of its application.
+        pub version: u32,
+        /// Its wall clock, in microseconds since 1970.
+        pub clock: u64,
+        /// The time that a majority of the clocks has reached, if it hears a majority. Otherwise 0.
+        pub majority_clock: u64,
+        /// Its running checksum of the answers after some decrees, in ascending order.
+        pub answers: Vec<(Decree, u64)>,
+        /// The same after some commands, around the first one that the receiver has answered otherwise.
+        pub trail: Vec<(CommandPosition, u32)>,
+        /// The newest digests of its state, in ascending order of their decrees.
+        pub digests: Vec<(Decree, u64)>,
+        /// The commands that the members have agreed to skip.
+        pub skips: Vec<CommandPosition>,
+        /// The command that it has not applied and waits to skip.
+        pub waits_to_skip: Option<CommandPosition>,
     }
 
     /// What a member remembers of the directory of the receiver [V7-46].

@@ -44,7 +44,9 @@ mod vote;
 
 pub use announcement::{Announcement, LaneAddress, Standing};
 pub(crate) use announcement::{put_claim, read_claim};
-pub use bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, Summary};
+pub use bodies::{
+    BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, ServiceReport, Summary,
+};
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
 pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
 pub use earlier::{Follows, Parcel, Pulse};

@@ -19,7 +19,9 @@
 //! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they send. The other
 //! messages have a fixed layout: send a parcel beside them.
 
-use super::bodies::{BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, Summary};
+use super::bodies::{
+    BatchId, Forward, Heartbeat, HeartbeatResponse, Placement, Reminder, ServiceReport, Summary,
+};
 use super::numbered::{self, InquiryResponse, ReadIndexResponse};
 use super::traits::{INQUIRY_RESPONSE, PARCEL, PROMPT_QUERY};
 use super::{
@@ -246,6 +248,12 @@ messages! {
         9 => Summary(Summary): PARCEL,
         /// Answers the status query of a directory that is in doubt, or that has less than the sender remembers.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
+        /// The primary gives up its leadership. Of each run of the receiver it has proposed no batch after the one in this list.
+        11 => ForwardsEnded(Vec<BatchId>): PARCEL,
+        /// The version, the clock and the checksums of the sender's application.
+        12 => ServiceReport(ServiceReport): PARCEL,
+        /// The same, in answer to a report that asks for it.
+        13 => ServiceAnswer(ServiceReport): MessageTraits { is_answer: true, ..PARCEL },
     }
     others {
         /// A learner, or a member that lacks the application's state, has logged a vote. It counts for no majority, and its ballot

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::codec::{Reader, length_u32};
 use super::header::{ID_FIELD, put_header, read_header};
 use super::{DecodeError, EncodeError, Header, Message, MessageId, Prepare};
-use crate::types::{Ballot, Decree, Instant, MemberId};
+use crate::types::{Ballot, CommandPosition, Decree, Instant, MemberId};
 
 const MAGIC: &[u8; 4] = b"RSL+";
 /// The position of the kind's number. The fields follow it.
@@ -144,6 +144,20 @@ numbers! {
     Decree: |decree| decree.0, Decree;
     Instant: |instant| instant.0, Instant;
     Duration: |duration| (Instant(0) + duration).0, Duration::from_micros;
+}
+
+impl Field for CommandPosition {
+    fn size(&self) -> usize {
+        (self.decree, self.index).size()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        (self.decree, self.index).put(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Field::read(from).map(|(decree, index)| CommandPosition { decree, index })
+    }
 }
 
 /// The body of a message that says everything by its kind.

@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::log::SimJournal;
 use crate::machine::{Call, Machine};
 use crate::plan::{Plan, address, member, node_of};
-use crate::service::Store;
+use crate::service::{Build, Store};
 use crate::start::file_settings;
 use crate::tools::{NEW, Workstation};
 use crate::world::Check;
@@ -97,7 +97,7 @@ impl Member {
             files: file_settings(plan, own),
             timer: Arc::new(StoppedTimer),
         };
-        let (machine, path) = (Machine::new(plan, store, now), start.data_directory()?);
+        let (machine, path) = (Machine::new(plan, store, &Build::newest(plan), now), start.data_directory()?);
         let mut target = Restoring::for_start(machine.executor(), &path);
         let mut started =
             start.run::<SimJournal>(|_| unreachable!("it has no journal"), &mut target, random)?;
@@ -118,6 +118,7 @@ impl Member {
             scrub_interval: None,
             last_stop: None,
             client_address: None,
+            stop_if_answers_differ: false,
         };
         let mut actions = Vec::new();
         let node =

@@ -97,6 +97,8 @@ pub(crate) enum Fault {
     NewSet { left: Vec<usize>, size: usize, tool: Tool },
     /// The operator vouches for the directory, if it is new.
     Vouch { node: usize },
+    /// The wall clock of the node with the bad one is a year ahead or behind.
+    WrongClock { ahead: bool, lasts: Duration },
     /// The fault hits the primary, if there is one.
     AtPrimary(Box<Fault>),
     /// The operator ends the replica in good order, and starts it again.
@@ -108,6 +110,31 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
+    /// Whether it ends soon by itself, and loses nothing that was durable.
+    pub(crate) fn is_mild(&self) -> bool {
+        match self {
+            Fault::AtPrimary(fault) => fault.is_mild(),
+            Fault::Crash { down, .. } => *down < Duration::from_secs(600),
+            Fault::Harm { .. }
+            | Fault::Holes { .. }
+            | Fault::Lose { .. }
+            | Fault::LoseStore { .. }
+            | Fault::OldDirectory { .. }
+            | Fault::RestoreOne { .. }
+            | Fault::DeleteFiles { .. }
+            | Fault::NewSet { .. }
+            | Fault::Misreport { .. } => false,
+            fault => !fault.changes_members(),
+        }
+    }
+
+    pub(crate) fn changes_members(&self) -> bool {
+        match self {
+            Fault::AtPrimary(fault) => fault.changes_members(),
+            fault => matches!(fault, Fault::Reconfigure | Fault::Replace { .. }),
+        }
+    }
+
     /// Directs the fault at a node, if it has one.
     pub(crate) fn aim_at(&mut self, target: usize) {
         if let Fault::Crash { node, .. }

@@ -26,6 +26,26 @@ pub(crate) struct Service {
     pub(crate) dies_in_load: u64,
     /// The share of requests that go to any member, per thousand.
     pub(crate) forwards: u64,
+    /// It offers a digest of its state, is upgraded while the set runs, and stops for other answers.
+    pub(crate) has_digest: bool,
+    pub(crate) has_versions: bool,
+    pub(crate) stops_for_answers: bool,
+    /// The node whose clock is wrong at times.
+    pub(crate) bad_clock: Option<usize>,
+    pub(crate) incident: Option<Incident>,
+}
+
+/// A mistake of the service or its operator, which the manual has a procedure for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Incident {
+    /// A command ends every member, or all but this one.
+    Poison { immune: Option<usize> },
+    /// A command has another answer and effect at this member.
+    Stray { node: usize },
+    /// The operator has a sound member take the state of another one.
+    NeedlessRepair,
+    /// An earlier release has written a time that is a year ahead.
+    TimeAhead,
 }
 
 impl Plan {
@@ -60,6 +80,7 @@ impl Plan {
                 is_timed: rng.chance(500),
                 saves_like_ported: rng.chance(300),
                 dies_in_load: rng.pick(&[0, 300, 700]),
+                ..Service::default()
             };
         }
         for _ in 0..if self.service.stores_state { rng.pick(&[0, 4, 12]) } else { 0 } {
@@ -73,6 +94,42 @@ impl Plan {
             self.faults.push((rng.between(delay, self.safety), fault));
         }
         self.faults.sort_by_key(|(at, _)| *at);
+        self
+    }
+
+    /// The mistakes of a service on `Replicated`. It comes last, because an incident takes away the faults that lose data.
+    pub(super) fn with_mistakes(mut self) -> Plan {
+        let (rng, service) = (&mut Rng::new(self.seed, 30), &mut self.service);
+        if !service.is_replicated && !service.stores_state {
+            return self;
+        }
+        (service.has_digest, service.has_versions) = (rng.chance(600), rng.chance(500));
+        service.stops_for_answers = rng.chance(300);
+        let (node, is_timed) = (rng.index(self.initial), service.is_timed || service.stores_state);
+        if self.initial > 1 && !self.models.contains(&true) && rng.chance(300) {
+            let immune = rng.chance(300).then_some(node);
+            let kinds = [
+                Incident::Poison { immune },
+                Incident::Poison { immune },
+                Incident::Stray { node },
+                Incident::NeedlessRepair,
+            ];
+            service.incident =
+                Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
+            service.has_digest |= service.incident == Some(Incident::Stray { node });
+            self.faults.retain(|(_, fault)| fault.is_mild());
+            self.frail.clear();
+        }
+        // A sole voter is a majority, and a change of the members may leave one.
+        let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
+        if self.initial > 1 && keeps_members && is_timed && rng.chance(500) {
+            service.bad_clock = Some(node);
+            for _ in 0..4 {
+                let (at, lasts) = (rng.between(Duration::ZERO, self.safety), rng.any_scale(self.safety));
+                self.faults.push((at, Fault::WrongClock { ahead: rng.chance(800), lasts }));
+            }
+            self.faults.sort_by_key(|(at, _)| *at);
+        }
         self
     }
 }

@@ -2,9 +2,11 @@
 
 use std::io::{self, Read, Write};
 
-use rsl_core_node::replicated::{self, Application, Batch, Notes, Position, Snapshot, Time};
+use rsl_core_node::replicated::{self, Application, Batch, Notes, Position, Snapshot, Time, Traits};
+use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::wire::checksum;
 
-use super::Store;
+use super::{Build, POISON, STRAY, Store};
 use crate::app::App;
 
 /// One of so many commands sets the alarm, for at most so many microseconds.
@@ -22,6 +24,8 @@ pub(super) struct Data {
     rung: u64,
     /// The transactions that an unfinished load still lacks. Only the digest shows it: the application continues regardless.
     missing: u64,
+    /// A command has gone its own way at a member. Only the digest for the other members shows it.
+    pub(super) has_strayed: bool,
 }
 
 impl Data {
@@ -48,6 +52,7 @@ impl Data {
 
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
+        into.write_all(&[self.has_strayed.into()])?;
         self.app.save(into)
     }
 
@@ -55,8 +60,17 @@ impl Data {
         let mut numbers = [[0; 8]; 4];
         from.read_exact(numbers.as_flattened_mut())?;
         let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
+        let mut strayed = [0];
+        from.read_exact(&mut strayed)?;
         let app = App::load(from).ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Data { app, time: Time(time), alarm: (alarm > 0).then_some(Time(alarm)), rung, missing })
+        Ok(Data {
+            app,
+            time: Time(time),
+            alarm: (alarm > 0).then_some(Time(alarm)),
+            rung,
+            missing,
+            has_strayed: strayed != [0],
+        })
     }
 }
 
@@ -67,6 +81,9 @@ pub(super) struct Model {
     pub(super) store: Option<Store>,
     pub(super) has_snapshots: bool,
     pub(super) is_timed: bool,
+    pub(super) build: Build,
+    /// The version of the set, as it was told last.
+    pub(super) version: u32,
 }
 
 impl Model {
@@ -84,14 +101,42 @@ impl Model {
 impl Application for Model {
     type Answer = Vec<u8>;
 
-    fn keeps_time(&mut self) -> bool {
-        self.is_timed
+    fn traits(&mut self) -> Traits {
+        Traits { keeps_time: self.is_timed, has_digest: self.build.has_digest, version: self.build.version }
+    }
+
+    fn loaded(&mut self, version: u32) {
+        self.version = version;
+    }
+
+    fn digest(&self) -> io::Result<u64> {
+        let data = self.read()?;
+        let has_strayed = data.has_strayed && !self.build.mended.is_at(Decree(data.app.last_seq));
+        // Each version has a way of its own to compute it.
+        let rest = [has_strayed.into(), self.build.version.into(), 0, 0];
+        Ok(checksum(
+            [data.app.digest(), data.numbers(), rest]
+                .map(|part| part.map(u64::to_le_bytes))
+                .as_flattened()
+                .as_flattened(),
+        ))
     }
 
     fn apply(&mut self, batch: Batch<'_, Vec<u8>>) -> io::Result<()> {
         let mut data = self.read()?.clone();
         data.advance(batch.time());
-        let notes = batch.run(|command, at| io::Result::Ok(data.execute(command, at, self.is_timed)))?;
+        self.version = batch.version();
+        let notes = batch.run(|command, at| {
+            if command.starts_with(POISON) && self.build.fails_at_poison {
+                return Err(io::Error::other("poison"));
+            }
+            let mut answer = data.execute(command, at, self.is_timed);
+            if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
+                data.has_strayed = true;
+                answer.push(1);
+            }
+            Ok(answer)
+        })?;
         self.commit(data, notes)
     }
 

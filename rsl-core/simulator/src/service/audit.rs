@@ -1,4 +1,4 @@
-//! Checks the promises of `write_once` and of the set's time against the whole history, without the core's table of clients.
+//! Checks the promises of `write_once`, and of the set's time and version, against the whole history, without the core's table of clients.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,8 @@ use rsl_core_node::replicated::{Done, Kind, NoAnswer, Position, Request, Request
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 
-use super::Executed;
+use super::build::needs;
+use super::{Executed, POISON};
 use crate::checker::Violation;
 
 pub(super) type Check = Result<(), Violation>;
@@ -15,7 +16,8 @@ pub(super) type Check = Result<(), Violation>;
 pub(super) struct Audit {
     /// Where each numbered request was applied, and its answer, by client and number.
     applied: BTreeMap<(u64, u64), (Position, Vec<u8>)>,
-    times: BTreeMap<Decree, Time>,
+    /// The time and the version of the set after each decree.
+    times: BTreeMap<Decree, (Time, u32)>,
 }
 
 impl Audit {
@@ -25,7 +27,7 @@ impl Audit {
 
     pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         let Executed { outcomes, commands, time, .. } = executed;
-        if executed.error.is_some() && outcomes.is_empty() {
+        if executed.error.is_some() && outcomes.len() < vote.request_count() as usize {
             return Ok(());
         }
         let decree = vote.decree();
@@ -34,18 +36,38 @@ impl Audit {
             let text = format!("decree {decree} applies {commands} commands, with the outcomes {outcomes:?}");
             return Err(Violation::new("outcomes", text));
         }
-        let mut latest = self.times.range(..decree).next_back().map(|(_, time)| *time);
+        let (mut latest, mut version) =
+            self.times.range(..decree).next_back().map(|(_, both)| *both).unwrap_or_default();
+        let (before, mut reset) = (version, None);
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(outcomes) {
             let request =
                 Request::parse(request).map_err(|error| Violation::new("simulator", error.to_string()))?;
-            latest = latest.max(request.time);
-            self.outcome(request.kind, Position { decree, index }, done)?;
+            latest = latest.max(request.time.unwrap_or_default());
+            match request.kind {
+                Kind::Version(higher) => version = version.max(higher),
+                Kind::ResetTime => reset = request.time,
+                kind if kind.has_command() && needs(request.command) > before => {
+                    return Err(Violation::new(
+                        "V7-53",
+                        format!("a command of decree {decree} needs more than version {before}"),
+                    ));
+                }
+                _ => {}
+            }
+            if *done != Done::Skipped || !request.command.starts_with(POISON) {
+                self.outcome(request.kind, Position { decree, index }, done)?;
+            }
         }
-        if *time != latest.unwrap_or_default() {
+        if executed.version != version {
+            return Err(Violation::new(
+                "V7-53",
+                format!("decree {decree} is applied in version {}, not {version}", executed.version),
+            ));
+        } else if *time != reset.unwrap_or(latest) {
             let text = format!("decree {decree} has {time:?}, and the latest in the log is {latest:?}");
             return Err(Violation::new("time never goes back", text));
         }
-        self.times.insert(decree, *time);
+        self.times.insert(decree, (*time, version));
         Ok(())
     }
 
@@ -63,7 +85,7 @@ impl Audit {
             (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => self.repeated(id, at, answer),
             (Kind::Command, Done::Applied(_))
             | (Kind::Checkpoint, Done::Checkpoint)
-            | (Kind::Alarm, Done::Alarm) => Ok(()),
+            | (Kind::Alarm | Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime, Done::Alarm) => Ok(()),
             (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),
         }
     }

@@ -2,6 +2,7 @@
 
 mod application;
 mod audit;
+mod build;
 mod population;
 mod store;
 #[cfg(test)]
@@ -9,17 +10,21 @@ mod tests;
 
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rsl_core_node::replicated::{Alarm, Callers, Clients, Core, Create, Done, Host, Snapshot, Time};
+use rsl_core_node::ServiceState;
+use rsl_core_node::replicated::{
+    Alarm, Callers, Clients, Core, Create, Done, Ended, Host, Rules, Snapshot, Time,
+};
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 use rsl_core_protocol::wire::{Vote, checksum};
 use rsl_core_storage::StoredPosition;
 
 use application::{Data, Model};
-pub(crate) use population::{Population, Submission, payload_of, with_payload};
+pub(crate) use build::{Build, Mended, NEWEST, POISON, STRAY, without_version};
+pub(crate) use population::{Population, Submission, YEAR, is_of_library, payload_of, with_payload};
 pub(crate) use store::Store;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -32,12 +37,13 @@ pub(crate) struct Executed {
     /// Those that the callers may get, in the order of the requests. All of them, unless there is an error.
     pub(crate) outcomes: Vec<Done<Vec<u8>>>,
     pub(crate) wants_checkpoint: bool,
-    /// The store has failed, and the member must end.
-    pub(crate) error: Option<io::Error>,
+    /// The application has failed, and the member must end.
+    pub(crate) error: Option<Ended>,
     held: Vec<Done<Vec<u8>>>,
-    /// What the application itself has seen: the number of commands, and their time.
+    /// What the application itself has seen: the number of commands, their time, and the version of the set.
     commands: u64,
     time: Time,
+    version: u32,
 }
 
 impl Callers<Vec<u8>> for Executed {
@@ -64,6 +70,7 @@ struct Member<'a> {
     set: Option<SetId>,
     now: Instant,
     timer: &'a Mutex<AlarmTimer>,
+    shared: &'a Arc<ServiceState>,
 }
 
 impl Host for Member<'_> {
@@ -79,12 +86,17 @@ impl Host for Member<'_> {
         let timer = &mut *lock(self.timer);
         timer.has_changed |= timer.alarm.update(alarm);
     }
+
+    fn service(&self) -> Arc<ServiceState> {
+        Arc::clone(self.shared)
+    }
 }
 
 /// The service in one process. Its methods mirror the callbacks of a state machine.
 pub(crate) struct Service {
     core: Core<Model>,
     timer: Mutex<AlarmTimer>,
+    shared: Arc<ServiceState>,
 }
 
 impl fmt::Debug for Service {
@@ -94,20 +106,36 @@ impl fmt::Debug for Service {
 }
 
 impl Service {
-    pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool) -> Service {
-        let create: Create<Model> =
-            Box::new(move || Model { data: Data::default(), store: None, has_snapshots, is_timed });
-        Service { core: Core::new(create(), Some(create), 0), timer: Mutex::default() }
+    pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool, build: &Build) -> Service {
+        let build = build.clone();
+        let create: Create<Model> = Box::new(move || Model {
+            data: Data::default(),
+            store: None,
+            has_snapshots,
+            is_timed,
+            build: build.clone(),
+            version: 0,
+        });
+        Service {
+            core: Core::new(create(), Some(create), 0),
+            timer: Mutex::default(),
+            shared: Arc::default(),
+        }
     }
 
-    pub(crate) fn on_disk(store: &Store) -> Service {
-        let model =
-            Model { data: store.data(), store: Some(store.clone()), has_snapshots: true, is_timed: true };
-        Service { core: Core::new(model, None, 0), timer: Mutex::default() }
+    pub(crate) fn on_disk(store: &Store, build: &Build) -> Service {
+        let (data, store, build) = (store.data(), Some(store.clone()), build.clone());
+        let model = Model { data, store, has_snapshots: true, is_timed: true, build, version: 0 };
+        Service { core: Core::new(model, None, 0), timer: Mutex::default(), shared: Arc::default() }
+    }
+
+    /// The service of the node that shares this with it.
+    pub(crate) fn within(self, shared: &Arc<ServiceState>) -> Service {
+        Service { shared: Arc::clone(shared), ..self }
     }
 
     const fn member(&self, set: Option<SetId>, now: Instant) -> Member<'_> {
-        Member { set, now, timer: &self.timer }
+        Member { set, now, timer: &self.timer, shared: &self.shared }
     }
 
     pub(crate) fn load(
@@ -119,8 +147,8 @@ impl Service {
         self.core.load(saved, 0, &self.member(set, now))
     }
 
-    pub(crate) const fn failed_load_is_fatal(&self, had_saved_state: bool) -> bool {
-        self.core.failed_load_is_fatal(had_saved_state)
+    pub(crate) fn failed_load_is_fatal(&self, error: &io::Error, had_saved_state: bool) -> bool {
+        self.core.failed_load_is_fatal(error, had_saved_state)
     }
 
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
@@ -129,7 +157,13 @@ impl Service {
         let error = self.core.execute(vote, &self.member(set, now), &mut executed).err();
         let state = self.core.state();
         let data = &state.application().data;
-        Executed { error, commands: data.app.count - before, time: data.time, ..executed }
+        Executed {
+            error,
+            commands: data.app.count - before,
+            time: data.time,
+            version: state.application().version,
+            ..executed
+        }
     }
 
     pub(crate) fn stored_position(&self, now: Instant) -> io::Result<Option<StoredPosition>> {
@@ -159,11 +193,11 @@ impl Service {
         self.core.recovered();
     }
 
-    /// The request that is due at this time of the member's wall clock, and the pause before the next poll.
-    pub(crate) fn poll_alarm(&self, wall: Time, is_leader: bool) -> (Option<Bytes>, Duration) {
+    /// The request that is due at this time, and the pause before the next poll.
+    pub(crate) fn poll_alarm(&self, time: Option<Time>, is_leader: bool) -> (Option<Bytes>, Duration) {
         let mut timer = lock(&self.timer);
         timer.has_changed = false;
-        timer.alarm.poll(wall, is_leader)
+        timer.alarm.poll(time, is_leader)
     }
 
     /// Whether the next poll is due before its pause is over.
@@ -176,25 +210,35 @@ impl Service {
         self.core.state().decree()
     }
 
-    /// Covers the application, the time and the clients. An empty service has that of an empty `App`.
+    /// Whether the state bears the mark of a command that was not deterministic.
+    pub(crate) fn has_strayed(&self) -> bool {
+        self.core.state().application().data.has_strayed
+    }
+
+    /// Covers the application, the time, the rules and the clients, but not that mark. An empty service has that of an empty `App`.
     pub(crate) fn digest(&self) -> [u64; 4] {
         let state = self.core.state();
-        digest(&state.application().data, state.time(), &self.core.clients())
+        digest(&state.application().data, state.time(), state.rules(), &self.core.clients())
     }
 }
 
 /// The digest of the service that has saved these bytes. `None` when any of them is wrong.
 pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
-    let (clients, time) = Clients::load(from).ok()?;
-    Some(digest(&Data::load(from).ok()?, time, &clients))
+    let (rules, mut from) = Rules::load(from).ok()?;
+    let (clients, time) = Clients::load(&mut from).ok()?;
+    Some(digest(&Data::load(&mut from).ok()?, time, &rules, &clients))
 }
 
-fn digest(data: &Data, time: Time, clients: &Clients) -> [u64; 4] {
+fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {
     let mut digest = data.app.digest();
-    if data.numbers() != [0; 4] || time != Time::default() || *clients != Clients::default() {
+    if data.numbers() != [0; 4]
+        || time != Time::default()
+        || *rules != Rules::default()
+        || *clients != Clients::default()
+    {
         let mut rest = Vec::with_capacity(512);
         rest.extend(data.numbers().map(u64::to_le_bytes).as_flattened());
-        clients.save(time, &mut rest).expect("memory takes it");
+        rules.save(&mut rest).and_then(|()| clients.save(time, &mut rest)).expect("memory takes it");
         digest[3] ^= checksum(&rest);
     }
     digest

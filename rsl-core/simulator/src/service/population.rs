@@ -2,18 +2,19 @@
 //!
 //! A repeat has the id of the first request and a payload of its own, because the history knows a request by its bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::replicated::{
-    Admission, Done, Failure, Kind, Next, Position, Request, RequestId, Retries, Time,
+    Admission, Done, Failure, Kind, Next, Position, Request, RequestId, Retries, Time, TooEarly,
 };
 use rsl_core_protocol::types::Instant;
 use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::audit::{Audit, Check};
-use super::{Executed, Service};
+use super::build::needs;
+use super::{Executed, POISON, STRAY, Service, without_version};
 use crate::app::SAVE;
 use crate::checker::Violation;
 use crate::rng::Rng;
@@ -22,6 +23,16 @@ const CLIENTS: usize = 5;
 /// The slowest wall clock at the beginning of a run, and the most that another one is ahead, in microseconds.
 const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
+/// The error of a wrong clock.
+pub(crate) const YEAR: u64 = 365 * 86_400_000_000;
+/// A request may be this far ahead of the true time. Reports on clocks are carried forward by monotonic ones that run fast.
+const MAX_AHEAD: u64 = 60_000_000;
+
+/// Whether the library has made this request by itself.
+pub(crate) fn is_of_library(request: &[u8]) -> bool {
+    Request::parse(request)
+        .is_ok_and(|request| matches!(request.kind, Kind::Check { .. } | Kind::Version(_) | Kind::ResetTime))
+}
 
 /// Completes a request. The core ignores the payload of an alarm or a checkpoint, where it only makes the bytes unique.
 pub(crate) fn with_payload(head: &[u8], payload: &[u8]) -> Bytes {
@@ -37,7 +48,8 @@ pub(crate) fn payload_of(request: &[u8]) -> &[u8] {
 #[derive(Clone, Copy)]
 pub(crate) struct Submission<'a> {
     pub(crate) service: &'a Service,
-    pub(crate) node: usize,
+    /// What [`Population::admit`] has returned.
+    pub(crate) time: Option<Time>,
     pub(crate) now: Instant,
     pub(crate) payload: &'a [u8],
 }
@@ -69,6 +81,11 @@ pub(crate) struct Population {
     /// The number of each client's newest request.
     numbers: [u64; CLIENTS],
     skews: BTreeMap<usize, u64>,
+    /// The node whose clock may be wrong, whether that is ahead, and until when.
+    pub(crate) bad_clock: Option<usize>,
+    wrong_clock: (bool, Instant),
+    /// Where the mistake of an incident is in the log.
+    pub(crate) planted: BTreeSet<Position>,
     forwarded: Vec<Forwarded>,
     /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
@@ -85,6 +102,9 @@ impl Population {
             rng,
             numbers: [1; CLIENTS],
             skews: BTreeMap::new(),
+            bad_clock: None,
+            wrong_clock: Default::default(),
+            planted: BTreeSet::new(),
             forwarded: Vec::new(),
             by_token: BTreeMap::new(),
             by_request: BTreeMap::new(),
@@ -99,7 +119,44 @@ impl Population {
         if self.rng.chance(10) {
             self.skews.remove(&node);
         }
-        Time(EPOCH + now.0 + *self.skews.entry(node).or_insert_with(|| self.rng.below(MAX_SKEW)))
+        self.clock(node, now)
+    }
+
+    /// The same without setting it.
+    pub(crate) fn clock(&mut self, node: usize, now: Instant) -> Time {
+        let right = EPOCH + now.0 + *self.skews.entry(node).or_insert_with(|| self.rng.below(MAX_SKEW));
+        match self.wrong_clock {
+            (ahead, until) if self.bad_clock == Some(node) && now < until => {
+                Time(if ahead { right + YEAR } else { right - YEAR })
+            }
+            _ => Time(right),
+        }
+    }
+
+    pub(crate) const fn set_wrong_clock(&mut self, ahead: bool, until: Instant) {
+        self.wrong_clock = (ahead, until);
+    }
+
+    /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. One that comes too early
+    /// for its version is replaced. Returns the time for its request, or `None` if the client has to wait.
+    pub(crate) fn admit(
+        &mut self,
+        service: &Service,
+        (node, now, local): (usize, Instant, Instant),
+        payload: &mut Vec<u8>,
+    ) -> Result<Option<Option<Time>>, Violation> {
+        match service.core.admit(needs(payload), &service.shared, || (self.wall_time(node, now), local)) {
+            Ok(Some(time)) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
+                "V7-51",
+                format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
+            )),
+            Ok(time) => Ok(Some(time)),
+            Err(TooEarly::Clocks) => Ok(None),
+            Err(TooEarly::Version { .. }) => {
+                *payload = without_version(std::mem::take(payload));
+                self.admit(service, (node, now, local), payload)
+            }
+        }
     }
 
     /// Half of the writes are numbered. A client mostly repeats its request until that is applied, and sometimes afterwards.
@@ -112,16 +169,12 @@ impl Population {
         Some(RequestId { number: *number - u64::from(is_delayed), ..last })
     }
 
-    fn head(&mut self, kind: Kind, at: Submission<'_>) -> Bytes {
-        kind.bare(at.service.core.timestamp(|| self.wall_time(at.node, at.now)))
-    }
-
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
-    pub(crate) fn plain(&mut self, at: Submission<'_>) -> Bytes {
+    pub(crate) fn plain(&self, at: Submission<'_>) -> Bytes {
         let head = if at.payload.starts_with(SAVE) {
             Kind::Checkpoint.bare(None)
         } else {
-            self.head(Kind::Command, at)
+            Kind::Command.bare(at.time)
         };
         with_payload(&head, at.payload)
     }
@@ -130,7 +183,7 @@ impl Population {
     pub(crate) fn write(&mut self, at: Submission<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
         let core = &at.service.core;
-        match core.submit_numbered(id, is_leader, || self.head(Kind::Numbered(id), at)) {
+        match core.submit_numbered(id, is_leader, || Kind::Numbered(id).bare(at.time)) {
             Admission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
             Admission::Known(answer) => {
                 self.repeats_kept_out += 1;
@@ -152,7 +205,7 @@ impl Population {
         let retries = at.service.core.begin_forwarding(id, timeout);
         let retries =
             retries.map_err(|why| Violation::new("outcomes", format!("{id:?} is refused as {why:?}")))?;
-        let head = self.head(Kind::forwarded(id), at);
+        let head = Kind::forwarded(id).bare(at.time);
         self.forwarded.push(Forwarded { head, retries, begun: at.now, applied: None, is_denied: false });
         Ok(self.attempt(self.forwarded.len() - 1, token, at.payload))
     }
@@ -190,6 +243,9 @@ impl Population {
     pub(crate) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         self.audit.executed(vote, executed)?;
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(&executed.outcomes) {
+            if [POISON, STRAY].iter().any(|start| payload_of(request).starts_with(*start)) {
+                self.planted.insert(Position { decree: vote.decree(), index });
+            }
             self.repeats_executed += u64::from(matches!(done, Done::Repeated(_)));
             if let Done::Applied(_) = done
                 && let Some(write) = self.by_request.get(&checksum(request))

@@ -46,26 +46,26 @@ fn members_agree_through_repeats_copies_and_restarts() {
     for in_memory in
         [Some((false, false)), Some((false, true)), Some((true, false)), Some((true, true)), None]
     {
-        let new =
-            |store: &Store| {
-                started(in_memory.map_or_else(
-                    || Service::on_disk(store),
-                    |(aside, timed)| Service::in_memory(aside, timed),
-                ))
-            };
+        let new = |store: &Store| {
+            started(in_memory.map_or_else(
+                || Service::on_disk(store, &Build::default()),
+                |(aside, timed)| Service::in_memory(aside, timed, &Build::default()),
+            ))
+        };
         let (store, mut clients) = (Store::default(), Population::new(Rng::new(1, 0)));
         let (leader, mut other, mut alarms) = (new(&Store::default()), new(&store), 0);
         assert_eq!(leader.digest(), App::default().digest());
         leader.notify_primary_recovered();
         for decree in 1..200 {
-            let (now, payload) = (Instant(decree * 300_000), format!("request {decree}"));
-            let at = Submission { service: &leader, node: 0, now, payload: payload.as_bytes() };
+            let (now, payload) = (Instant(decree * 300_000), format!("command {decree}"));
+            let time = leader.core.keeps_time().then(|| clients.wall_time(0, now));
+            let at = Submission { service: &leader, time, now, payload: payload.as_bytes() };
             let mut requests = vec![
-                clients.forward(Submission { service: &other, node: 1, ..at }, decree, SECOND).unwrap(),
+                clients.forward(Submission { service: &other, ..at }, decree, SECOND).unwrap(),
                 clients.write(Submission { payload: b"direct", ..at }, true).unwrap(),
             ];
             assert_eq!(payload_of(&requests[0]), at.payload);
-            requests.extend(leader.poll_alarm(clients.wall_time(0, now), true).0.inspect(|_| alarms += 1));
+            requests.extend(leader.poll_alarm(time, true).0.inspect(|_| alarms += 1));
             let copies = decree % 20 == 0;
             requests.extend(copies.then(|| clients.plain(Submission { payload: SAVE, ..at })));
             let vote = vote(decree, requests);
@@ -93,7 +93,7 @@ fn members_agree_through_repeats_copies_and_restarts() {
 #[test]
 fn a_crash_loses_any_suffix_of_what_was_not_synced() {
     let store = Store::default();
-    let service = started(Service::on_disk(&store));
+    let service = started(Service::on_disk(&store, &Build::default()));
     // The third decree comes a second after the start, so a sync follows it.
     for decree in 1..=5 {
         service.execute(&vote(decree, vec![command()]), None, Instant(decree * 400_000));
@@ -101,7 +101,7 @@ fn a_crash_loses_any_suffix_of_what_was_not_synced() {
     let after_crash = |seed| {
         let store = store.duplicate();
         store.crash(&mut Rng::new(seed, 0));
-        let service = started(Service::on_disk(&store));
+        let service = started(Service::on_disk(&store, &Build::default()));
         assert_eq!(service.digest()[0], position(&service));
         position(&service)
     };
@@ -112,12 +112,12 @@ fn a_crash_loses_any_suffix_of_what_was_not_synced() {
 
 #[test]
 fn a_store_can_die_at_each_write_of_a_load() {
-    let source = started(Service::on_disk(&Store::default()));
+    let source = started(Service::on_disk(&Store::default(), &Build::default()));
     source.execute(&vote(1, vec![command()]), None, START);
     for writes in 0..=Store::LOAD_WRITES {
         let store = Store::default();
         store.die_in_load(writes);
-        let service = started(Service::on_disk(&store));
+        let service = started(Service::on_disk(&store, &Build::default()));
         let loaded = service.load(Some((&mut &saved(&source)[..], Decree(1))), None, START);
         store.defuse();
         let failures = [loaded.is_err(), store.has_died(), service.stored_position(START).is_err()];
@@ -133,7 +133,7 @@ fn a_store_can_die_at_each_write_of_a_load() {
 #[test]
 fn a_failed_transaction_releases_no_answer() {
     let store = Store::default();
-    let service = started(Service::on_disk(&store));
+    let service = started(Service::on_disk(&store, &Build::default()));
     service.core.recovered();
     store.die_after(0);
     let executed = service.execute(&vote(1, vec![command(); 300]), None, START);
@@ -146,7 +146,7 @@ fn each_broken_promise_is_a_violation() {
     let request = Kind::Checked(RequestId { client: 1, number: 1 }).bare(None);
     let mut clients = Population::new(Rng::new(1, 0));
     let first = vote(1, vec![request.clone(), command()]);
-    let executed = started(Service::in_memory(false, true)).execute(&first, None, START);
+    let executed = started(Service::in_memory(false, true, &Build::default())).execute(&first, None, START);
     clients.executed(&first, &executed).unwrap();
     let Done::Applied(answer) = &executed.outcomes[0] else { panic!("it is new") };
     for (done, commands, time, rule) in [
@@ -167,9 +167,11 @@ fn each_broken_promise_is_a_violation() {
 fn a_write_that_was_not_taken_must_not_be_applied() {
     let mut rules = BTreeSet::new();
     for seed in 0..10 {
-        let (service, mut clients) =
-            (started(Service::in_memory(false, false)), Population::new(Rng::new(seed, 0)));
-        let at = Submission { service: &service, node: 0, now: START, payload: b"first" };
+        let (service, mut clients) = (
+            started(Service::in_memory(false, false, &Build::default())),
+            Population::new(Rng::new(seed, 0)),
+        );
+        let at = Submission { service: &service, time: None, now: START, payload: b"first" };
         let first = clients.forward(at, 1, SECOND).unwrap();
         assert_eq!(clients.failed(1, Failure::NotTaken, START), Ok(Some(SECOND)));
         let vote = vote(1, vec![first, clients.retry(1, 2, b"second")]);

@@ -1,4 +1,4 @@
-//! Answers the requests of `rsl member`, `rsl transfer`, `rsl checkpoint` and `rsl backup`.
+//! Answers the requests of `rsl member`, `rsl backup` and the other commands for a running set.
 
 mod keep_alive;
 
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::engine::Event;
 use crate::net::admin::Caller;
-use crate::node::Recipient;
+use crate::node::{Order, Recipient};
 use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
 use crate::replica::files::Files;
 use crate::replica::shared::{Cookie, LoopMessage, Refused};
@@ -79,6 +79,10 @@ impl Administration {
                     into,
                 );
             }
+            Request::Findings => {
+                let findings = self.replica.ask(LoopMessage::Findings);
+                return send(&findings.map_or_else(|| failed(Refused::ShuttingDown), Answer::Findings), into);
+            }
             _ if let Some(member) = Recipient::member(request) => {
                 return self.send_state(request, member, into);
             }
@@ -106,6 +110,10 @@ impl Administration {
                 shared.mailbox.event(Event::CopyCheckpoint(*decree));
                 Answer::Done
             }
+            Request::Check | Request::ResetTime if !self.replica.is_primary() => Answer::NotPrimary,
+            Request::Check => self.order(Order::Check),
+            Request::ResetTime => self.order(Order::ResetTime),
+            Request::TakeState(source) => self.order(Order::TakeState(*source)),
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
                 return self.send_state(request, Recipient::Backup, into);
             }
@@ -136,6 +144,14 @@ impl Administration {
             }
             // An earlier release would take a keep-alive for damage.
             _ => serve(into),
+        }
+    }
+
+    fn order(&self, order: Order) -> Answer {
+        match self.replica.ask(|done| LoopMessage::Order(order, done)) {
+            Some(Ok(())) => Answer::Done,
+            Some(Err(why)) => failed(format_args!("member {} refuses: {why}", self.replica.node().id)),
+            None => failed(Refused::ShuttingDown),
         }
     }
 

@@ -20,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// Returns when the application has its state, or the replica ends.
 pub(super) fn copy_state(shared: &Shared, machine: &dyn StateMachine, files: &Files) {
     let (executed, timeouts) = (shared.progress.executed(), shared.learn_timeouts());
-    tracing::info!(%executed, "the application's state is older than the checkpoint, and is copied from another member");
+    tracing::info!(%executed, "the application's state is older than the checkpoint or under repair, and is copied from another member");
     let host = MachineHost::new(shared, machine, files.directory().path());
     let executor = host.executor();
     let fetch = |source: SocketAddrV4, watch: &Watch| {

@@ -164,7 +164,7 @@ impl LearnSource for LearnFiles {
         // The file is opened before the check, so that it cannot disappear in between [HARD-366].
         let file = limits::open_reserved(|| File::open(self.files.checkpoint_path(decree))).ok()?;
         let length = file.metadata().ok()?.len();
-        self.files.is_current(decree).then(|| {
+        (self.files.is_current(decree) && self.shared.service.serves_checkpoints()).then(|| {
             self.served(length, started);
             Segment { file, offset: 0, length }
         })

@@ -219,6 +219,12 @@ impl<C: Consensus> Driver<C> {
                 self.shared.progress.answer_probe();
                 drop(asker.send(Box::new(self.reading())));
             }
+            LoopMessage::Findings(asker) => {
+                drop(asker.send(Box::new(self.node.findings(self.shared.clock.now()))))
+            }
+            LoopMessage::Order(order, done) => {
+                drop(done.send(self.node.obey(self.shared.clock.now(), order)))
+            }
             LoopMessage::Introduce(members, probes, done) => {
                 drop(done.send(self.node.introduce(&members, &probes)))
             }
@@ -265,7 +271,8 @@ impl<C: Consensus> Driver<C> {
             execution_lag,
             is_pipelining: self.node.core().is_pipelining(),
             unready: self.node.unready(now),
-            differs: self.node.difference().is_some(),
+            differs: self.node.has_other_history(),
+            service: self.node.service_status(now),
             has_lost_files: self.node.has_lost_files(),
             lanes: self.net.open_lanes() as u64,
             health: self.health(),

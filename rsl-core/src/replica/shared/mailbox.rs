@@ -13,11 +13,12 @@ use parking_lot::Mutex;
 use super::health::PeerHealth;
 use super::reading::LoopReading;
 use crate::engine::{Absence, Event, Origin, Probe, Status, StopReason};
-use crate::node::{Cookie, Refused, Written};
+use crate::node::{Cookie, Order, Refused, Written};
 use crate::runtime::ThreadGroup;
 use crate::storage::LogWriteError;
 use crate::types::{Decree, MemberId, MemberSet, Node};
 use crate::wire::Message;
+use crate::wire::admin::Findings;
 
 /// A message to the loop.
 #[derive(Debug)]
@@ -30,6 +31,10 @@ pub(crate) enum LoopMessage {
     Health(Sender<Vec<PeerHealth>>),
     /// A request for the loop's part of the metrics.
     Metrics(Sender<Box<LoopReading>>),
+    /// A request for what `rsl check` compares.
+    Findings(Sender<Box<Findings>>),
+    /// An operator's order for the service, and the channel for its refusal.
+    Order(Order, Sender<Result<(), String>>),
     /// A StatusQuery on the learn port [XFER-6].
     LearnQuery {
         /// A connection number that no packet connection has.

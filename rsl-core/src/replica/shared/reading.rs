@@ -70,6 +70,8 @@ pub(crate) struct LoopReading {
     pub(crate) unready: Option<String>,
     /// It has executed other requests than another member, and no majority agrees with it.
     pub(crate) differs: bool,
+    /// Of a `Replicated`.
+    pub(crate) service: Option<crate::node::ServiceStatus>,
     /// Files that a restart needs were deleted.
     pub(crate) has_lost_files: bool,
     /// For how long the oldest chosen decree has waited for the end of its execution.

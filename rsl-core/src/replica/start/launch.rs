@@ -178,6 +178,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
         scrub_interval: config.repair_damage.then_some(config.scrub_interval),
         last_stop: shared.last_stop.clone(),
         client_address: setup.client_address.clone(),
+        stop_if_answers_differ: config.stop_if_answers_differ,
     }
 }
 

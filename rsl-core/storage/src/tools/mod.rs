@@ -6,6 +6,7 @@ mod backup;
 mod checks;
 mod recover;
 mod restore;
+mod skip;
 
 use std::io;
 use std::path::Path;
@@ -14,6 +15,7 @@ pub use backup::{BackupFile, Exactly, Stage};
 pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
+pub use skip::{cancel_skip, order_skip};
 
 use crate::directory::sync_name;
 use crate::format::FileName;

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use super::Usable;
 use super::checks::{journal_problem, refusal};
 use crate::format::{Identity, Lineage};
-use crate::types::{DirectoryId, Node, SetId};
-use crate::{Directory, Disk, Preallocation, Survivor, data_directory, difference, read_lineage};
+use crate::types::{CommandPosition, DirectoryId, Node, SetId};
+use crate::{
+    Directory, Disk, Preallocation, Survivor, data_directory, difference, read_lineage, read_repairs,
+};
 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
@@ -91,12 +93,14 @@ impl NewSet<'_> {
         let parent = read_lineage(&**disk, from.path()).ok().flatten();
         let fork = from.start().accepted.decree();
         let lineage = parent.map_or(Lineage { set, forks: Vec::new() }, |parent| parent.fork(set, fork));
+        let repairs = read_repairs(&**disk, from.path())?.before(CommandPosition::after(fork));
         let staged = |node: &Node| self.stage.join(node.id.to_string());
         for node in self.nodes {
             from.make_member(disk, &staged(node), self.nodes)?;
             let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
             let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
             let opened = Directory::open(Arc::clone(disk), &staged(node)).map_err(io::Error::other)?;
+            opened.write_repairs(&repairs)?;
             opened.write_record(&lineage.record(identity.claiming(identity.claim, self.now)))?;
         }
         for (node, directory) in self.nodes.iter().zip(&directories) {

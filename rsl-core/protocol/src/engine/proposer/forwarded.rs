@@ -38,6 +38,15 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
+    /// For each run of a member, a batch after which none is proposed so far.
+    pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
+        let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
+            let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
+            BatchId { run, number: queued.map_or(taken.last, |share| share.id.number - 1) }
+        };
+        self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
+    }
+
     /// Queues a batch if it is the next one of its sender. Returns the answer, if one is due before the vote.
     pub(in crate::engine) fn on_forward(
         &mut self,

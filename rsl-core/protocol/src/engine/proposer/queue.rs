@@ -74,6 +74,11 @@ impl Queue {
         last
     }
 
+    /// The forwarded batches, in the order in which they were taken.
+    pub(super) fn shares(&self) -> impl Iterator<Item = &Share> {
+        self.0.iter().flat_map(|vote| &vote.shares)
+    }
+
     pub(super) fn pop(&mut self) -> Option<QueuedVote> {
         self.0.pop_front()
     }

@@ -1,0 +1,171 @@
+//! `rsl check`: compares what the members of a running set have executed, answered and stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use rsl_core::node::samples_differ;
+use rsl_core::types::{Decree, MemberId};
+use rsl_core::wire::ServiceReport;
+use rsl_core::wire::admin::{Findings, Request};
+use serde_json::json;
+
+use super::set::{Set, Step};
+use super::{Common, Done, line};
+
+/// The members need this long to find the first position of a difference.
+const NARROWING: Duration = Duration::from_secs(6);
+
+/// Compare the members of a running set.
+///
+/// It compares the requests that they have executed since their starts. For a service on `Replicated` it also compares the answers,
+/// and has each member take a digest of its state if the application offers one. Exit code 0: all members are the same; 1: some
+/// differ, or one cannot be compared.
+#[derive(Debug, clap::Args)]
+pub(crate) struct CheckArgs {
+    #[command(flatten)]
+    common: Common,
+}
+
+/// What the members that answer have said.
+struct Survey {
+    found: BTreeMap<MemberId, Findings>,
+    /// A line for each of the others.
+    silent: Vec<String>,
+}
+
+impl Survey {
+    fn take(set: &mut Set) -> Survey {
+        let (mut found, mut silent) = (BTreeMap::new(), Vec::new());
+        for (id, contact) in set.survey() {
+            match contact.and_then(|contact| contact.findings()) {
+                Ok(findings) if findings.is_under_repair => {
+                    silent.push(format!("member {id} is not compared: it is under repair"))
+                }
+                Ok(findings) => drop(found.insert(id, findings)),
+                Err(why) => silent.push(format!("member {id} is not compared: {why}")),
+            }
+        }
+        Survey { found, silent }
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> + Clone {
+        let working = self.found.iter().filter(|(_, findings)| !findings.has_stopped);
+        working.filter_map(|(id, findings)| Some((*id, findings.service.as_ref()?)))
+    }
+
+    fn offers_digests(&self) -> bool {
+        self.found.values().all(|findings| findings.has_digest) && self.reports().count() > 0
+    }
+
+    /// The newest decree of which all working members have a digest, with those.
+    fn digests(&self) -> Option<(Decree, BTreeMap<MemberId, u64>)> {
+        let of_all = |decree: Decree| {
+            let of = |(id, report): (MemberId, &ServiceReport)| {
+                Some((id, report.digests.iter().find(|(at, _)| *at == decree)?.1))
+            };
+            Some((decree, self.reports().map(of).collect::<Option<_>>()?))
+        };
+        self.reports().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
+    }
+
+    /// What the samples and digests show, a line each.
+    fn differences(&self) -> Vec<String> {
+        let (mut lines, digests) = (Vec::new(), self.digests());
+        for (one, first) in &self.found {
+            for (other, second) in self.found.range(*one..).skip(1) {
+                let mut note = |what: &str| lines.push(format!("members {one} and {other} {what}"));
+                if samples_differ(&first.requests, &second.requests) {
+                    note("have executed different requests");
+                }
+                let Some((first, second)) = first.service.as_ref().zip(second.service.as_ref()) else {
+                    continue;
+                };
+                if first.version != second.version {
+                    note("run different versions of the service, so only their requests are compared");
+                    continue;
+                }
+                if samples_differ(&first.answers, &second.answers) {
+                    note("have given different answers");
+                }
+                if let Some((decree, digests)) = &digests
+                    && digests.get(one).zip(digests.get(other)).is_some_and(|(first, second)| first != second)
+                {
+                    note(&format!("have different states after decree {decree}"));
+                }
+            }
+        }
+        lines
+    }
+
+    /// What the members have found by themselves.
+    fn findings(&self) -> impl Iterator<Item = String> {
+        self.found.iter().flat_map(|(id, findings)| {
+            findings.differences.lines().map(move |text| format!("member {id} says: {text}"))
+        })
+    }
+}
+
+impl CheckArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        self.common.run("check", check)
+    }
+}
+
+/// Waits until all working members have a digest of the same decree. That is a new one if the primary takes the command.
+fn with_digests(set: &mut Set) -> Result<Survey, String> {
+    let demanded =
+        set.primary().and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));
+    if let Err(why) = &demanded {
+        set.progress(line(format_args!("no new digests are taken, so the newest ones are compared: {why}")));
+    }
+    set.wait(set.timeout, |set| {
+        let survey = Survey::take(set);
+        let has_all = |after: &Decree| survey.digests().is_some_and(|(decree, _)| decree > *after);
+        Ok(match demanded.as_ref().map_or(true, has_all) || !survey.offers_digests() {
+            true => Step::Done(survey),
+            false => Step::Waits("not every member has taken its digest yet".to_owned()),
+        })
+    })
+}
+
+pub(super) fn check(set: &mut Set) -> Result<Done, String> {
+    let mut survey = Survey::take(set);
+    if survey.offers_digests() {
+        survey = with_digests(set)?;
+    }
+    let (differences, begun) = (survey.differences(), Instant::now());
+    let lacks_position = |survey: &Survey| !survey.findings().any(|text| text.contains("first at position"));
+    while differences.iter().any(|text| text.ends_with("answers"))
+        && lacks_position(&survey)
+        && begun.elapsed() < NARROWING
+    {
+        std::thread::sleep(NARROWING / 12);
+        survey = Survey::take(set);
+    }
+    let digests = survey.digests().filter(|_| survey.offers_digests());
+    let lacks_digests = (survey.offers_digests() && digests.is_none())
+        .then(|| "the members have no digest of the same decree".to_owned());
+    let problems =
+        differences.into_iter().chain(survey.findings()).chain(survey.silent.clone()).chain(lacks_digests);
+    let problems: Vec<String> = problems.map(line).collect();
+    if !problems.is_empty() {
+        return Err(format!("the members are not shown to be the same\n{}", problems.join("\n")));
+    }
+    let ids: BTreeSet<String> = survey.found.keys().map(ToString::to_string).collect();
+    let decree = digests.map(|(decree, _)| decree.0);
+    let compared = match (decree, survey.reports().count() > 0) {
+        (Some(decree), _) => format!(
+            "the same requests and answers since their starts, and the same state after decree {decree}"
+        ),
+        (None, true) => {
+            "the same requests and answers since their starts; the application offers no digest of its state"
+                .to_owned()
+        }
+        (None, false) => "the same requests since their starts".to_owned(),
+    };
+    Ok(Done(
+        format!("all {} members have {compared}", ids.len()),
+        json!({ "members": ids, "digest_decree": decree }),
+    ))
+}

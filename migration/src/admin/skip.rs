@@ -1,0 +1,86 @@
+//! `rsl skip`: shows the command that has ended a member, and orders the member to skip it.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use rsl_core::format::Repair;
+use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
+use rsl_core::storage::{Disk, OsDisk, read_repairs, read_unfinished};
+use rsl_core::types::{CommandPosition, MemberId};
+use serde_json::json;
+
+use super::{Done, finish, line, member_id};
+
+/// Skip a command that ends every member of a service on `Replicated`.
+///
+/// Without a position it only shows where the member has ended. Otherwise stop all members, run it on the directory of each, and start
+/// them. They skip the command when all of them have the order. It is refused for a member that has not ended there, because that may have applied the command; if that
+/// member runs, the others take its state and skip nothing. Exit code 0: done; 1: refused.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SkipArgs {
+    /// The data directory of the member, which holds its logs.
+    directory: PathBuf,
+    /// The position of the command, such as 17.3.
+    position: Option<CommandPosition>,
+    /// Members that have not ended there, and stay down until the command is skipped. If one of them has applied it, a client may have
+    /// an answer that the set will not keep.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = member_id, requires = "position")]
+    without: Vec<MemberId>,
+    /// Take the order back, as long as the members have not agreed on it.
+    #[arg(long, conflicts_with = "position")]
+    cancel: bool,
+    /// Print one JSON object with "ok".
+    #[arg(long)]
+    json: bool,
+}
+
+impl SkipArgs {
+    pub(crate) fn run(self) -> ExitCode {
+        let failed = |error: std::io::Error| line(format_args!("{}: {error}", self.directory.display()));
+        finish("skip", self.json, self.act().map_err(failed))
+    }
+
+    fn act(&self) -> std::io::Result<Done> {
+        let (disk, directory): (Arc<dyn Disk>, _) = (Arc::new(OsDisk), &self.directory);
+        let (position, text) = match self.position {
+            Some(position) => {
+                order_skip(&disk, directory, position, &self.without)?;
+                (position, "is skipped when all members have this order and run")
+            }
+            None if self.cancel => (cancel_skip(&disk, directory)?, "is applied at the next start"),
+            None => return self.show(),
+        };
+        Ok(Done(
+            format!("the command at position {position} {text}"),
+            json!({ "position": position.to_string() }),
+        ))
+    }
+
+    fn show(&self) -> std::io::Result<Done> {
+        if let Some(why) = without_history(&OsDisk, &self.directory) {
+            return Err(std::io::Error::other(why));
+        }
+        let (unfinished, repairs) =
+            (read_unfinished(&OsDisk, &self.directory)?, read_repairs(&OsDisk, &self.directory)?);
+        let mut lines = vec![match &unfinished {
+            Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),
+            Some((unfinished, why)) => line(format_args!("the last run has ended in {unfinished}: {why}")),
+            None => "the last run has not ended in a command. One that ends the whole process is named after two more starts".to_owned(),
+        }];
+        let waits = match repairs.pending {
+            Some(Repair::Skip { position, .. }) => Some(position.to_string()),
+            _ => None,
+        };
+        let skipped: Vec<String> = repairs.skips.iter().map(ToString::to_string).collect();
+        lines.extend(
+            waits
+                .iter()
+                .map(|position| format!("the member waits to skip the command at position {position}")),
+        );
+        lines.extend(skipped.iter().map(|position| format!("the command at position {position} is skipped")));
+        let ended =
+            unfinished.map(|(at, why)| json!({ "decree": at.decree.0, "index": at.index, "reason": why }));
+        Ok(Done(lines.join("\n"), json!({ "unfinished": ended, "waits_to_skip": waits, "skipped": skipped })))
+    }
+}

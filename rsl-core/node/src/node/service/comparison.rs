@@ -1,0 +1,202 @@
+//! Which members have given other answers than this one, or have another state [V7-49].
+//!
+//! Only members with the same version of the application are compared: the next one may encode both in another way.
+
+use std::collections::BTreeMap;
+
+use crate::engine::Consensus;
+use crate::format::Subject;
+use crate::node::ReplicaNode;
+use crate::node::differences::{Decrees, Difference, Differences, Finding, GRACE};
+use crate::shared::{Applied, Span, span_of};
+use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
+use crate::wire::ServiceReport;
+
+type Reports<'a> = BTreeMap<MemberId, &'a ServiceReport>;
+
+#[derive(Debug, Default)]
+pub(super) struct Comparison {
+    answers: Differences,
+    /// For each process with other answers: the commands among which the first one is.
+    spans: BTreeMap<(MemberId, u64), Span>,
+    /// For each member with another state: the decrees in which that began, and when it was found.
+    states: BTreeMap<MemberId, (Decrees, Instant)>,
+}
+
+fn digest_at(digests: &[(Decree, u64)], decree: Decree) -> Option<u64> {
+    digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
+}
+
+impl Comparison {
+    pub(super) fn has_differences(&self) -> bool {
+        !self.spans.is_empty() || !self.states.is_empty()
+    }
+
+    pub(super) fn span_of(&self, member: MemberId) -> Option<Span> {
+        self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
+    }
+
+    /// Takes the checksums and trails of the others. Each exchange of trails narrows a span.
+    fn compare_answers(
+        &mut self,
+        now: Instant,
+        applied: &Applied,
+        members: &MemberSet,
+        reports: &Reports<'_>,
+    ) {
+        for member in members.nodes.iter().map(|node| node.id) {
+            let report = reports.get(&member).filter(|_| !applied.lacks_answers);
+            let (incarnation, sample) =
+                report.map(|report| (report.incarnation, report.answers.clone())).unwrap_or_default();
+            self.answers.hear(now, member, incarnation, sample);
+        }
+        self.answers.compare(now, &applied.answers);
+        let span = |(member, report): (&MemberId, &&ServiceReport)| {
+            let key = (*member, report.incarnation);
+            let known = [
+                self.answers.of(*member).map(span_of),
+                self.spans.get(&key).copied(),
+                applied.trail.narrow(&report.trail),
+            ];
+            // The first difference is in the span that ends first.
+            let span =
+                known.into_iter().flatten().min_by_key(|(from, to)| (*to, std::cmp::Reverse(*from)))?;
+            Some((key, span)).filter(|_| !report.answers.is_empty())
+        };
+        self.spans = reports.iter().filter_map(span).collect();
+    }
+
+    /// The first command of a difference in the answers, if that is known.
+    fn first_of(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
+        let span = match difference {
+            Difference::Theirs(member, _) | Difference::Undecided(member, _) => self.span_of(member),
+            Difference::Own(_) => self.spans.values().copied().min_by_key(|(_, to)| *to),
+        };
+        applied.trail.only(span?)
+    }
+
+    /// The gravest difference in the newest digests that this replica has in common with each other member.
+    fn judge_states(
+        &mut self,
+        now: Instant,
+        (own, digests): (MemberId, &[(Decree, u64)]),
+        members: &MemberSet,
+        reports: &Reports<'_>,
+    ) -> Option<Difference> {
+        let (mut found, known) = (Vec::new(), std::mem::take(&mut self.states));
+        for (&member, report) in reports {
+            let common = digests
+                .iter()
+                .rev()
+                .filter_map(|&(at, mine)| Some((at, mine, digest_at(&report.digests, at)?)));
+            let Some((at, mine, theirs)) = common.clone().next().filter(|(_, mine, theirs)| mine != theirs)
+            else {
+                continue;
+            };
+            let last_equal =
+                common.clone().find(|(_, mine, theirs)| mine == theirs).map_or(Decree::ZERO, |(at, ..)| at);
+            let first_other =
+                common.take_while(|(_, mine, theirs)| mine != theirs).last().map_or(at, |(at, ..)| at);
+            let (decrees, since) =
+                known.get(&member).copied().unwrap_or(((last_equal.next(), first_other), now));
+            self.states.insert(member, (decrees, since));
+            let digest_of = |member| {
+                if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, at) }
+            };
+            if members.has_majority(|member| digest_of(member) == Some(theirs)) {
+                return Some(Difference::Own(decrees));
+            } else if members.has_majority(|member| digest_of(member) == Some(mine)) {
+                found.push(Difference::Theirs(member, decrees));
+            } else if now.since(since) >= GRACE {
+                found.push(Difference::Undecided(member, decrees));
+            }
+        }
+        found.into_iter().max_by_key(|found| matches!(found, Difference::Undecided(..)))
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// The gravest difference in the answers, and that in the states.
+    pub(in crate::node) fn compare_service(&mut self, now: Instant) -> Vec<Finding> {
+        let shared = &self.state.service;
+        let Some(traits) = shared.traits.get().filter(|_| !self.state.progress.lacks_state()) else {
+            return Vec::new();
+        };
+        let (own, members, comparison) =
+            (self.settings.engine.member, &self.summaries.members, &mut self.service.comparison);
+        let reports = self.service.heard.iter().map(|(member, heard)| (*member, &heard.report));
+        let reports: Reports<'_> = reports.filter(|(_, report)| report.version == traits.version).collect();
+        let skips = shared.repairs.lock().skips.clone();
+        let applied = &mut *shared.applied.lock();
+
+        comparison.compare_answers(now, applied, members, &reports);
+        let of_answers = comparison.answers.judge(now, own, members).map(|difference| Finding {
+            first: comparison.first_of(difference, applied),
+            stops: self.settings.stop_if_answers_differ,
+            ..Finding::of(Subject::Answers, difference)
+        });
+        // A member that was away may have applied a command that the others have skipped since [V7-52].
+        let unskipped =
+            skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
+        let of_state = unskipped.map(|skip| Difference::Own((skip.decree, skip.decree))).or_else(|| {
+            comparison.judge_states(now, (own, applied.digests.make_contiguous()), members, &reports)
+        });
+        of_answers
+            .into_iter()
+            .chain(of_state.map(|difference| Finding::of(Subject::State, difference)))
+            .collect()
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::types::Node;
+
+    fn id(place: usize) -> MemberId {
+        MemberId::from_number(place as u64 + 1)
+    }
+
+    /// What the first of three members concludes from their digests after the decrees 10, 20 and so on. 0 is a digest that was left out.
+    fn judged(digests: [&[u64]; 3], waited: Duration) -> Option<Difference> {
+        let node = |place| Node {
+            id: id(place),
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port: 1,
+            learn_port: 2,
+            app_port: 0,
+            host_name: bytes::Bytes::new(),
+        };
+        let members = MemberSet { nodes: (0..3).map(node).collect(), ..MemberSet::default() };
+        let all = digests.map(|digests| {
+            let mut report = ServiceReport::default();
+            report.digests.extend(
+                (1..)
+                    .map(|at| Decree(10 * at))
+                    .zip(digests.iter().copied())
+                    .filter(|(_, digest)| *digest > 0),
+            );
+            report
+        });
+        let (reports, mut comparison) = ([(id(1), &all[1]), (id(2), &all[2])].into(), Comparison::default());
+        comparison.judge_states(Instant(0), (id(0), &all[0].digests), &members, &reports);
+        comparison.judge_states(Instant(0) + waited, (id(0), &all[0].digests), &members, &reports)
+    }
+
+    /// [V7-49]
+    #[test]
+    fn only_a_majority_at_one_decree_decides_which_state_is_wrong() {
+        let (second, at_once) = ((Decree(11), Decree(20)), Duration::ZERO);
+        assert_eq!(judged([&[1, 2, 3], &[1, 2], &[0, 0, 3]], GRACE), None);
+        assert_eq!(judged([&[1, 8, 9], &[1, 2, 3], &[1, 2, 3]], at_once), Some(Difference::Own(second)));
+        assert_eq!(judged([&[1, 2], &[1, 2], &[1, 8]], at_once), Some(Difference::Theirs(id(2), second)));
+        assert_eq!(judged([&[1, 8], &[1, 2], &[1]], at_once), None);
+        assert_eq!(judged([&[1, 8], &[1, 2], &[1]], GRACE), Some(Difference::Undecided(id(1), second)));
+        assert!(matches!(judged([&[1, 7], &[1, 8], &[1, 9]], GRACE), Some(Difference::Undecided(..))));
+        // A later command has overwritten what differed.
+        assert_eq!(judged([&[1, 8, 3], &[1, 2, 3], &[1, 2, 3]], GRACE), None);
+    }
+}

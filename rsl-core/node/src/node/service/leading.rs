@@ -1,0 +1,123 @@
+//! The requests that the library itself submits at the primary: for digests, for a higher version of the set, and for a reset of its
+//! time [V7-49] [V7-51] [V7-53].
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::engine::Consensus;
+use crate::node::ReplicaNode;
+use crate::replicated::{Kind, Time};
+use crate::shared::{Cookie, Grouping};
+use crate::types::{Instant, MemberId};
+
+/// The shortest pause between two digests. It grows so that they take a hundredth of the time at most.
+const CHECK_PAUSE: Duration = Duration::from_secs(2);
+const CHECK_SHARE: u32 = 100;
+/// The pause before the version is asked for again. The request may have been lost.
+const VERSION_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Leading {
+    /// The version that all members have, if the set has a lower one.
+    higher_version: Option<u32>,
+    version_at: Instant,
+    /// The state has changed since the last digests.
+    is_unchecked: bool,
+    /// A member has loaded its state since then.
+    has_new_process: bool,
+    check_at: Instant,
+}
+
+impl Leading {
+    pub(super) const fn note_new_process(&mut self) {
+        self.has_new_process = true;
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    fn others(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.summaries
+            .members
+            .nodes
+            .iter()
+            .map(|node| node.id)
+            .filter(|member| *member != self.settings.engine.member)
+    }
+
+    pub(super) fn watch_versions(&mut self) {
+        let (shared, service) = (&self.state.service, &self.service);
+        let Some(traits) = shared.traits.get() else { return };
+        let version_of = |member| match service.report_of(member) {
+            Some(report) => Some(report.version),
+            None => {
+                (service.connected.contains(&member) && self.links.is_earlier_release(member)).then_some(0)
+            }
+        };
+        let lowest = self.others().filter_map(version_of).fold(traits.version, u32::min);
+        shared.lowest_version.store(lowest, Ordering::Relaxed);
+        // A silent member may have any version.
+        let are_all_known = self.others().all(|member| version_of(member).is_some())
+            && !self.summaries.members.nodes.is_empty();
+        // The oldest releases end at a request that has no command.
+        let are_all_able = !service.connected.iter().any(|member| self.links.is_earlier_release(*member));
+        let (applied, leading) = (shared.applied.lock(), &mut self.service.leading);
+        leading.higher_version = (are_all_known && lowest > applied.rules.version).then_some(lowest);
+        leading.is_unchecked =
+            traits.has_digest && are_all_able && (applied.is_unchecked || leading.has_new_process);
+    }
+
+    /// It runs in every turn, so that a new primary raises the version at once.
+    pub(super) fn submit_own_requests(&mut self, now: Instant) {
+        if let Some(version) = self.service.leading.higher_version
+            && now >= self.service.leading.version_at
+            && self.submit_own(Kind::Version(version), None).is_ok()
+        {
+            (self.service.leading.higher_version, self.service.leading.version_at) =
+                (None, now + VERSION_PAUSE);
+        }
+        if self.service.leading.is_unchecked
+            && now >= self.service.leading.check_at
+            && self.submit_own(Kind::Check { is_demanded: false }, None).is_ok()
+        {
+            let (leading, took) = (&mut self.service.leading, self.state.service.applied.lock().digest_took);
+            (leading.is_unchecked, leading.has_new_process) = (false, false);
+            leading.check_at = now + CHECK_PAUSE.max(took * CHECK_SHARE);
+        }
+    }
+
+    fn submit_own(&self, kind: Kind, time: Option<Time>) -> Result<(), crate::Refused> {
+        if !self.state.admission.is_open() {
+            return Err(crate::Refused::NotPrimary);
+        }
+        self.state.admission.submit(kind.bare(time), Cookie::NONE, Grouping::Batched)
+    }
+
+    pub(super) fn demand_check(&self) -> Result<(), String> {
+        if !self.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
+            return Err("its application offers no digest".to_owned());
+        } else if let Some(member) =
+            self.service.connected.iter().find(|member| self.links.is_earlier_release(**member))
+        {
+            return Err(format!("member {member} runs an earlier release, which takes no digests"));
+        }
+        self.submit_own(Kind::Check { is_demanded: true }, None).map_err(|why| why.to_string())
+    }
+
+    pub(super) fn reset_time(&self, now: Instant) -> Result<(), String> {
+        let shared = &self.state.service;
+        if !shared.traits.get().is_some_and(|traits| traits.keeps_time) {
+            return Err("its application keeps no time".to_owned());
+        } else if let Some(member) = self.others().find(|member| self.service.report_of(*member).is_none()) {
+            return Err(format!(
+                "member {member} is silent or runs an earlier release, which would end at this request"
+            ));
+        }
+        let time = shared.time(self.service.clock.shows(now), now).ok_or("too few clocks are known")?;
+        tracing::warn!(
+            from = shared.applied.lock().time.0,
+            to = time.0,
+            "an operator resets the time of the set, in microseconds"
+        );
+        self.submit_own(Kind::ResetTime, Some(time)).map_err(|why| why.to_string())
+    }
+}

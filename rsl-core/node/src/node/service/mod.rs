@@ -1,0 +1,318 @@
+//! What the nodes of a `Replicated` tell each other about their applications, and what follows from that.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | the reports: when they leave, and which ones count |
+//! | `comparison` | which members have other answers or another state |
+//! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
+//! | `repairs` | an operator's orders: take another state, skip a command |
+//! | `time` | the clock of the majority |
+
+mod comparison;
+mod leading;
+mod repairs;
+mod time;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use self::comparison::Comparison;
+use self::leading::Leading;
+use self::repairs::Repairing;
+use self::time::Skew;
+use super::summaries::{MAX_CHECKSUMS, REPEAT};
+use super::{Action, Environment, ReplicaNode};
+use crate::engine::{ConnectionId, Consensus, Destination, Direction, Origin, StopReason};
+use crate::format::{MAX_SKIPS, Subject};
+use crate::replicated::Time;
+use crate::shared::{DIGESTS, Offset, PARTS};
+use crate::start::Started;
+use crate::types::{Decree, Instant, MemberId};
+use crate::wire::admin::Findings;
+use crate::wire::{Named, ServiceReport};
+
+/// A report counts for this long.
+const STALE: Duration = Duration::from_secs(30);
+/// A member asks for a report when the last one is older than this.
+const OVERDUE: Duration = REPEAT.saturating_add(Duration::from_secs(3));
+/// A wall clock that has moved by more than this beside the monotonic one is news.
+const STEP: Duration = Duration::from_millis(100);
+/// About so many checksums of the answers are sent, so that a report fits into one Ethernet frame.
+const SAMPLE: usize = 32;
+
+/// What an operator asks of the service at one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// All members take a digest of their state. It needs the primary.
+    Check,
+    /// The time of the set becomes that of a majority of the clocks. It needs the primary.
+    ResetTime,
+    /// This replica gives up its state, and copies that of another member.
+    TakeState(MemberId),
+}
+
+/// The service at one replica, for the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ServiceStatus {
+    /// The version of the application here.
+    pub own_version: u32,
+    /// The version of the set, as far as this replica has executed.
+    pub set_version: u32,
+    /// Some members are known to have given different answers.
+    pub answers_differ: bool,
+    /// Some members are known to have different states.
+    pub states_differ: bool,
+    /// By how many seconds the clock here is ahead of the majority. `None` while too few clocks are known.
+    pub skew: Option<f64>,
+    /// How far the time of the set is ahead of the majority.
+    pub time_ahead: Option<Duration>,
+}
+
+#[derive(Debug)]
+struct Heard {
+    at: Instant,
+    report: ServiceReport,
+}
+
+/// The last report for one member.
+#[derive(Clone, Copy, Debug)]
+struct Sent {
+    /// The process that it was for.
+    incarnation: u64,
+    at: Instant,
+    /// The last executed decree, and the wall clock.
+    decree: Decree,
+    clock: Offset,
+    /// It has named the clock of a majority.
+    has_majority: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Service {
+    heard: BTreeMap<MemberId, Heard>,
+    sent: BTreeMap<MemberId, Sent>,
+    /// The members that have asked for a report, with their connections.
+    askers: Vec<(MemberId, ConnectionId)>,
+    /// The connected members whose report is recent and comes from their present process.
+    present: BTreeSet<MemberId>,
+    connected: BTreeSet<MemberId>,
+    /// A report has come, another process answers, or the members have changed.
+    pub(super) has_news: bool,
+    /// The wall clock at the last look.
+    clock: Offset,
+    comparison: Comparison,
+    leading: Leading,
+    repairing: Repairing,
+    skew: Skew,
+}
+
+impl Service {
+    pub(super) fn new<J>(started: &Started<J>) -> Service {
+        Service {
+            heard: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            askers: Vec::new(),
+            present: BTreeSet::new(),
+            connected: BTreeSet::new(),
+            has_news: true,
+            clock: Offset::default(),
+            comparison: Comparison::default(),
+            leading: Leading::default(),
+            repairing: Repairing::new(started),
+            skew: Skew::default(),
+        }
+    }
+
+    /// The report of a member that is present.
+    fn report_of(&self, member: MemberId) -> Option<&ServiceReport> {
+        self.heard.get(&member).filter(|_| self.present.contains(&member)).map(|heard| &heard.report)
+    }
+}
+
+impl<C: Consensus> ReplicaNode<C> {
+    /// Takes a report. One that does not come from the address of its member is only answered: an answer on the caller's own
+    /// connection shows who gives it, also behind source NAT.
+    pub(super) fn take_report(
+        &mut self,
+        now: Instant,
+        (from, member, is_peer): (Origin, MemberId, bool),
+        report: ServiceReport,
+    ) {
+        let service = &mut self.service;
+        let is_bounded = report.answers.len() <= MAX_CHECKSUMS
+            && report.trail.len() <= PARTS + 2
+            && report.digests.len() <= DIGESTS
+            && report.skips.len() <= MAX_SKIPS;
+        if !self.state.service.is_on() || !self.summaries.members.contains(member) || !is_bounded {
+            return;
+        }
+        service.has_news = true;
+        if report.wants_answer && from.direction == Direction::Inbound {
+            service.askers.retain(|(asker, _)| *asker != member);
+            service.askers.push((member, from.connection));
+        }
+        let known = service
+            .heard
+            .get(&member)
+            .map(|heard| &heard.report)
+            .filter(|known| known.incarnation == report.incarnation);
+        if is_peer && known.is_none_or(|known| known.sent_at <= report.sent_at) {
+            if known.is_none() {
+                service.leading.note_new_process();
+            }
+            service.heard.insert(member, Heard { at: now, report });
+        }
+    }
+
+    /// Acts on the reports, and sends its own. `is_due` is true about once a second. Returns the reason if the replica has to restart.
+    pub(super) fn watch_service(
+        &mut self,
+        now: Instant,
+        is_due: bool,
+        environment: &impl Environment,
+        actions: &mut Vec<Action>,
+    ) -> Option<StopReason> {
+        if !self.state.service.is_on() || self.identity.is_none() {
+            return None;
+        }
+        let mut restart = None;
+        if mem::take(&mut self.service.has_news) || is_due {
+            self.find_present(now, environment);
+            self.watch_clocks(now);
+            self.watch_versions();
+            restart = self.watch_repairs(now, is_due, actions);
+            self.send_reports(now, is_due, actions);
+        }
+        self.submit_own_requests(now);
+        restart
+    }
+
+    fn find_present(&mut self, now: Instant, environment: &impl Environment) {
+        let (service, members, links) = (&mut self.service, &self.summaries.members, &self.links);
+        service.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
+        service.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < STALE);
+        service.sent.retain(|member, _| members.contains(*member));
+        service.connected =
+            environment.links().iter().filter(|link| link.connected).map(|link| link.member).collect();
+        let is_current = |member: &MemberId| {
+            service
+                .heard
+                .get(member)
+                .is_some_and(|heard| Some(heard.report.incarnation) == links.summarized_process(*member))
+        };
+        service.present = service.connected.iter().copied().filter(is_current).collect();
+    }
+
+    /// Answers those that have asked, and sends a report to each process that has had none. `is_due`: also to all others, if there is
+    /// news for them.
+    fn send_reports(&mut self, now: Instant, is_due: bool, actions: &mut Vec<Action>) {
+        let Some(header) = self.identity.as_ref().map(|identity| identity.header(&self.core)) else { return };
+        for (member, connection) in mem::take(&mut self.service.askers) {
+            let answer = Named::ServiceAnswer(header, self.report(now, Some(member)));
+            actions.push(Action::Send(Destination::Connection(connection), answer.into()));
+        }
+        let (decree, clock) = (self.state.service.applied.lock().answers.last(), self.service.clock);
+        let is_urgent =
+            self.service.comparison.has_differences() || self.state.service.repairs.lock().pending.is_some();
+        let has_majority = self.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
+        for member in self.service.connected.clone() {
+            let Some(incarnation) = self.links.summarized_process(member) else { continue };
+            let is_recent =
+                |heard: &Heard| now.since(heard.at) < OVERDUE && heard.report.incarnation == incarnation;
+            let wants_answer = !self.service.heard.get(&member).is_some_and(is_recent)
+                || self.state.service.clock.lock().is_none();
+            let has_had_it = |sent: &Sent| {
+                let has_changed = sent.decree != decree
+                    || sent.clock.distance(clock) > STEP
+                    || sent.has_majority != has_majority;
+                let has_news = is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT;
+                sent.incarnation == incarnation && !(is_due && has_news)
+            };
+            if !self.service.sent.get(&member).is_some_and(has_had_it) {
+                let mut report = self.report(now, Some(member));
+                report.wants_answer = wants_answer;
+                self.service.sent.insert(member, Sent { incarnation, at: now, decree, clock, has_majority });
+                actions.push(Action::Send(
+                    Destination::Peer(member),
+                    Named::ServiceReport(header, report).into(),
+                ));
+            }
+        }
+    }
+
+    /// The report of this replica, for another member or for a tool.
+    fn report(&self, now: Instant, receiver: Option<MemberId>) -> ServiceReport {
+        let (shared, mut report) = (&self.state.service, ServiceReport::default());
+        let identity = self.identity.as_ref();
+        report.incarnation = identity.map_or(0, |identity| identity.machine.announcement().incarnation);
+        (report.sent_at, report.version) = (now, shared.traits.get().map_or(0, |traits| traits.version));
+        let own = self.service.clock.shows(now);
+        report.clock = own.0;
+        report.majority_clock = shared
+            .clock
+            .lock()
+            .filter(|clock| !clock.is_hearsay)
+            .map_or(0, |clock| clock.reached(own, now).0);
+        report.skips.clone_from(&shared.repairs.lock().skips);
+        report.waits_to_skip = self.awaited_skip().map(|(position, _)| position);
+        let (applied, stopped_for) =
+            (shared.applied.lock(), identity.and_then(|identity| Some(identity.differs()?.0)));
+        if self.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
+            return report;
+        }
+        if !applied.lacks_answers {
+            report.answers = applied.answers.sample_of(SAMPLE);
+            let span = receiver.and_then(|member| self.service.comparison.span_of(member));
+            report.trail = span.map(|span| applied.trail.sample(span)).unwrap_or_default();
+        }
+        if stopped_for.is_none() {
+            report.digests.extend(&applied.digests);
+        }
+        report
+    }
+
+    /// Carries out an operator's order, or begins to.
+    ///
+    /// # Errors
+    /// The reason why nothing is done.
+    pub fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
+        if !self.state.service.is_on() {
+            return Err("its service does not run on `Replicated`".to_owned());
+        }
+        match order {
+            Order::Check => self.demand_check(),
+            Order::ResetTime => self.reset_time(now),
+            Order::TakeState(source) => self.take_state(source),
+        }?;
+        // A turn follows at once.
+        (self.service.has_news, self.wants_links) = (true, true);
+        Ok(())
+    }
+
+    /// What `rsl check` asks for.
+    pub fn findings(&self, now: Instant) -> Findings {
+        let (shared, mut findings) = (&self.state.service, Findings::default());
+        findings.requests = self.state.checksums.lock().sample();
+        findings.service = shared.is_on().then(|| self.report(now, None));
+        findings.has_digest = shared.traits.get().is_some_and(|traits| traits.has_digest);
+        findings.differences = self.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();
+        findings.has_stopped = self.state.differs();
+        findings.is_under_repair = shared.repairs.lock().pending.is_some();
+        findings
+    }
+
+    /// `None` unless the application is a `Replicated`.
+    pub fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
+        let differ = |subject| self.summaries.findings.iter().any(|finding| finding.subject == subject);
+        let (skew, time_ahead) = self.skew(now).unzip();
+        Some(ServiceStatus {
+            own_version: self.state.service.traits.get()?.version,
+            set_version: self.state.service.applied.lock().rules.version,
+            answers_differ: differ(Subject::Answers),
+            states_differ: differ(Subject::State),
+            skew,
+            time_ahead,
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! The version of a set and the commands that it has skipped. Both are a part of the replicated state.
+
+use std::io::{self, Read, Write};
+
+use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
+use rsl_core_protocol::types::Decree;
+
+use super::Position;
+
+/// Comes before the clients in a checkpoint, unless the rules are those of every earlier release.
+const MAGIC: &[u8; 8] = b"RSLAPP04";
+
+/// What decides how commands are applied, beside the application.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// The version of the service that all members have had.
+    pub version: u32,
+    /// The commands that an operator has had skipped, in ascending order.
+    pub skipped: Vec<Position>,
+}
+
+impl Rules {
+    /// Writes the beginning of a checkpoint.
+    pub fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        if *self == Rules::default() {
+            return Ok(());
+        }
+        into.write_all(MAGIC)?;
+        into.write_u32::<LE>(self.version)?;
+        into.write_u64::<LE>(self.skipped.len() as u64)?;
+        self.skipped.iter().try_for_each(|at| {
+            into.write_u64::<LE>(at.decree.0).and_then(|()| into.write_u32::<LE>(at.index))
+        })
+    }
+
+    /// Reads the beginning of a checkpoint. Returns the rest of it too.
+    pub fn load(from: &mut dyn Read) -> io::Result<(Rules, impl Read)> {
+        let (mut first, mut rules) = (vec![0; MAGIC.len()], Rules::default());
+        from.read_exact(&mut first)?;
+        if first == MAGIC {
+            first.clear();
+            rules.version = from.read_u32::<LE>()?;
+            for _ in 0..from.read_u64::<LE>()? {
+                rules
+                    .skipped
+                    .push(Position { decree: Decree(from.read_u64::<LE>()?), index: from.read_u32::<LE>()? });
+            }
+        }
+        Ok((rules, io::Cursor::new(first).chain(from)))
+    }
+}
+
+/// The set has a version that the application of this member does not know.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the set has version {set} of its service, and this member has version {own}: start it with version {set} or a later one"
+)]
+pub(super) struct TooOld {
+    set: u32,
+    own: u32,
+}
+
+impl TooOld {
+    pub(super) fn check(set: u32, own: u32) -> io::Result<()> {
+        if set > own { Err(io::Error::other(TooOld { set, own })) } else { Ok(()) }
+    }
+
+    pub(super) fn is(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|error| error.is::<TooOld>())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [V7-53]
+    #[test]
+    fn only_rules_that_say_something_change_a_checkpoint() {
+        let skipped = vec![Position { decree: Decree(2), index: 3 }];
+        for (rules, head) in [
+            (Rules::default(), &b""[..]),
+            (
+                Rules { version: 7, skipped },
+                b"RSLAPP04\x07\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0",
+            ),
+        ] {
+            let mut bytes = Vec::new();
+            rules.save(&mut bytes).unwrap();
+            assert_eq!(bytes, head);
+            bytes.extend(b"RSLAPP01 and more");
+            let mut from = &bytes[..];
+            let (loaded, rest) = Rules::load(&mut from).unwrap();
+            assert_eq!((loaded, &*io::read_to_string(rest).unwrap()), (rules, "RSLAPP01 and more"));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The time that a majority of the members' clocks has reached.
+//!
+//! The time of a set is the latest in its requests, in every release. So one wrong clock has to be kept out where a request gets its
+//! time: no member writes a time that a majority has not reached [V7-51].
+
+use std::time::Duration;
+
+use crate::replicated::Time;
+use crate::types::Instant;
+
+/// A clock counts as right if it is this close to the majority. Their readings are old by the time that they took to arrive.
+pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
+
+/// A wall clock, as its distance from the monotonic clock of this replica in microseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Offset(i128);
+
+impl Offset {
+    /// The clock that has shown `time` at `at`.
+    pub(crate) fn of(time: Time, at: Instant) -> Offset {
+        Offset(i128::from(time.0) - i128::from(at.0))
+    }
+
+    pub(crate) fn shows(self, now: Instant) -> Time {
+        Time(u64::try_from((self.0 + i128::from(now.0)).max(0)).unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn distance(self, other: Offset) -> Duration {
+        Duration::from_micros(u64::try_from(self.0.abs_diff(other.0)).unwrap_or(u64::MAX))
+    }
+}
+
+/// The range in which the own clock decides what a majority has reached. Outside it, the clocks of the others do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MajorityClock {
+    low: Option<Offset>,
+    high: Option<Offset>,
+    /// Another member has heard the majority.
+    pub(crate) is_hearsay: bool,
+}
+
+impl MajorityClock {
+    /// From the clocks of other voters, and the own one, which counts for `own` voters. `None` if they are fewer than `quorum`.
+    pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
+        others.sort_unstable_by(|a, b| b.cmp(a));
+        let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
+        let (low, high) = (reached_by(quorum), reached_by(quorum.saturating_sub(own)));
+        (others.len() + own >= quorum).then_some(MajorityClock { low, high, is_hearsay: false })
+    }
+
+    /// What another member has found.
+    pub(crate) const fn told(clock: Offset) -> MajorityClock {
+        MajorityClock { low: Some(clock), high: Some(clock), is_hearsay: true }
+    }
+
+    /// The latest time that a majority has reached, if the own clock shows `own` at `now`.
+    pub(crate) fn reached(self, own: Time, now: Instant) -> Time {
+        let time = self.low.map_or(own, |low| own.max(low.shows(now)));
+        self.high.map_or(time, |high| time.min(high.shows(now)))
+    }
+
+    pub(crate) fn time_for_request(self, own: Time, now: Instant) -> Time {
+        let reached = self.reached(own, now);
+        if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    /// The time of a request in seconds, two seconds after the others were read.
+    fn time(own: u64, others: &[u64], weight: usize, quorum: usize) -> Option<u64> {
+        let (second, at) = (1_000_000, Instant(5));
+        let others = others.iter().map(|time| Offset::of(Time(time * second), at)).collect();
+        let clock = MajorityClock::among(others, weight, quorum)?;
+        Some(clock.time_for_request(Time(own * second), at + Duration::from_secs(2)).0 / second)
+    }
+
+    /// [V7-51]
+    #[test]
+    fn no_minority_moves_the_time() {
+        assert_eq!(time(102, &[100, 9000], 1, 2), Some(102));
+        assert_eq!(time(9000, &[100, 90], 1, 2), Some(102));
+        assert_eq!(time(1, &[100, 110], 1, 2), Some(102));
+        assert_eq!(time(9000, &[9000, 100, 100, 100], 1, 3), Some(102));
+        // Of two that are left, the one that is behind decides.
+        assert_eq!([time(9000, &[100], 1, 2), time(102, &[9000], 1, 2)], [Some(102); 2]);
+        assert_eq!([time(9000, &[], 1, 2), time(9000, &[100], 0, 2)], [None; 2]);
+        assert_eq!(time(9000, &[100, 90, 9000], 0, 2), Some(102));
+        assert_eq!([time(7, &[], 1, 1), time(7, &[100], 2, 2)], [Some(7); 2]);
+    }
+}

@@ -1,0 +1,120 @@
+//! What the core of a `Replicated` shares with the loop of its node, which compares it with the other members.
+
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{Breadcrumb, Checksums, MajorityClock, Trail};
+use crate::format::{Repair, Repairs};
+use crate::replicated::{Position, Rules, Time};
+use crate::types::{Decree, Instant};
+
+/// A member keeps and reports so many of its newest digests.
+pub(crate) const DIGESTS: usize = 8;
+
+/// What an application says about itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traits {
+    /// Its requests carry a time.
+    pub keeps_time: bool,
+    /// It offers a digest of its state.
+    pub has_digest: bool,
+    /// The highest version of the set that it can run.
+    pub version: u32,
+}
+
+/// What the application has done so far.
+#[derive(Debug, Default)]
+pub(crate) struct Applied {
+    /// Its state has no command after this decree, and has this time and these rules.
+    pub(crate) decree: Decree,
+    pub(crate) time: Time,
+    pub(crate) rules: Rules,
+    /// The running checksum of its answers: after decrees, and after the newest commands.
+    pub(crate) answers: Checksums,
+    pub(crate) trail: Trail,
+    /// The checksum of the answers in the present decree.
+    pub(crate) of_decree: u64,
+    /// Its answers cannot be encoded, so there are no checksums of them.
+    pub(crate) lacks_answers: bool,
+    /// Its newest digests, and how long the last one has taken.
+    pub(crate) digests: VecDeque<(Decree, u64)>,
+    pub(crate) digest_took: Duration,
+    /// It has applied a batch since the members last took a digest.
+    pub(crate) is_unchecked: bool,
+}
+
+impl Applied {
+    /// The answers up to this decree were given elsewhere, or by an earlier process.
+    pub(crate) fn restart(&mut self, decree: Decree) {
+        self.answers.restart(decree);
+        self.trail.restart(decree);
+    }
+}
+
+/// The part of a node for a `Replicated`. With any other application it stays empty.
+#[derive(Debug, Default)]
+pub struct ServiceState {
+    pub(crate) traits: OnceLock<Traits>,
+    pub(crate) applied: Mutex<Applied>,
+    /// `None` while too few clocks are known.
+    pub(crate) clock: Mutex<Option<MajorityClock>>,
+    /// The contents of the repairs file.
+    pub(crate) repairs: Mutex<Repairs>,
+    pub(crate) breadcrumb: Mutex<Breadcrumb>,
+    /// The lowest version among the members that this one hears, itself included.
+    pub(crate) lowest_version: AtomicU32,
+}
+
+impl ServiceState {
+    /// Whether the application is a `Replicated`.
+    pub fn is_on(&self) -> bool {
+        self.traits.get().is_some()
+    }
+
+    pub(crate) fn attach(&self, traits: Traits) {
+        if self.traits.set(traits).is_ok() {
+            self.lowest_version.store(traits.version, Ordering::Relaxed);
+        }
+    }
+
+    /// The time for a new request, if the wall clock here shows `own` at `now`. `None` while too few clocks are known.
+    pub fn time(&self, own: Time, now: Instant) -> Option<Time> {
+        self.clock.lock().map(|clock| clock.time_for_request(own, now))
+    }
+
+    /// Whether the replica may give its checkpoints to others. One that takes another state has given up its own.
+    pub fn serves_checkpoints(&self) -> bool {
+        !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
+    }
+
+    /// The first decree that the copy of a state has to contain. An earlier state would end in the same command again.
+    pub(crate) fn needed_decree(&self) -> Decree {
+        match self.repairs.lock().pending {
+            Some(Repair::Skip { position, .. }) => position.decree,
+            _ => Decree::ZERO,
+        }
+    }
+
+    /// The commands of this decree that the members have agreed to skip.
+    pub(crate) fn skips_in(&self, decree: Decree) -> Vec<Position> {
+        self.repairs.lock().skips.iter().copied().filter(|skip| skip.decree == decree).collect()
+    }
+
+    /// A decree is executed, with or without commands. `is_given`: the application did not have it already.
+    pub(crate) fn finish(&self, decree: Decree, is_given: bool) {
+        if !self.is_on() {
+            return;
+        }
+        let applied = &mut *self.applied.lock();
+        if is_given {
+            applied.answers.add(decree, std::mem::take(&mut applied.of_decree));
+            applied.trail.reach(decree);
+        } else {
+            applied.restart(decree);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The running checksum of the answers after each of the newest commands. It finds the first command in a range of decrees that two
+//! members have answered differently [V7-49].
+
+use std::collections::VecDeque;
+
+use crate::replicated::Position;
+use crate::types::Decree;
+
+/// So many commands are kept, in 4 MiB. An earlier difference is known by its decrees alone.
+const KEPT: usize = 1 << 18;
+/// A sample has so many parts, so three exchanges search all that is kept.
+pub(crate) const PARTS: usize = 64;
+
+/// The commands after the first position, up to and including the second.
+pub(crate) type Span = (Position, Position);
+
+/// After all commands of a decree.
+const fn end_of(decree: Decree) -> Position {
+    Position { decree, index: u32::MAX }
+}
+
+/// The commands of these decrees.
+pub(crate) const fn span_of((first, last): (Decree, Decree)) -> Span {
+    (end_of(first.previous()), end_of(last))
+}
+
+/// A position and a sum, without the padding of a [`Position`].
+#[derive(Clone, Copy, Debug)]
+struct Entry(Decree, u32, u32);
+
+impl Entry {
+    const fn position(self) -> Position {
+        Position { decree: self.0, index: self.1 }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Trail {
+    /// In ascending order. The first one only marks the beginning.
+    entries: VecDeque<Entry>,
+    /// No command up to this decree is missing at the end.
+    reached: Decree,
+}
+
+impl Trail {
+    pub(crate) fn restart(&mut self, decree: Decree) {
+        self.entries.clear();
+        self.entries.push_back(Entry(decree, u32::MAX, 0));
+        self.reached = decree;
+    }
+
+    pub(crate) fn add(&mut self, at: Position, checksum: u32) {
+        let sum = self.entries.back().map_or(0, |last| last.2).wrapping_add(checksum);
+        if self.entries.len() == KEPT {
+            self.entries.pop_front();
+        }
+        self.entries.push_back(Entry(at.decree, at.index, sum));
+    }
+
+    pub(crate) const fn reach(&mut self, decree: Decree) {
+        self.reached = decree;
+    }
+
+    /// The number of entries up to a position.
+    fn count(&self, at: Position) -> usize {
+        self.entries.partition_point(|entry| entry.position() <= at)
+    }
+
+    fn after(&self, at: Position) -> Option<u32> {
+        let last = self.count(at).checked_sub(1).filter(|_| at.decree <= self.reached)?;
+        Some(self.entries[last].2)
+    }
+
+    /// The sums at both ends of a span and at even steps between them. Empty if a part of it is not kept.
+    pub(crate) fn sample(&self, (from, to): Span) -> Vec<(Position, u32)> {
+        let (first, end) = (self.count(from), self.count(to));
+        let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(PARTS).max(1));
+        let between = steps.map(|place| self.entries[place].position()).filter(|at| *at < to);
+        let all = [from].into_iter().chain(between).chain([to]);
+        all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
+    }
+
+    /// The first part of another member's sample in which the answers differ.
+    pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
+        let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
+        for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {
+            if offset(pair[0])? != offset(pair[1])? {
+                return Some((pair[0].0, pair[1].0));
+            }
+        }
+        None
+    }
+
+    /// The command in a span that has only one.
+    pub(crate) fn only(&self, (from, to): Span) -> Option<Position> {
+        let first = self.count(from);
+        (first > 0 && self.count(to) == first + 1).then(|| self.entries[first].position())
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    /// A member that has applied 100 commands in each of the decrees after `first` up to 2,000, and answers otherwise from `wrong` on.
+    fn trail(first: u64, wrong: Option<Position>) -> Trail {
+        let mut trail = Trail::default();
+        trail.restart(Decree(first));
+        for decree in (first + 1..=2000).map(Decree) {
+            for at in (0..100).map(|index| Position { decree, index }) {
+                trail.add(at, at.index + u32::from(wrong.is_some_and(|wrong| at >= wrong)));
+            }
+            trail.reach(decree);
+        }
+        trail
+    }
+
+    /// [V7-49]
+    #[test]
+    fn three_exchanges_find_the_first_command_that_differs() {
+        let sound = trail(0, None);
+        for (decree, index) in [(8, 0), (8, 1), (977, 63), (2000, 99)] {
+            let wrong = Position { decree: Decree(decree), index };
+            let (odd, mut span) = (trail(7, Some(wrong)), span_of((Decree(8), Decree(2000))));
+            for (sender, receiver) in [(&sound, &odd), (&odd, &sound), (&sound, &odd)] {
+                let sample = sender.sample(span);
+                assert!(sample.len() <= PARTS + 2);
+                span = receiver.narrow(&sample).unwrap();
+            }
+            assert_eq!([sound.only(span), odd.only(span)], [Some(wrong); 2]);
+            assert_eq!(odd.sample(span_of((Decree(7), Decree(9)))), []);
+        }
+        assert_eq!(sound.narrow(&trail(7, None).sample(span_of((Decree(8), Decree(2000))))), None);
+    }
+}

@@ -1,0 +1,214 @@
+//! The files with which an operator repairs the application of a `Replicated`: the command that it has not finished, and what the
+//! replica has to do about its state. Legacy directories do not have them.
+
+use std::fmt;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::types::{CommandPosition, Decree, MemberId, ProtocolVersion};
+use crate::wire::codec::{Reader, put_member_id};
+use crate::wire::{DecodeError, checksum};
+
+/// The file with the [`Repairs`].
+pub const REPAIRS_FILE: &str = "repairs.dat";
+/// The text file that names what is [`Unfinished`] in its first line, and why in the others. While a start executes its log, it is
+/// there without a name.
+pub const COMMAND_FILE: &str = "unfinished.txt";
+/// So many of the newest skipped commands are kept. A state remembers all that it has skipped.
+pub const MAX_SKIPS: usize = 32;
+
+const MAGIC: &[u8; 8] = b"RSLREPR1";
+const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
+
+/// An operator's order. Until it is carried out, the replica starts without the state of its application.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Repair {
+    /// Copy the state of this member.
+    TakeState(MemberId),
+    /// Skip a command as soon as all members wait for that. If one has applied it, copy its state instead.
+    Skip {
+        /// The command.
+        position: CommandPosition,
+        /// The members that have not got that far, or are gone. They do not count while they are down.
+        without: Vec<MemberId>,
+    },
+}
+
+/// What operators have ordered for a directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repairs {
+    /// The commands that the members have agreed to skip, in ascending order.
+    pub skips: Vec<CommandPosition>,
+    /// The order that is not carried out yet.
+    pub pending: Option<Repair>,
+}
+
+impl Repairs {
+    /// Adds commands that the members have agreed to skip. Returns whether that has changed anything.
+    pub fn add_skips(&mut self, skips: &[CommandPosition]) -> bool {
+        let mut all = [&self.skips, skips].concat();
+        all.sort_unstable();
+        all.dedup();
+        all.drain(..all.len().saturating_sub(MAX_SKIPS));
+        std::mem::replace(&mut self.skips, all) != self.skips
+    }
+
+    /// What holds for a new set that has the commands before `end`. Its later commands take the same positions again.
+    #[must_use]
+    pub fn before(&self, end: CommandPosition) -> Repairs {
+        Repairs { skips: self.skips.iter().copied().filter(|skip| *skip < end).collect(), pending: None }
+    }
+
+    /// The bytes of the file.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::from(&MAGIC[..]);
+        let put_member = |member: &MemberId, out: &mut BytesMut| {
+            put_member_id(*member, LAYOUT, out).expect("version 6 can encode every id")
+        };
+        out.put_u64_le(self.skips.len() as u64);
+        self.skips.iter().for_each(|skip| put_position(*skip, &mut out));
+        match &self.pending {
+            None => out.put_u8(0),
+            Some(Repair::TakeState(source)) => {
+                out.put_u8(1);
+                put_member(source, &mut out);
+            }
+            Some(Repair::Skip { position, without }) => {
+                out.put_u8(2);
+                put_position(*position, &mut out);
+                out.put_u64_le(without.len() as u64);
+                without.iter().for_each(|member| put_member(member, &mut out));
+            }
+        }
+        let sum = checksum(&out);
+        out.put_u64_le(sum);
+        out.freeze()
+    }
+
+    /// Decodes the file. `None` if it is damaged, or of a later release.
+    #[must_use]
+    pub fn decode(bytes: &Bytes) -> Option<Repairs> {
+        let (fields, sum) = bytes.split_last_chunk::<8>()?;
+        let rest = fields.strip_prefix(MAGIC).filter(|_| checksum(fields).to_le_bytes() == *sum)?;
+        Repairs::read(&mut Reader::new(&bytes.slice_ref(rest))).ok()
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Repairs, DecodeError> {
+        let skips =
+            (0..from.u64("number of skips")?).map(|_| read_position(from)).collect::<Result<_, _>>()?;
+        let pending = match from.u8("kind of repair")? {
+            0 => None,
+            1 => Some(Repair::TakeState(from.member_id(LAYOUT)?)),
+            2 => Some(Repair::Skip {
+                position: read_position(from)?,
+                without: (0..from.u64("number of members")?)
+                    .map(|_| from.member_id(LAYOUT))
+                    .collect::<Result<_, _>>()?,
+            }),
+            other => return Err(DecodeError::UnknownId(other.into())),
+        };
+        Ok(Repairs { skips, pending })
+    }
+}
+
+fn put_position(position: CommandPosition, out: &mut BytesMut) {
+    out.put_u64_le(position.decree.0);
+    out.put_u32_le(position.index);
+}
+
+fn read_position(from: &mut Reader<'_>) -> Result<CommandPosition, DecodeError> {
+    Ok(CommandPosition { decree: Decree(from.u64("decree")?), index: from.u32("index")? })
+}
+
+/// What an application has begun and not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unfinished {
+    /// The decree of the batch.
+    pub decree: Decree,
+    /// The command in it. `None` for the work before or after the commands, such as the commit of a transaction.
+    pub index: Option<u32>,
+}
+
+impl Unfinished {
+    /// Whether the command at this position may be the cause.
+    #[must_use]
+    pub fn covers(self, position: CommandPosition) -> bool {
+        self.decree == position.decree && self.index.is_none_or(|index| index == position.index)
+    }
+
+    /// The first line of the file. All have the same length, so that one can overwrite another.
+    #[must_use]
+    pub fn line(this: Option<Unfinished>) -> String {
+        let decree = this.map(|this| this.decree.to_string()).unwrap_or_default();
+        let index = this.and_then(|this| this.index).map(|index| format!(".{index}")).unwrap_or_default();
+        format!("{:32}\n", decree + &index)
+    }
+
+    /// Reads the file. `None` if it names nothing.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Unfinished> {
+        let line = text.lines().next()?.trim();
+        match line.parse() {
+            Ok(CommandPosition { decree, index }) => Some(Unfinished { decree, index: Some(index) }),
+            Err(_) => line.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),
+        }
+    }
+}
+
+impl fmt::Display for Unfinished {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.index {
+            Some(index) => write!(f, "the command at position {}.{index}", self.decree),
+            None => write!(f, "the batch of decree {}", self.decree),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(decree: u64) -> CommandPosition {
+        CommandPosition { decree: Decree(decree), index: 3 }
+    }
+
+    #[test]
+    fn repairs_come_back_whole_or_not_at_all() {
+        let member = MemberId::from_number(2);
+        let skip = Repair::Skip { position: at(9), without: vec![member] };
+        for pending in [None, Some(Repair::TakeState(member)), Some(skip)] {
+            let repairs = Repairs { skips: vec![at(1), at(5)], pending };
+            let bytes = repairs.encode();
+            assert_eq!(Repairs::decode(&bytes).as_ref(), Some(&repairs));
+            for place in 0..bytes.len() {
+                let mut damaged = bytes.to_vec();
+                damaged[place] ^= 1;
+                assert_eq!(
+                    [Repairs::decode(&damaged.into()), Repairs::decode(&bytes.slice(..place))],
+                    [None, None]
+                );
+            }
+            assert_eq!(repairs.before(at(5)), Repairs { skips: vec![at(1)], pending: None });
+        }
+    }
+
+    #[test]
+    fn the_newest_skips_are_kept_and_older_ones_are_no_news() {
+        let (mut repairs, all) = (Repairs::default(), Vec::from_iter((1..=40).map(at)));
+        assert!(repairs.add_skips(&all));
+        assert!(!repairs.add_skips(&all[..20]));
+        assert_eq!(repairs.skips, all[40 - MAX_SKIPS..]);
+    }
+
+    #[test]
+    fn every_line_overwrites_every_other() {
+        let unfinished = |index| Some(Unfinished { decree: Decree(u64::MAX), index });
+        for this in [None, unfinished(None), unfinished(Some(u32::MAX))] {
+            let line = Unfinished::line(this);
+            assert_eq!((line.len(), Unfinished::parse(&(line + "why\n"))), (33, this));
+        }
+    }
+}

@@ -1,0 +1,319 @@
+//! The mistakes of a service, and an operator who follows the manual. The other faults of the plan continue meanwhile, and the healing
+//! waits until the incident is over.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::checker::Violation;
+use super::disk::Crash;
+use super::plan::{Incident, member};
+use super::process::{DIRECTORY, Process};
+use super::service::{Mended, NEWEST, POISON, STRAY, YEAR, with_payload};
+use super::world::{Check, Event, World};
+use rsl_core_node::replicated::{Kind, Position, Time};
+use rsl_core_node::{Grouping, Order};
+use rsl_core_protocol::format::Repair;
+use rsl_core_protocol::types::{Decree, Instant, MemberId};
+use rsl_core_storage::tools::{cancel_skip, order_skip};
+use rsl_core_storage::{Disk, read_repairs, read_unfinished};
+
+/// The pause between two looks of the operator.
+const LOOK: Duration = Duration::from_millis(700);
+/// The operator waits so long for all members to end at a poison command, or for a state to be copied in its place.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// An incident must be over this long after the other faults.
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// How far the incident of a plan is.
+#[derive(Debug, Default)]
+pub(super) struct Course {
+    pub(super) mended: Mended,
+    is_open: bool,
+    /// When the mistake was submitted, and the newest decree then.
+    submitted_at: Option<Instant>,
+    proposed: Decree,
+    /// Where it is in the log.
+    position: Option<Position>,
+    /// When the operator has last changed course.
+    since: Instant,
+    /// The members that stay down until the command is skipped.
+    left_out: Vec<usize>,
+}
+
+impl Course {
+    pub(super) const fn is_open(&self) -> bool {
+        self.is_open
+    }
+}
+
+impl World<'_> {
+    pub(super) fn plan_incident(&mut self) {
+        self.checker.population.bad_clock = self.plan.service.bad_clock;
+        let Some(incident) = self.plan.service.incident else { return };
+        for (place, node) in self.nodes.iter_mut().enumerate() {
+            node.build.fails_at_poison =
+                matches!(incident, Incident::Poison { immune } if immune != Some(place));
+            node.build.strays = incident == Incident::Stray { node: place };
+        }
+        self.course.is_open = true;
+        let at = self.rng.between(Duration::ZERO, self.plan.safety);
+        self.after(at, Event::Incident);
+    }
+
+    /// A start may bring a later version of the service.
+    pub(super) fn upgrade_service(&mut self, node: usize) {
+        if self.plan.service.has_versions && self.rng.chance(400) {
+            let build = &mut self.nodes[node].build;
+            build.version = NEWEST.min(build.version + 1);
+        }
+    }
+
+    /// A member has ended for its program. One that is too old gets the newest, as the message says.
+    pub(super) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
+        if !why.starts_with("poison") {
+            if self.changes.is_empty() && node < self.plan.initial {
+                return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
+            }
+            self.nodes[node].build.version = NEWEST;
+        }
+        Ok(())
+    }
+
+    /// No difference is found unless one is planted, and its position is never a wrong one.
+    pub(super) fn check_service(&self, node: usize) -> Check {
+        let Some(process) = &self.nodes[node].process else { return Ok(()) };
+        let now = process.clock.shows(self.now);
+        if !process
+            .node
+            .service_status(now)
+            .is_some_and(|status| status.answers_differ || status.states_differ)
+        {
+            return Ok(());
+        }
+        let found = process.node.findings(now).differences;
+        let is_right = match self.plan.service.incident {
+            Some(Incident::Stray { .. }) => found.split("first at position ").skip(1).all(|rest| {
+                let named = rest.split([':', ',', ' ']).next().and_then(|text| text.parse().ok());
+                named.is_some_and(|named| self.checker.population.planted.contains(&named))
+            }),
+            _ => false,
+        };
+        if is_right { Ok(()) } else { Err(Violation::new("V7-49", format!("node {node} says: {found}"))) }
+    }
+
+    fn members(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
+        self.nodes[..self.plan.initial].iter().map(|node| node.process.as_ref())
+    }
+
+    /// Whether all members run with their state, and have no repair under way.
+    fn are_all_working(&self) -> bool {
+        let works = |process: &Process| {
+            let findings = process.node.findings(process.clock.shows(self.now));
+            !findings.has_stopped && !findings.is_under_repair && !process.state.progress.lacks_state()
+        };
+        self.members().all(|process| process.is_some_and(works))
+    }
+
+    /// Gives a running member an order. Returns whether it takes that.
+    fn order(&mut self, node: usize, order: Order) -> bool {
+        let (Some(end), now) = (self.end(node), self.now) else { return false };
+        let is_taken = self
+            .process(end)
+            .is_some_and(|process| process.node.obey(process.clock.shows(now), order).is_ok());
+        self.trace.note(now, &[45, node as u64, is_taken.into()], || {
+            format!("node {node} gets {order:?}: taken {is_taken}")
+        });
+        self.wake_soon(end);
+        is_taken
+    }
+
+    pub(super) fn attend_incident(&mut self) -> Check {
+        let Some(incident) = self.plan.service.incident else { return Ok(()) };
+        if self.now > Instant(0) + self.plan.safety + LIMIT + self.plan.patience() {
+            let says = self
+                .members()
+                .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
+            let text = format!(
+                "{incident:?} does not end: {:?}, and the members say {:?}",
+                self.course,
+                Vec::from_iter(says)
+            );
+            return Err(Violation::new("incident", text));
+        }
+        self.course.position = self.checker.population.planted.first().copied();
+        let is_over = match (incident, self.course.position) {
+            (Incident::NeedlessRepair, _) => self.repair_needlessly(),
+            (Incident::TimeAhead, _) => self.reset_time(),
+            (Incident::Poison { immune }, _) => self.skip_poison(immune),
+            (Incident::Stray { .. }, None) => self.plant(STRAY),
+            (Incident::Stray { .. }, Some(position)) => self.take_states(position),
+        };
+        self.course.is_open = !is_over;
+        if !is_over {
+            self.after(LOOK, Event::Incident);
+        }
+        Ok(())
+    }
+
+    /// Submits the mistake once. Returns true if that has come to nothing.
+    fn plant(&mut self, start: &[u8]) -> bool {
+        if self.course.submitted_at.is_some() {
+            // Much later requests have been executed, so this one is lost.
+            return self.checker.history.last_executed().0 > self.course.proposed.0 + 50;
+        } else if self.submit_special(start, b"") {
+            (self.course.submitted_at, self.course.proposed) =
+                (Some(self.now), self.checker.history.last_proposed());
+        }
+        false
+    }
+
+    fn repair_needlessly(&mut self) -> bool {
+        if self.course.submitted_at.is_some() {
+            return self.are_all_working();
+        }
+        let (node, source) = (self.rng.index(self.plan.initial), self.rng.index(self.plan.initial));
+        // A source has nothing to give before the first decree.
+        if self.checker.acknowledged() > 0 && self.order(node, Order::TakeState(member(source))) {
+            self.course.submitted_at = Some(self.now);
+        }
+        false
+    }
+
+    fn reset_time(&mut self) -> bool {
+        let Some(end) = self.open().pop() else { return false };
+        let wall = self.checker.population.clock(end.node, self.now);
+        let is_ahead = |process: &Process| {
+            let ahead = process
+                .node
+                .service_status(process.clock.shows(self.now))
+                .and_then(|status| status.time_ahead);
+            ahead.map(|ahead| ahead > Duration::from_micros(YEAR / 2))
+        };
+        let are_ahead: Vec<Option<bool>> = self.members().map(|process| is_ahead(process?)).collect();
+        if self.course.submitted_at.is_none() {
+            self.requests += 1;
+            let request = with_payload(
+                &Kind::Alarm.bare(Some(Time(wall.0 + 2 * YEAR))),
+                format!("request {} ", self.requests).as_bytes(),
+            );
+            self.course.submitted_at = self.submit(end, request, Grouping::Batched).then_some(self.now);
+        } else if are_ahead[end.node] == Some(true) {
+            self.order(end.node, Order::ResetTime);
+        }
+        self.course.submitted_at.is_some_and(|at| self.now.since(at) > PATIENCE)
+            && are_ahead.iter().all(|ahead| *ahead == Some(false))
+    }
+
+    /// One member after the other that says it differs takes the state of one that works.
+    fn take_states(&mut self, position: Position) -> bool {
+        let Some(all) = self.members().collect::<Option<Vec<_>>>() else { return false };
+        let local = |process: &Process| process.clock.shows(self.now);
+        let has_strayed =
+            |node: usize| all[node].machine.service().is_some_and(|service| service.has_strayed());
+        if all.iter().any(|process| process.node.findings(local(process)).is_under_repair) {
+            return false;
+        }
+        let is_past = |process: &&Process| process.state.progress.finished() >= position.decree;
+        let is_calm = |process: &&Process| process.node.difference().is_none();
+        if self.are_all_working()
+            && all.iter().all(is_past)
+            && (1..all.len()).all(|node| has_strayed(node) == has_strayed(0))
+        {
+            if all.iter().all(is_calm) {
+                self.course.mended.after(self.checker.history.last_proposed());
+                return true;
+            } else if !self.plan.service.stops_for_answers {
+                return false;
+            }
+        }
+        let differing = (0..all.len())
+            .filter(|node| !is_calm(&all[*node]))
+            .max_by_key(|node| (all[*node].state.differs(), has_strayed(*node)));
+        let Some(node) = differing else { return false };
+        let sources = (0..all.len())
+            .filter(|source| *source != node && !all[*source].state.differs() && is_past(&all[*source]));
+        if let Some(source) = sources.min_by_key(|source| has_strayed(*source)) {
+            self.order(node, Order::TakeState(member(source)));
+        }
+        false
+    }
+
+    fn disk_of(&self, node: usize) -> Arc<dyn Disk> {
+        Arc::new(self.nodes[node].disk.clone())
+    }
+
+    /// The position at which the directory of a member says that it has ended.
+    fn has_ended_at(&self, node: usize) -> Option<Position> {
+        let (unfinished, why) = read_unfinished(&*self.disk_of(node), Path::new(DIRECTORY)).ok()??;
+        Some(Position { decree: unfinished.decree, index: unfinished.index? }).filter(|_| why == "poison")
+    }
+
+    /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a failure.
+    fn run_tool(&mut self, node: usize, tool: impl FnOnce(&Arc<dyn Disk>, &Path) -> std::io::Result<()>) {
+        self.crash(node, Crash::Kill, Duration::from_millis(50));
+        let result = tool(&self.disk_of(node), Path::new(DIRECTORY));
+        self.trace.note(self.now, &[46, node as u64, result.is_ok().into()], || {
+            format!("rsl skip at node {node}: {result:?}")
+        });
+    }
+
+    fn skip_poison(&mut self, immune: Option<usize>) -> bool {
+        let members = 0..self.plan.initial;
+        let ended: Vec<(usize, Position)> =
+            members.clone().filter_map(|node| Some((node, self.has_ended_at(node)?))).collect();
+        if let Some((_, position)) = ended.first().filter(|_| self.course.position.is_none()) {
+            self.checker.population.planted.insert(*position);
+            self.course.since = self.now;
+        }
+        let Some(position) = self.checker.population.planted.first().copied() else {
+            return self.plant(POISON);
+        };
+        let repairs: Vec<_> = members
+            .clone()
+            .map(|node| read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default())
+            .collect();
+        let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
+        if is_agreed {
+            self.absent.clear();
+            std::mem::take(&mut self.course.left_out)
+                .into_iter()
+                .for_each(|node| self.after(LOOK, Event::Start(node)));
+        }
+        let is_late = self.now.since(self.course.since) > PATIENCE;
+        if is_late && !is_agreed && self.course.left_out.is_empty() {
+            self.course.since = self.now;
+            if immune.is_some() {
+                // The member that can apply it may need the others to learn that it is chosen.
+                for node in members.filter(|node| repairs[*node].pending.is_some()) {
+                    if self.nodes[node]
+                        .process
+                        .as_ref()
+                        .is_none_or(|process| process.state.progress.lacks_state())
+                    {
+                        self.run_tool(node, |disk, path| cancel_skip(disk, path).map(drop));
+                    }
+                }
+                self.course.submitted_at = Some(self.now);
+                return false;
+            }
+            self.course.left_out =
+                members.filter(|node| ended.iter().all(|(other, _)| other != node)).collect();
+            self.absent.clone_from(&self.course.left_out);
+            self.course.left_out.clone().into_iter().for_each(|node| self.crash(node, Crash::Kill, LOOK));
+        }
+        let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
+        let has_paused = self.course.submitted_at.is_some_and(|at| self.now.since(at) > PATIENCE / 2);
+        for (node, _) in ended.into_iter().filter(|_| immune.is_none() || has_paused) {
+            let has_order = match &repairs[node].pending {
+                Some(Repair::Skip { without: known, .. }) => is_agreed || *known == without,
+                _ => repairs[node].skips.contains(&position),
+            };
+            if !has_order && self.rng.chance(500) {
+                self.run_tool(node, |disk, path| order_skip(disk, path, position, &without));
+            }
+        }
+        let is_past = |process: &Process| process.state.progress.finished() >= position.decree;
+        self.are_all_working() && self.members().flatten().all(is_past)
+    }
+}

@@ -1,0 +1,74 @@
+//! The program of the service at one node: its version, and the mistakes that are planted in it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rsl_core_protocol::types::Decree;
+
+use crate::plan::Plan;
+
+/// The highest version of a service.
+pub(crate) const NEWEST: u32 = 3;
+/// Start of a command at which the application fails.
+pub(crate) const POISON: &[u8; 4] = b"\0BAD";
+/// Start of a command that one member answers and stores in its own way.
+pub(crate) const STRAY: &[u8; 4] = b"\0ODD";
+
+/// The last decree at which the mistake counts, once all members have the same state again. An old checkpoint may still have its mark.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mended(Arc<AtomicU64>);
+
+impl Mended {
+    pub(crate) fn after(&self, decree: Decree) {
+        self.0.store(decree.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_at(&self, decree: Decree) -> bool {
+        (1..decree.0).contains(&self.0.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_at(Decree(u64::MAX))
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Build {
+    pub(crate) version: u32,
+    pub(crate) has_digest: bool,
+    pub(crate) fails_at_poison: bool,
+    pub(crate) strays: bool,
+    pub(crate) mended: Mended,
+}
+
+impl Build {
+    pub(crate) fn first(plan: &Plan, mended: &Mended) -> Build {
+        Build { has_digest: plan.service.has_digest, mended: mended.clone(), ..Build::default() }
+    }
+
+    pub(crate) fn newest(plan: &Plan) -> Build {
+        Build {
+            version: if plan.service.has_versions { NEWEST } else { 0 },
+            ..Build::first(plan, &Mended::default())
+        }
+    }
+
+    /// Whether a member that ends with this message may do so for its program.
+    pub(crate) fn may_end_with(&self, why: &str) -> bool {
+        (self.fails_at_poison && why.starts_with("poison")) || why.starts_with("the set has version")
+    }
+}
+
+/// The version that a client's command needs.
+pub(super) fn needs(payload: &[u8]) -> u32 {
+    let rest = u32::try_from(payload.len() % 8).unwrap_or_default();
+    if payload.starts_with(b"request ") && rest <= NEWEST { rest } else { 0 }
+}
+
+/// The same command for every version.
+pub(crate) fn without_version(mut payload: Vec<u8>) -> Vec<u8> {
+    while needs(&payload) > 0 {
+        payload.push(b'x');
+    }
+    payload
+}

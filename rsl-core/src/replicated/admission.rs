@@ -1,0 +1,64 @@
+//! A command becomes a request when the set has the version that it needs, and this member knows the time.
+
+use std::future::pending;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::calls::before;
+use super::request::{encode, wall_time};
+use super::{Replicable, Replicated, WriteError};
+use crate::node::replicated::{Kind, TooEarly};
+use crate::replica::Refused;
+
+/// How long a write at the leader waits. A new leader needs a round of messages for either.
+const AT_LEADER: Duration = Duration::from_secs(3);
+/// The first and the longest pause between two looks.
+const LOOKS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+
+impl<A: Replicable> Replicated<A> {
+    /// The request for a command, or why that has to wait.
+    fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
+        let shared = self.0.replica.shared();
+        let clocks = || (wall_time(), shared.clock.now());
+        match self.0.machine.core.admit(A::version_for(command), &shared.service, clocks) {
+            Ok(time) => encode(kind, time, command, shared.admission.longest_request())
+                .map(Ok)
+                .map_err(WriteError::Invalid),
+            Err(why) => Ok(Err(why)),
+        }
+    }
+
+    /// The request for a command. A write at any member waits for it `until` then; any other only while this member leads.
+    pub(super) async fn request(
+        &self,
+        kind: Kind,
+        command: &A::Command,
+        until: Option<Instant>,
+    ) -> Result<Bytes, WriteError> {
+        let (mut limit, mut pause) = (until, LOOKS.0);
+        loop {
+            let why = match self.try_request(kind, command)? {
+                Ok(request) => return Ok(request),
+                Err(why) => why,
+            };
+            let (now, is_hopeless) =
+                (Instant::now(), matches!(why, TooEarly::Version { may_rise: false, .. }));
+            let limit = *limit.get_or_insert(now + AT_LEADER);
+            if self.is_ending() {
+                return Err(WriteError::Stopped);
+            } else if until.is_none() && !self.is_leader() {
+                return Err(self.refusal(Refused::NotPrimary));
+            } else if now >= limit || is_hopeless {
+                return Err(match why {
+                    TooEarly::Version { version, .. } => {
+                        WriteError::TooEarly { needs: A::version_for(command), version }
+                    }
+                    TooEarly::Clocks => WriteError::NotTaken,
+                });
+            }
+            before(limit.min(now + pause), pending::<()>()).await;
+            pause = LOOKS.1.min(2 * pause);
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The repairs that an operator has ordered for a directory, and the command that its application has not finished.
+
+use std::io;
+use std::path::Path;
+
+use super::directory::Directory;
+use super::disk::{Disk, read_file};
+use crate::format::{COMMAND_FILE, REPAIRS_FILE, Repairs, Unfinished};
+
+/// Neither file is ever so long.
+const LONGEST: usize = 1 << 20;
+
+impl Directory {
+    /// Replaces the repairs atomically.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn write_repairs(&self, repairs: &Repairs) -> io::Result<()> {
+        if *repairs == Repairs::default() {
+            self.remove_durably(REPAIRS_FILE)
+        } else {
+            self.replace(REPAIRS_FILE, &repairs.encode())
+        }
+    }
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match read_file(disk, path, LONGEST) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// What operators have ordered for a directory.
+///
+/// # Errors
+/// When the disk fails, or (as `InvalidData`) the file is damaged.
+pub fn read_repairs(disk: &dyn Disk, directory: &Path) -> io::Result<Repairs> {
+    let Some(bytes) = read(disk, &directory.join(REPAIRS_FILE))? else { return Ok(Repairs::default()) };
+    let why = "the file is damaged: move it aside, and give the command again if a repair was under way";
+    Repairs::decode(&bytes.into()).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
+/// What the application was applying when its last run ended, and the reason if that is known.
+///
+/// # Errors
+/// When the disk fails.
+pub fn read_unfinished(disk: &dyn Disk, directory: &Path) -> io::Result<Option<(Unfinished, String)>> {
+    let bytes = read(disk, &directory.join(COMMAND_FILE))?.unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let why = text.split_once('\n').map_or("", |(_, why)| why.trim());
+    Ok(Unfinished::parse(&text).map(|unfinished| (unfinished, why.to_owned())))
+}

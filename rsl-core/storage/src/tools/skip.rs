@@ -1,0 +1,75 @@
+//! `rsl skip`: orders a member to skip a command that ends its application. The members carry that out together, and only if none of
+//! them has applied the command.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::without_history;
+use crate::format::{Repair, Repairs};
+use crate::types::{CommandPosition, MemberId};
+use crate::{Directory, Disk, Listing, read_repairs, read_unfinished};
+
+fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
+    if let Some(why) = without_history(&**disk, path) {
+        return Err(io::Error::other(why));
+    }
+    let directory = Directory::open(Arc::clone(disk), path).map_err(io::Error::other)?;
+    Ok((directory, read_repairs(&**disk, path)?))
+}
+
+/// Orders the stopped member of this directory to skip a command. It will not wait for the members `without`.
+///
+/// # Errors
+/// When the member runs, or the directory does not show that it has never applied the command.
+pub fn order_skip(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    position: CommandPosition,
+    without: &[MemberId],
+) -> io::Result<()> {
+    let (directory, mut repairs) = open(disk, path)?;
+    let refused = |why: String| Err(io::Error::other(why));
+    if repairs.skips.contains(&position) {
+        return Ok(());
+    } else if let Some(Repair::TakeState(source)) = repairs.pending {
+        return refused(format!(
+            "this member is taking the state of member {source}, and applies nothing before that"
+        ));
+    } else if let Some(saved) =
+        Listing::read(&**disk, path)?.checkpoints.last().filter(|saved| **saved >= position.decree)
+    {
+        return refused(format!(
+            "this member has applied the command: it has a checkpoint of decree {saved}"
+        ));
+    }
+    match read_unfinished(&**disk, path)? {
+        Some((unfinished, _)) if unfinished.covers(position) => {}
+        Some((unfinished, _)) => {
+            return refused(format!("this member has ended in {unfinished}, not at position {position}"));
+        }
+        // A log does not show what was executed. A member may even answer before its own log has the command.
+        None => {
+            return refused(format!(
+                "this member has not ended at position {position}, so it may have applied the command (see docs/RECOVERY.md, \"A \
+                 poison command\")"
+            ));
+        }
+    }
+    repairs.pending = Some(Repair::Skip { position, without: without.to_vec() });
+    directory.write_repairs(&repairs)
+}
+
+/// Takes back the order to skip a command, while the member is stopped. Returns that command.
+///
+/// # Errors
+/// When the member runs, or has no such order any more.
+pub fn cancel_skip(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<CommandPosition> {
+    let (directory, mut repairs) = open(disk, path)?;
+    let Some(Repair::Skip { position, .. }) = repairs.pending.take() else {
+        return Err(io::Error::other(
+            "this member does not wait to skip a command; a skip that the members have agreed on is final",
+        ));
+    };
+    directory.write_repairs(&repairs).map(|()| position)
+}
