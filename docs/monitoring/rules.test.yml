@@ -77,6 +77,23 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="RslHistoryDiffers",address=":1"}', value: 1 }
+  - name: the mistakes of a service, and one late report of a clock
+    interval: 1m
+    input_series:
+      - { series: 'rsl_states_differ{job="j",address=":1"}', values: 0x4 1x5 }
+      - { series: 'rsl_answers_differ{job="j",address=":2"}', values: 0x4 1x5 }
+      - { series: 'rsl_clock_skew_seconds{job="j",address=":1"}', values: 0 5 0x8 }
+      - { series: 'rsl_clock_skew_seconds{job="j",address=":2"}', values: 0x4 -60x5 }
+      - { series: 'rsl_set_time_ahead_seconds{job="j",address=":1"}', values: 0x4 31536000x5 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="RslStatesDiffer",address=":1"}', value: 1 }
+          - { labels: '{alertname="RslAnswersDiffer",address=":2"}', value: 1 }
+          - { labels: '{alertname="RslClockSkew",address=":2"}', value: 1 }
+          - { labels: '{alertname="RslSetTimeAhead",address=":1"}', value: 1 }
   - name: a long log without any checkpoint
     interval: 1m
     input_series:

@@ -60,6 +60,36 @@ groups:
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} has executed other requests than another member"
           description: "`/readyz` of {{ $labels.instance }} names the decrees. Keep all files, and follow 'Members that differ' in RECOVERY.md."
+      - alert: RslStatesDiffer
+        expr: rsl_states_differ == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have different states"
+          description: "`rsl check` names them. Follow 'A service that is not deterministic' in RECOVERY.md."
+      - alert: RslAnswersDiffer
+        expr: rsl_answers_differ == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have given different answers"
+          description: "`rsl check` names the first position. Follow 'A service that is not deterministic' in RECOVERY.md."
+      - alert: RslClockSkew
+        expr: abs(rsl_clock_skew_seconds) > 2
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of replica {{ $labels.replica }} at {{ $labels.address }} differs from those of a majority"
+          description: "The set does not use it. Correct it before a second clock goes wrong; see 'A wrong clock' in RECOVERY.md."
+      - alert: RslSetTimeAhead
+        expr: rsl_set_time_ahead_seconds > 2
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The time of the set of replica {{ $labels.replica }} at {{ $labels.address }} is ahead of the clocks"
+          description: "Nothing expires until the clocks reach it. Follow 'A wrong clock' in RECOVERY.md."
       - alert: RslFilesMissing
         expr: rsl_files_missing == 1
         labels:

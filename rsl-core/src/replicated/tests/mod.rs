@@ -4,6 +4,7 @@ mod anywhere;
 mod changes;
 mod checkpoints;
 mod election_delay;
+mod guest;
 mod late;
 mod many;
 mod on_disk;
@@ -11,6 +12,7 @@ mod once;
 mod time;
 mod timeouts;
 mod tls;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

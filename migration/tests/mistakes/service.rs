@@ -1,0 +1,132 @@
+//! A service with planted mistakes, as a process. It answers each line of its input with `ok TEXT` or `error TEXT`.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::io::{self, Read, Write};
+use std::time::{Duration, SystemTime};
+
+use rsl_core::replica::Setup;
+use rsl_core::replicated::{Application, Member, Replicated, Settings, StateDigest, StoreResult, Timed};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Put(String, String),
+    Delete(String),
+    /// Version 2 has added it.
+    Append(String, String),
+    /// Stores the luck of each member.
+    Draw(String),
+    Panic,
+    Abort,
+    /// Answers with the time of the set in seconds.
+    Time,
+}
+rsl_core::json_codec!(Command);
+
+#[derive(Default)]
+struct Keys {
+    values: BTreeMap<String, String>,
+    seconds: u64,
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap()
+}
+
+impl Application for Keys {
+    type Command = Command;
+    type Answer = String;
+
+    fn apply(&mut self, command: Command) -> String {
+        let (key, value) = match command {
+            Command::Put(key, value) => (key, value),
+            Command::Append(key, more) => (key.clone(), self.values.remove(&key).unwrap_or_default() + &more),
+            Command::Draw(key) => (key, variable("LUCK")),
+            Command::Delete(key) => return self.values.remove(&key).unwrap_or_default(),
+            Command::Panic => panic!("nobody has thought of this"),
+            Command::Abort => std::process::exit(70),
+            Command::Time => return self.seconds.to_string(),
+        };
+        self.values.insert(key, value.clone());
+        value
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        Ok(serde_json::to_writer(into, &self.values)?)
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        self.values = serde_json::from_reader(from)?;
+        Ok(())
+    }
+
+    fn timed(&mut self) -> Option<&mut dyn Timed> {
+        Some(self)
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        Some(self)
+    }
+
+    fn service_version(&self) -> u32 {
+        variable("VERSION").parse().unwrap()
+    }
+
+    fn required_version(command: &Command) -> u32 {
+        if matches!(command, Command::Append(..)) { 2 } else { 0 }
+    }
+}
+
+impl Timed for Keys {
+    fn advance(&mut self, now: SystemTime) {
+        self.seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
+    }
+
+    fn alarm(&self) -> Option<SystemTime> {
+        None
+    }
+}
+
+impl StateDigest for Keys {
+    fn digest(&self) -> StoreResult<u64> {
+        Ok(rsl_core::wire::checksum(&serde_json::to_vec(&self.values)?))
+    }
+}
+
+async fn answer(keys: &Replicated<Keys>, line: &str) -> StoreResult<String> {
+    Ok(match line {
+        "read" => keys.read(|keys| serde_json::to_string(&keys.values)).await??,
+        "metrics" => rsl_core::metrics::text().replace('\n', ";"),
+        command => keys.write_anywhere(&serde_json::from_str(command)?, Duration::from_secs(60)).await?,
+    })
+}
+
+async fn serve() -> StoreResult<()> {
+    let addresses = variable("MEMBERS");
+    let members =
+        (1..).zip(addresses.split(',')).map(|(id, address): (u32, _)| Member::new(&id.to_string(), address));
+    let settings =
+        Settings::new(variable("DATA"), &variable("MEMBER"), &members.collect::<Result<Vec<_>, _>>()?)?;
+    let keys =
+        Replicated::start(settings.wait_for_all_founders().setup(Setup::environment), Keys::default).await?;
+    let (caller, runtime) = (keys.clone(), tokio::runtime::Handle::current());
+    std::thread::spawn(move || {
+        for line in io::stdin().lines().map_while(Result::ok) {
+            match runtime.block_on(answer(&caller, &line)) {
+                Ok(text) => println!("ok {text}"),
+                Err(error) => println!("error {error}"),
+            }
+        }
+        // The test has ended.
+        std::process::exit(0);
+    });
+    Err(format!("{:?}", keys.ended().await).into())
+}
+
+pub(crate) fn run() -> ! {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
+    let ended = tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(serve());
+    eprintln!("ended: {}", ended.unwrap_err());
+    std::process::exit(1)
+}
