@@ -104,6 +104,8 @@ pub(super) struct Replay<'a> {
     unusable: Vec<(Decree, Ballot)>,
     /// The newest unusable checkpoint, and the reason.
     damaged: Option<(Decree, String)>,
+    /// The replay begins at a decree that the caller names, and tries no checkpoint.
+    ignores_checkpoints: bool,
     /// What other members can replace.
     help: Help,
     /// Whether the history ends before damage.
@@ -111,7 +113,7 @@ pub(super) struct Replay<'a> {
     /// What the logs are known to have held.
     pub(super) progress: Progress,
     /// The decree of the last vote record.
-    last_vote: Option<Decree>,
+    pub(super) last_vote: Option<Decree>,
     /// The highest decree of a vote record, also after a gap. Linked votes may go back.
     highest_vote: Decree,
     /// The last decree that a linked vote record names as chosen. No later record replaces an earlier one.
@@ -161,6 +163,7 @@ impl<'a> Replay<'a> {
             saved: Vec::new(),
             unusable: Vec::new(),
             damaged: None,
+            ignores_checkpoints: false,
             help: Help::None,
             is_cut: false,
             progress: Progress::default(),
@@ -219,6 +222,17 @@ impl<'a> Replay<'a> {
         });
         self.look_for_loss();
         save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
+    }
+
+    /// Executes the chosen decrees after `decree`, for a caller that has the state from elsewhere or needs none. What `target` has
+    /// executed before an error is chosen too.
+    pub(super) fn run_after(
+        &mut self,
+        decree: Decree,
+        target: &mut dyn RestoreTarget,
+    ) -> Result<(), RestoreError> {
+        (self.executed, self.ignores_checkpoints) = (decree, true);
+        self.read_logs(target, None)
     }
 
     /// The difference in age between the newest replayed log and the checkpoint, or the first replayed log [XFER-32].

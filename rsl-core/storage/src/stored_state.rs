@@ -174,8 +174,10 @@ impl Resume {
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
         let (is_whole, is_loading) = (executed.is_some() && pointer.is_none(), stored.is_loading());
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // The log of a restored backup ends one decree after it. A state that is left from before may happen to be just as far.
-        let may_be_left = directory.is_unused && is_whole && stored.decree <= needed.next();
+        // A state that is left from before a restore may happen to be within the new log. That ends one decree after the backup, or at
+        // a cut, whose decree the state may have executed as a whole.
+        let is_nameless = stored.set.is_none() && directory.set().is_some();
+        let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
         Ok(Resume {
             stored,
             set: directory.set(),

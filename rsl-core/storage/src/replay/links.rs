@@ -102,7 +102,8 @@ impl Replay<'_> {
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
         // Earlier releases left no marks: before the oldest checkpoint, one may have been deleted anywhere.
-        let oldest = checkpoints.first().copied().filter(|at| *at > before && !self.unusable.is_empty());
+        let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
+        let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
             Err(RestoreReason::Damaged(format!(
                 "without {}, nothing proves that the votes before {} were chosen; see \"A damaged checkpoint\" in docs/RECOVERY.md",

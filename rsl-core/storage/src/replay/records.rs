@@ -50,9 +50,10 @@ impl Replay<'_> {
         let next = self.executed.next();
         // Logs before the selected one are not replayed [STOR-63]. Without a checkpoint all logs are replayed: even
         // if `1.log` exists, `0.log` may contain a promise that is stored nowhere else [HARD-39].
-        let first = match &self.checkpoint {
-            Some(_) => listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len()),
-            None => 0,
+        let first = if self.checkpoint.is_some() || self.executed > Decree::ZERO {
+            listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len())
+        } else {
+            0
         };
         let (earlier, selected) = listing.logs.split_at(first);
         if self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied) {

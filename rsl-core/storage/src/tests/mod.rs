@@ -32,6 +32,7 @@ mod os;
 mod promises;
 mod replaced;
 mod restart;
+mod restore_point;
 mod room;
 mod scenarios;
 mod shortfall;

@@ -5,11 +5,11 @@ use super::*;
 use crate::format::{LEGACY_GUARD_FILE, PROGRESS_FILE, PROMISE_FILE, Promise};
 use crate::wire::Link;
 
-fn shared(disk: &MemDisk) -> Arc<dyn Disk> {
+pub(super) fn shared(disk: &MemDisk) -> Arc<dyn Disk> {
     Arc::new(disk.clone())
 }
 
-fn new_members() -> Vec<Node> {
+pub(super) fn new_members() -> Vec<Node> {
     members(6).nodes[3..].to_vec()
 }
 
@@ -23,7 +23,7 @@ fn with_log(records: &[Record]) -> MemDisk {
     disk
 }
 
-fn as_vote(record: &Record) -> Vote {
+pub(super) fn as_vote(record: &Record) -> Vote {
     let Record::Vote(vote) = record else { panic!("a vote") };
     vote.clone()
 }
@@ -43,7 +43,7 @@ fn decided(vote: &Record) -> Record {
 }
 
 /// [`chain`], a linked change at decree 7 and its decision, then votes 8 and 9 and another change with its decision.
-fn two_changes() -> Vec<Record> {
+pub(super) fn two_changes() -> Vec<Record> {
     let mut records = chain();
     let header = Header { payload: 6, ..header(ProtocolVersion::V6, 7, ballot(1)) };
     let link = Link::to(&as_vote(&records[6]));

@@ -4,18 +4,25 @@
 
 mod backup;
 mod checks;
+mod chosen;
+mod cut;
+mod foreign;
 mod recover;
 mod restore;
 mod skip;
+mod restore_point;
 
 use std::io;
 use std::path::Path;
 
 pub use backup::{BackupFile, Exactly, Stage};
 pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
+pub use chosen::{ChosenEnd, read_chosen};
+pub use cut::{Timekeeping, Until};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
 pub use skip::{cancel_skip, order_skip};
+pub use restore_point::{NewMember, RestorePoint};
 
 use crate::directory::sync_name;
 use crate::format::FileName;

@@ -11,7 +11,8 @@ use crate::identity::{SCRATCH, checksum_of_ids, write_lineage};
 use crate::rewrite::{PendingChange, changed_header, rewrite};
 use crate::types::{MemberSet, Node, SetId};
 use crate::{
-    CheckpointError, CheckpointReader, DirectoryError, Disk, RewriteError, StoredPosition, read_identity,
+    CheckpointError, CheckpointReader, DirectoryError, Disk, DiskFile, OpenMode, RewriteError,
+    StoredPosition, read_identity,
 };
 
 /// Why a backup cannot be restored.
@@ -35,6 +36,35 @@ pub enum BackupError {
     /// The backup is damaged, or the members cannot be used.
     #[error(transparent)]
     Rewrite(#[from] RewriteError),
+    /// The logs do not lead from the backup to the cut.
+    #[error("{}: {reason}", path.display())]
+    Logs {
+        /// Their directory.
+        path: PathBuf,
+        /// What is wrong, and what to do.
+        reason: String,
+    },
+}
+
+pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
+    move |error| BackupError::Io { path: path.to_owned(), error }
+}
+
+/// Reads the backup at `path` to its end. Returns it with the checksum of its state.
+pub(super) fn open_backup(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<(Arc<dyn DiskFile>, CheckpointReader, u64), BackupError> {
+    let unreadable = |error| RewriteError::Unreadable { path: path.to_owned(), error };
+    let file = disk.open(path, OpenMode::Read).map_err(|error| unreadable(error.into()))?;
+    let mut state = CheckpointReader::new(Arc::clone(&file)).map_err(unreadable)?;
+    if StoredPosition::pointer_in(&mut state).map_err(failed(path))?.is_some() {
+        return Err(failed(path)(io::Error::other(
+            "it only points to a state on disk: take a backup with `rsl backup`",
+        )));
+    }
+    let sum = checksum_of(&mut state).map_err(|error| unreadable(CheckpointError::Io(error)))?;
+    Ok((file, state, sum.value()))
 }
 
 /// The members of a set that is restored from a backup with this header.
@@ -70,25 +100,11 @@ pub fn restore_with_token(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |error| BackupError::Io { path, error }
-    };
-    let unreadable = |error| RewriteError::Unreadable { path: backup.to_owned(), error };
-    let mut state = CheckpointReader::open(&**disk, backup).map_err(unreadable)?;
-    if StoredPosition::pointer_in(&mut state).map_err(failed(backup))?.is_some() {
-        return Err(failed(backup)(io::Error::other(
-            "it only points to a state on disk: take a backup with `rsl backup`",
-        )));
-    }
+    let (_, state, sum) = open_backup(&**disk, backup)?;
     let name = FileName::Checkpoint(state.header().executed).to_string();
     create_directories(&**disk, own).map_err(failed(own))?;
-    let reading = checksum_of(&mut state).map_err(|error| unreadable(CheckpointError::Io(error)))?;
     let next_vote = state.header().next_vote.encoded();
-    let set = SetId::derived(
-        reading.value(),
-        checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes),
-    );
+    let set = SetId::derived(sum, checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes));
     // The root of a volume has the first entry. An interrupted run leaves the others, which are overwritten unless they may be the backup.
     let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {

@@ -1,0 +1,88 @@
+//! Reads the votes that the logs of a directory prove to be chosen, from any decree on and without a state.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::format::Promise;
+use crate::history::settings;
+use crate::replay::Replay;
+use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use crate::wire::Vote;
+use crate::{
+    CheckpointReader, Disk, Listing, Note, Preallocation, RestoreError, RestoreSettings, RestoreTarget,
+    SaveAnswer,
+};
+
+/// Where [`read_chosen`] has ended.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ChosenEnd {
+    /// The last decree that is proved to be chosen, or else the one after which the reading began.
+    pub last: Decree,
+    /// The accepted votes after it, oldest first. They may never be chosen.
+    pub unproved: Vec<Vote>,
+    /// Why the logs cannot be followed further, although they hold more.
+    pub problem: Option<String>,
+    /// The highest ballot in the records that were read.
+    pub(super) promised: Ballot,
+    /// The decree of the last vote that was read.
+    pub(super) newest: Option<Decree>,
+}
+
+/// Calls `each` with the chosen vote of every decree after `after`, up to `limit`. The proof is that of a restart [STOR-60] [V7-21].
+/// It takes no lock and writes nothing, so the replica may be running.
+pub fn read_chosen(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    after: Decree,
+    limit: Decree,
+    each: &mut dyn FnMut(&Vote),
+) -> ChosenEnd {
+    // The files do not say whether their replica writes over zeroes. That decides only what a torn last record may look like.
+    let settings = RestoreSettings {
+        zeroes_ahead: Preallocation::ZEROES,
+        ..settings(MemberId::EMPTY, ProtocolVersion::V6)
+    };
+    let mut read = || -> Result<ChosenEnd, RestoreError> {
+        let listing = Listing::read(&**disk, dir).map_err(|error| RestoreError::new(dir, error))?;
+        let mut replay = Replay::new(disk, dir, &listing, &settings, Promise::default())?.up_to(limit);
+        let failure = replay.run_after(after, &mut Listener(each)).err().map(|error| error.to_string());
+        let damage = replay.notes.iter().find(|note| matches!(note, Note::RecordsBeyondTorn { .. }));
+        let problem = failure.or(damage.map(Note::to_string));
+        let is_unproved = |vote: &&Vote| vote.decree() > replay.executed && vote.ballot() != Ballot::EMPTY;
+        let unproved = replay.unpassed.iter().chain([&replay.accepted]).filter(is_unproved).cloned();
+        Ok(ChosenEnd {
+            last: replay.executed,
+            unproved: unproved.collect(),
+            problem,
+            promised: replay.promised,
+            newest: replay.last_vote,
+        })
+    };
+    read().unwrap_or_else(|error| ChosenEnd {
+        last: after,
+        problem: Some(error.to_string()),
+        ..ChosenEnd::default()
+    })
+}
+
+/// An application without a state.
+struct Listener<'a>(&'a mut dyn FnMut(&Vote));
+
+impl RestoreTarget for Listener<'_> {
+    fn load(&mut self, _: Option<&mut CheckpointReader>) -> bool {
+        true
+    }
+
+    fn execute(&mut self, vote: &Vote) -> bool {
+        self.0(vote);
+        false
+    }
+
+    fn reconfigured(&mut self, _: &Configuration) {}
+
+    fn save(&mut self, _: &mut dyn Write) -> SaveAnswer {
+        SaveAnswer::Refused
+    }
+}

@@ -1,0 +1,163 @@
+//! Decides which requests of the logs after a backup a restore keeps.
+
+use std::io::Read;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+
+use super::checks::journal_problem;
+use super::chosen::{ChosenEnd, read_chosen};
+use crate::Disk;
+use crate::types::{CommandPosition, Decree};
+use crate::wire::Vote;
+
+/// How much of the logs after a backup is restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Until {
+    /// All that they prove to be chosen.
+    End,
+    /// Everything before the command at this position. With index 0, that is everything before its decree.
+    Position(CommandPosition),
+    /// Everything before the first batch of this time or a later one.
+    Time(SystemTime),
+}
+
+/// How a `Replicated` keeps its time, in microseconds since 1970. The crate that knows its formats is above this one.
+#[derive(Clone, Copy, Debug)]
+pub struct Timekeeping {
+    /// The time of a saved state, which is 0 if it keeps none. `None` for another kind of service.
+    pub of_state: fn(&mut dyn Read) -> Option<u64>,
+    /// The time of the batch of a vote, if the batch before had this time.
+    pub after: fn(u64, &Vote) -> u64,
+    /// A request that only brings this time.
+    pub alarm: fn(u64) -> Bytes,
+}
+
+/// The logs of a member, from the decree of a backup on.
+pub(super) struct LogsAfter {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) dir: PathBuf,
+    /// The backup has the state after this decree.
+    pub(super) backup: Decree,
+    /// The time of that state. `None` unless the service is a `Replicated`.
+    pub(super) time: Option<u64>,
+    pub(super) timekeeping: Timekeeping,
+}
+
+/// The end of a restored history.
+#[derive(Debug)]
+pub(super) struct Cut {
+    /// The first position that is left out.
+    pub(super) position: CommandPosition,
+    /// The application's cookie in the last change of members before it.
+    pub(super) cookie: Option<Bytes>,
+}
+
+const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
+
+impl LogsAfter {
+    /// Calls `keep` with each decree before the cut and its requests. A change of the members has none.
+    ///
+    /// # Errors
+    /// The reason why the logs do not lead from the backup to the cut. What `keep` has got must not be used then.
+    pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
+        let limit = self.last_needed(until)?;
+        let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None };
+        let (mut time, mut is_too_late, mut last_count) = (self.time.unwrap_or(0), false, 0);
+        let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
+            if self.time.is_some() {
+                time = (self.timekeeping.after)(time, vote);
+            }
+            is_too_late |= excludes(until, time);
+            if is_too_late {
+                return;
+            }
+            let mut requests: Vec<Bytes> = vote.requests().collect();
+            (cut.position, last_count) = (CommandPosition::after(vote.decree()), vote.request_count());
+            if let Until::Position(at) = until
+                && at.decree == vote.decree()
+                && at.index < last_count
+            {
+                cut.position = at;
+                requests.truncate(at.index as usize);
+                // The batch may have had its time from a request that is left out, and the others were applied at that time.
+                requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
+            }
+            if let Some(members) = vote.reconfiguration() {
+                cut.cookie = Some(members.cookie.clone());
+            }
+            keep(vote.decree(), requests);
+        });
+        match until {
+            Until::Position(_) if end.last < limit => Err(self.too_short(&end)),
+            Until::Position(at) if at.index > last_count => {
+                Err(format!("there is no position {at}: decree {} has {last_count} requests", at.decree))
+            }
+            Until::Time(_) if time == 0 && end.problem.is_none() => Err(NO_TIME.to_owned()),
+            Until::Time(_) if !is_too_late => Err(self.too_short(&end)),
+            Until::End => self.require_whole(&end).map(|()| cut),
+            Until::Position(_) | Until::Time(_) => Ok(cut),
+        }
+    }
+
+    /// The last decree that has to be read, as far as that is known beforehand.
+    fn last_needed(&self, until: Until) -> Result<Decree, String> {
+        let is_before = matches!(until, Until::Position(at) if at.decree <= self.backup);
+        if is_before || self.time.is_some_and(|time| excludes(until, time)) {
+            return Err(format!(
+                "the cut is before the backup, which has the state after decree {}: use an earlier backup",
+                self.backup
+            ));
+        }
+        match until {
+            Until::Position(at) if at.index == 0 => Ok(at.decree.previous()),
+            Until::Position(_) if self.time.is_none() => {
+                Err("only the log of a `Replicated` service can be cut inside a decree: name a decree"
+                    .to_owned())
+            }
+            Until::Position(at) => Ok(at.decree),
+            Until::Time(_) if self.time.is_none() => Err(NO_TIME.to_owned()),
+            Until::Time(_) | Until::End => Ok(Decree(u64::MAX)),
+        }
+    }
+
+    /// Why the directory has more than the logs have shown.
+    fn problem(&self, end: &ChosenEnd) -> Option<String> {
+        journal_problem(&*self.disk, &self.dir).or_else(|| end.problem.clone())
+    }
+
+    fn too_short(&self, end: &ChosenEnd) -> String {
+        format!(
+            "the logs do not reach the cut: they prove no decree after {} to be chosen{}. Use the directory of another member, or \
+             cut at decree {} or before",
+            end.last,
+            self.problem(end).map(|problem| format!(" ({problem})")).unwrap_or_default(),
+            end.last.next()
+        )
+    }
+
+    /// Without a cut, nothing may be left out that the operator has not chosen to give up.
+    fn require_whole(&self, end: &ChosenEnd) -> Result<(), String> {
+        match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
+            (Some(problem), _) => Err(format!(
+                "the logs cannot be followed after decree {} ({problem}). Use the directory of another member, or give up the \
+                 rest with a cut at decree {}",
+                end.last,
+                end.last.next()
+            )),
+            (None, Some(newest)) => Err(format!(
+                "the logs end with decree {newest}, and the backup has the state after decree {}",
+                self.backup
+            )),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+/// Whether a batch of this time is left out.
+fn excludes(until: Until, time: u64) -> bool {
+    matches!(until, Until::Time(cut) if Duration::from_micros(time) >= cut.duration_since(UNIX_EPOCH).unwrap_or_default())
+}

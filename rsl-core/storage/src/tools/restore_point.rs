@@ -1,0 +1,321 @@
+//! `rsl restore --logs`: makes the directory of a member of a new set from a backup and the logs after it.
+//!
+//! A tool cannot execute the application. So the directory gets the backup as its checkpoint, and a new log: the chosen requests up to
+//! the cut at their old positions, and then a decided change to the new members. The change proves the last of these decrees, and begins
+//! a configuration in which nobody has voted.
+
+use std::io::{self, Seek as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::chosen::read_chosen;
+use super::cut::{Cut, LogsAfter, Timekeeping, Until};
+use super::foreign::contradiction;
+use super::restore::{BackupError, failed, open_backup, restored_members};
+use super::{create_directories, without_history};
+use crate::format::{CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, Promise, Record};
+use crate::history::{require_equal, wrong_result};
+use crate::identity::checksum_of_ids;
+use crate::rewrite::{publish, with_suffix};
+use crate::types::{Ballot, CommandPosition, Decree, DirectoryId, MemberId, MemberSet, Node, SetId};
+use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
+use crate::{
+    CheckpointReader, CheckpointRewrite, Directory, Disk, DiskFile, Listing, OpenMode, RewriteError,
+    changed_header, difference, read_record,
+};
+
+/// The number of bytes of the log that are written at a time.
+const PIECE: usize = 1 << 20;
+
+/// A backup, and the logs that lead from it to a cut. All directories that are made from it have the same history, also while the
+/// logs grow.
+pub struct RestorePoint {
+    /// It stays open, because a newer backup may take its name.
+    backup: Arc<dyn DiskFile>,
+    backup_path: PathBuf,
+    header: CheckpointHeader,
+    logs: LogsAfter,
+    /// The identity file beside the logs.
+    source: Option<DirectoryRecord>,
+    cut: Cut,
+    /// The requests of the decree after the backup, unless the cut is before it.
+    first: Option<Vec<Bytes>>,
+    /// The checksums of the state, and of the requests that are kept.
+    state: u64,
+    requests: u64,
+}
+
+/// The member of a new set that gets a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct NewMember<'a> {
+    /// Its id, which is among the members.
+    pub id: MemberId,
+    /// All members.
+    pub members: &'a MemberSet,
+    /// Tells the set from an earlier one with the same history and member ids.
+    pub token: &'a str,
+    /// The identity of its directory.
+    pub directory: DirectoryId,
+    /// The time in seconds since 1970.
+    pub now: u64,
+}
+
+impl RestorePoint {
+    /// Finds the cut in `dir`, which is the data directory of a member or a copy of it. Only reads.
+    ///
+    /// # Errors
+    /// When the backup is damaged, or the logs do not lead from it to the cut.
+    pub fn find(
+        disk: &Arc<dyn Disk>,
+        backup: &Path,
+        dir: &Path,
+        until: Until,
+        timekeeping: Timekeeping,
+    ) -> Result<RestorePoint, BackupError> {
+        let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
+        let (file, mut reader, state) = open_backup(&**disk, backup)?;
+        reader.rewind().map_err(failed(backup))?;
+        let (time, header) = ((timekeeping.of_state)(&mut reader), reader.header().clone());
+        let (names, source) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
+        let logs = LogsAfter {
+            disk: Arc::clone(disk),
+            dir: dir.to_owned(),
+            backup: header.executed,
+            time,
+            timekeeping,
+        };
+        if let Some(why) = contradiction(&header, &logs, &names) {
+            return Err(refused(format!("the logs belong to another history than the backup: {why}")));
+        }
+        let (mut sum, mut first) = (Checksum::new(), None);
+        let mut keep = |decree, requests: Vec<Bytes>| {
+            add(&mut sum, decree, &requests);
+            first.get_or_insert(requests);
+        };
+        let cut = logs.walk(until, &mut keep).map_err(refused)?;
+        let (backup_path, requests) = (backup.to_owned(), sum.value());
+        Ok(RestorePoint { backup: file, backup_path, header, logs, source, cut, first, state, requests })
+    }
+
+    /// The backup has the state after this decree.
+    #[must_use]
+    pub const fn backup_decree(&self) -> Decree {
+        self.header.executed
+    }
+
+    /// The first position that is left out.
+    #[must_use]
+    pub const fn cut(&self) -> CommandPosition {
+        self.cut.position
+    }
+
+    /// The set that has written the logs, if their directory says so.
+    #[must_use]
+    pub fn source_set(&self) -> Option<SetId> {
+        self.source.as_ref()?.identity.claim.settled
+    }
+
+    /// These members, with the cookie that the application had at the cut.
+    #[must_use]
+    pub fn members(&self, nodes: Vec<Node>) -> MemberSet {
+        let members = restored_members(&self.header, nodes);
+        MemberSet { cookie: self.cut.cookie.clone().unwrap_or(members.cookie), ..members }
+    }
+
+    /// Makes the data directory `own`, and returns the identity of the new set. After a power failure the directory is complete, or has
+    /// no identity and no history, or no replica starts on it. In the last two cases the call can be repeated.
+    ///
+    /// # Errors
+    /// When the directory has files already, the members cannot be used, the logs have changed, or the disk fails.
+    pub fn make(&self, own: &Path, member: NewMember<'_>) -> Result<SetId, BackupError> {
+        let disk = &self.logs.disk;
+        let stranger = || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
+        let node = member.members.get(member.id).ok_or_else(stranger)?;
+        let mut header = changed_header(&self.header, None, member.members.clone())?;
+        let votes = NewVotes::after(&header);
+        // The checkpoint has the first vote of the log as its next one.
+        let first = match self.first.clone() {
+            Some(requests) => votes.with_requests(header.executed.next(), requests),
+            None => votes.change(header.executed.next(), member.members),
+        };
+        (header.next_vote, header.promised) = (first.map_err(RewriteError::from)?, votes.0.ballot);
+
+        let checkpoint = own.join(FileName::Checkpoint(header.executed).to_string());
+        let unfinished = with_suffix(&checkpoint, ".tmp");
+        create_directories(&**disk, own).map_err(failed(own))?;
+        if !self.is_free(own, &unfinished).map_err(failed(own))? {
+            return Err(BackupError::NotEmpty(own.to_owned()));
+        }
+        // Each step is durable before the next. The unfinished checkpoint tells another run that the files are ours. The log precedes
+        // the identity, because no replica starts on it before the checkpoint has its name.
+        self.write_state(header, &unfinished)
+            .and_then(|()| disk.sync_dir(own))
+            .map_err(failed(&unfinished))?;
+        self.write_log(own, &votes, member.members)?;
+        let directory = Directory::open(Arc::clone(disk), own)?;
+        // The member may have voted from an earlier directory of this restore, so it asks the others first [HARD-395].
+        directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
+        let set = self.set_id(&member);
+        let identity =
+            Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
+        let record = self.new_record(set, identity.claiming(identity.claim, member.now));
+        directory.write_record(&record).map_err(failed(own))?;
+        publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
+        Ok(set)
+    }
+
+    /// The identity file of a new directory. Whatever it inherits from `source` up to `cut` is decided here. It notes no fork, so that
+    /// a start refuses every store of the old set [V7-45].
+    fn new_record(&self, set: SetId, identity: Identity) -> DirectoryRecord {
+        Lineage { set, forks: Vec::new() }.record(identity)
+    }
+
+    /// It covers requests, not votes, because the logs of two members may have one decree under different ballots [V7-45].
+    fn set_id(&self, member: &NewMember<'_>) -> SetId {
+        let CommandPosition { decree, index } = self.cut();
+        let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
+        let bytes = [self.header.next_vote.encoded(), log.as_flattened(), member.token.as_bytes()].concat();
+        SetId::derived(self.state, checksum_of_ids(&bytes, &member.members.nodes))
+    }
+
+    /// Whether `own` is empty, or has only what an interrupted run has left.
+    fn is_free(&self, own: &Path, unfinished: &Path) -> io::Result<bool> {
+        let listing = Listing::read(&*self.logs.disk, own)?;
+        let has_begun = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name))
+            && !self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
+        let is_ours = has_begun && listing.history().all(|name| name == self.log_name());
+        // The root of a volume has this entry.
+        Ok(is_ours || listing.entries.iter().all(|entry| entry.name == "lost+found"))
+    }
+
+    fn log_name(&self) -> String {
+        FileName::Log(self.header.executed.next()).to_string()
+    }
+
+    fn write_state(&self, header: CheckpointHeader, path: &Path) -> io::Result<()> {
+        let mut state = CheckpointReader::new(Arc::clone(&self.backup)).map_err(io::Error::other)?;
+        let mut file = CheckpointRewrite::create(Arc::clone(&self.logs.disk), header, path)?;
+        io::copy(&mut state, &mut file)?;
+        file.finish()
+    }
+
+    /// Writes the log durably, and reads it as a start would.
+    fn write_log(&self, own: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
+        let (disk, path) = (&self.logs.disk, own.join(self.log_name()));
+        let mut log = NewLog::create(&**disk, &path).map_err(failed(&path))?;
+        let (mut written, mut last) = (Ok(()), self.header.executed);
+        let mut keep = |decree, requests| {
+            if written.is_ok() {
+                (written, last) =
+                    (log.append(votes.with_requests(decree, requests).map(Record::Vote)), decree);
+            }
+        };
+        let refused = |reason| BackupError::Logs { path: self.logs.dir.clone(), reason };
+        self.logs.walk(Until::Position(self.cut()), &mut keep).map_err(refused)?;
+        let finish = |()| {
+            log.append(votes.change(last.next(), members).map(Record::Vote))?;
+            log.append(Ok(Record::Decision(votes.header(last.next()))))?;
+            log.finish()?;
+            disk.sync_dir(own)?;
+            self.check_log(own, last.next()).map_err(wrong_result)
+        };
+        written.and_then(finish).map_err(failed(&path))
+    }
+
+    fn check_log(&self, own: &Path, change: Decree) -> io::Result<()> {
+        let mut sum = Checksum::new();
+        let end = read_chosen(&self.logs.disk, own, self.header.executed, change, &mut |vote| {
+            add(&mut sum, vote.decree(), &vote.requests().collect::<Vec<_>>());
+        });
+        require_equal("the last chosen decree", end.last, change)?;
+        require_equal("the checksum of the requests", sum.value(), self.requests)
+    }
+}
+
+/// The names of the logs in a directory, and its identity file, if they can continue the state after `backup`.
+fn examine_source(
+    disk: &dyn Disk,
+    dir: &Path,
+    backup: Decree,
+) -> Result<(Vec<Decree>, Option<DirectoryRecord>), String> {
+    let names = Listing::read(disk, dir).map_err(|error| error.to_string())?.logs;
+    if let Some(why) = without_history(disk, dir).or_else(|| difference(disk, dir)) {
+        return Err(why);
+    }
+    let oldest = *names.first().ok_or("the directory holds no log")?;
+    if oldest > backup.next() {
+        return Err(format!(
+            "the logs do not reach back to the backup: they begin with decree {oldest}, and it has the state after decree {backup}. \
+             Use a later backup, or the directory of another member"
+        ));
+    }
+    let record =
+        read_record(disk, dir).map_err(|error| format!("its identity file cannot be read: {error}"))?;
+    Ok((names, record))
+}
+
+fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
+    for request in requests {
+        sum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
+    }
+}
+
+/// The header of all votes of a new log. They have one ballot and no links, so each proves that the one before is chosen [STOR-60].
+struct NewVotes(Header);
+
+impl NewVotes {
+    fn after(checkpoint: &CheckpointHeader) -> NewVotes {
+        let configuration = checkpoint.configuration.as_ref().expect("a changed header has members");
+        // The order of the members may differ between the machines.
+        let ids = configuration.members.nodes.iter().map(|node| node.id);
+        let owner = ids.min_by(|one, other| one.as_bytes().cmp(other.as_bytes())).unwrap_or(MemberId::EMPTY);
+        // A start would take a checkpoint with ballot 1 for one that an operator has made [V7-48].
+        let ballot = Ballot::new(checkpoint.next_vote.ballot().id.saturating_add(2), owner);
+        NewVotes(Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot))
+    }
+
+    const fn header(&self, decree: Decree) -> Header {
+        Header { decree, ..self.0 }
+    }
+
+    fn with_requests(&self, decree: Decree, requests: Vec<Bytes>) -> Result<Vote, EncodeError> {
+        Vote::new(self.header(decree), &VoteContent { requests, ..VoteContent::default() })
+    }
+
+    fn change(&self, decree: Decree, members: &MemberSet) -> Result<Vote, EncodeError> {
+        let reconfiguration = Some(Arc::new(members.clone()));
+        Vote::new(self.header(decree), &VoteContent { reconfiguration, ..VoteContent::default() })
+    }
+}
+
+/// A log file that is written from its beginning, and synced once.
+struct NewLog {
+    file: Arc<dyn DiskFile>,
+    written: u64,
+    piece: Vec<u8>,
+}
+
+impl NewLog {
+    fn create(disk: &dyn Disk, path: &Path) -> io::Result<NewLog> {
+        let file = disk.open(path, OpenMode::Write).or_else(|_| disk.open(path, OpenMode::Create))?;
+        file.set_len(0).map(|()| NewLog { file, written: 0, piece: Vec::new() })
+    }
+
+    fn append(&mut self, record: Result<Record, EncodeError>) -> io::Result<()> {
+        record.and_then(|record| record.append_to(&mut self.piece)).map_err(io::Error::other)?;
+        if self.piece.len() < PIECE { Ok(()) } else { self.write_piece() }
+    }
+
+    fn write_piece(&mut self) -> io::Result<()> {
+        self.file.write_at(self.written, &self.piece)?;
+        self.written += self.piece.len() as u64;
+        self.piece.clear();
+        Ok(())
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.write_piece().and_then(|()| self.file.sync())
+    }
+}
