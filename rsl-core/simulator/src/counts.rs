@@ -53,6 +53,8 @@ pub struct Counts {
     pub lost: u64,
     /// New sets that an operator has made from copies of directories.
     pub new_sets: u64,
+    /// Those of them that were restored from a backup and the logs after it.
+    pub cuts: u64,
     /// Runs that ended beyond the fault model, where the set may stop.
     pub beyond: u64,
     /// Members that stayed down while the others had to make progress.
@@ -78,7 +80,7 @@ pub struct Counts {
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 35] {
+    pub const fn named(&self) -> [(&'static str, u64); 36] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -105,6 +107,7 @@ impl Counts {
             ("repaired", self.repaired),
             ("lost", self.lost),
             ("new sets", self.new_sets),
+            ("cuts", self.cuts),
             ("beyond the model", self.beyond),
             ("absent", self.absent),
             ("settled", self.settled),

@@ -4,6 +4,7 @@
 //! one of the directories had executed.
 
 mod member;
+mod restore_point;
 
 use super::checker::Violation;
 use super::plan::member_set;
@@ -26,6 +27,8 @@ pub(super) struct Source {
     pub(super) proved: Decree,
     /// The node whose directory was taken, and whose store goes with it. `None` for a backup.
     node: Option<usize>,
+    /// The state that every member must have, where a cut decides it.
+    digest: Option<[u64; 4]>,
 }
 
 fn fails(text: impl std::fmt::Display) -> Violation {
@@ -38,10 +41,24 @@ impl World<'_> {
         let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
         let (mut station, members) = (Workstation::new(self.rng.bits()), member_set(FIRST..FIRST + size));
         let made = match tool {
-            Tool::Restore => self.make_from_backup(&mut station, left, &members),
+            Tool::Restore => {
+                // The logs of one node may not reach back to the backup of another, so the operator tries a few.
+                let attempts = if station.rng.chance(750) { 3 } else { 0 };
+                let with_logs = (0..attempts).find_map(|_| {
+                    let made = self.make_from_logs(&mut station, &members).transpose();
+                    if made.is_none() {
+                        station = Workstation::new(station.rng.bits());
+                    }
+                    made
+                });
+                with_logs.map_or_else(
+                    || self.make_from_backup(&mut station, left, &members),
+                    |made| made.map(Some),
+                )
+            }
             Tool::Recover | Tool::Convert => self.make_from_directories(&mut station, left, &members, tool),
         };
-        let Source { proved, node: source } = match made {
+        let Source { proved, node: source, digest } = match made {
             Ok(Some(source)) => source,
             Ok(None) => return Ok(()),
             Err(NoSet::Refused(_)) if left.iter().any(|node| self.may_be_refused(*node)) => return Ok(()),
@@ -63,6 +80,13 @@ impl World<'_> {
             set.push(member);
         }
         let now = member::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
+        if let Some(digest) = digest {
+            let mut states = set.iter().map(|member| member.machine.view());
+            if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
+                return Err(fails(format!("a member has the state {other:?}, and the cut gives {digest:?}")));
+            }
+            self.counts.cuts += 1;
+        }
         if self.set_identity.is_some() && set.iter().any(|member| member.set() == self.set_identity) {
             return Err(fails("it has the identity of the old set"));
         }
@@ -107,7 +131,7 @@ impl World<'_> {
         let best = choose_survivor(&*station.disk, &survivors).map_err(refused)?;
         let make = if tool == Tool::Convert { Workstation::convert } else { Workstation::recover };
         let node = left.iter().copied().find(|node| best.path().starts_with(Workstation::copy_of(*node)));
-        make(station, best, &members.nodes).map(|()| Some(Source { proved, node }))
+        make(station, best, &members.nodes).map(|()| Some(Source { proved, node, digest: None }))
     }
 
     /// `None` if no running member has a state to give.
@@ -132,7 +156,7 @@ impl World<'_> {
             Some(station.back_up_state((decree, number, members), &state))
         };
         let Some(proved) = left.iter().find_map(back_up).transpose()? else { return Ok(None) };
-        station.restore(&members.nodes).map(|()| Some(Source { proved, node: None }))
+        station.restore(&members.nodes).map(|()| Some(Source { proved, node: None, digest: None }))
     }
 
     /// `None` if the store of the old member is too old for its checkpoint, or is refused and an empty one does not do.

@@ -11,13 +11,15 @@ use super::process::DIRECTORY;
 use super::rng::Rng;
 use rsl_core_node::files::receive_state;
 use rsl_core_protocol::format::FileName;
-use rsl_core_protocol::types::{Decree, MemberSet, Node};
-use rsl_core_storage::tools::{self, BackupFile, Exactly, NewSet};
-use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor};
+use rsl_core_protocol::types::{Decree, DirectoryId, MemberSet, Node};
+use rsl_core_storage::tools::{
+    self, BackupFile, Exactly, NewMember, NewSet, RestorePoint, Timekeeping, Until,
+};
+use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor, read_lineage};
 
 /// The working directory of the new members.
 pub(super) const NEW: &str = "new";
-const BACKUP: &str = "backups/latest";
+pub(super) const BACKUP: &str = "backups/latest";
 const EARLIER_BACKUP: &[u8] = b"an earlier backup";
 
 /// How a new set is made.
@@ -27,12 +29,13 @@ pub(super) enum Tool {
     Recover,
     /// `rsl convert --members`, from the first of them.
     Convert,
-    /// `rsl backup` of a running member, then `rsl restore`.
+    /// `rsl backup` of a running member, then `rsl restore`, most often with the logs of any node up to a cut.
     Restore,
 }
 
 impl Tool {
-    pub(super) const MIX: [Tool; 4] = [Tool::Recover, Tool::Recover, Tool::Convert, Tool::Restore];
+    pub(super) const MIX: [Tool; 5] =
+        [Tool::Recover, Tool::Recover, Tool::Convert, Tool::Restore, Tool::Restore];
 }
 
 /// Why there is no new set.
@@ -169,6 +172,18 @@ impl Workstation {
         })
     }
 
+    /// Makes a backup with a made header, as that of a state on disk has, without any fault.
+    pub(super) fn put_state(
+        &mut self,
+        (decree, number, members): (Decree, u32, MemberSet),
+        state: &[u8],
+    ) -> Result<Decree, NoSet> {
+        let path = Path::new(BACKUP);
+        tools::create_directories(&*self.disk, &path.with_file_name("")).map_err(violated)?;
+        let file = BackupFile { disk: &self.disk, path, random: 0, protect: &|_, _| Ok(()) };
+        file.write_state(decree, number, members, |into| into.write_all(state)).map_err(violated)
+    }
+
     /// Replaces an earlier backup with what a member has sent. The connection breaks at the first attempt.
     fn back_up(
         &mut self,
@@ -220,5 +235,39 @@ impl Workstation {
                 tools::restore_directory(&station.disk, backup, &own, members.clone()).map_err(refused)
             })
         })
+    }
+
+    /// Restores the backup and the logs in `dir`, in a run of its own for each member.
+    pub(super) fn restore_until(
+        &mut self,
+        dir: &Path,
+        until: Until,
+        timekeeping: Timekeeping,
+        nodes: &[Node],
+    ) -> Result<(), NoSet> {
+        for node in nodes {
+            let own = &directory_of(node);
+            self.run(|Workstation { files, disk, rng }| {
+                let point =
+                    RestorePoint::find(disk, Path::new(BACKUP), dir, until, timekeeping).map_err(refused)?;
+                if files.get(&own.join(FileName::Checkpoint(point.backup_decree()).to_string())).is_some() {
+                    return Ok(());
+                }
+                let has_identity = read_lineage(&**disk, own).is_ok_and(|lineage| lineage.is_some());
+                if has_identity
+                    && tools::plan_start(disk, own, Some(Arc::default()), 0, &mut is_usable).outcome.is_ok()
+                {
+                    return Err(violated("an interrupted restore starts under the identity of the new set"));
+                }
+                let directory = DirectoryId::from_bytes((u128::from(rng.bits()) + 1).to_le_bytes())
+                    .expect("it is not zero");
+                let members = &point.members(nodes.to_vec());
+                point
+                    .make(own, NewMember { id: node.id, members, token: "", directory, now: 0 })
+                    .map(drop)
+                    .map_err(refused)
+            })?;
+        }
+        Ok(())
     }
 }

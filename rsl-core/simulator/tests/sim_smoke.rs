@@ -74,10 +74,12 @@ fn any_faults_leave_one_history() {
         reached.repaired += outcome.counts.repaired;
         reached.reconfigured += outcome.counts.reconfigured;
         reached.new_sets += outcome.counts.new_sets;
+        reached.cuts += outcome.counts.cuts;
         reached.consistent += outcome.counts.consistent;
     }
     assert!(reached.lost > 10 && reached.repaired > 0 && reached.reconfigured > 10, "{reached:?}");
     assert!(reached.new_sets > 0 && reached.refused > 0 && reached.consistent > 1000, "{reached:?}");
+    assert!(reached.cuts > 0, "{reached:?}");
 }
 
 /// The same seed gives the same run, event for event and line for line; another seed another one.
