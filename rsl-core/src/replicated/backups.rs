@@ -8,11 +8,12 @@ use std::time::Duration;
 use super::handle::blocking;
 use super::machine::{Reply, cookie_of};
 use super::settings::member_set;
-use super::{Member, Replicable, Replicated, WriteError};
+use super::{Member, Position, Replicable, Replicated, Until, WriteError};
 use crate::node::replicated::Kind;
 use crate::node::{Recipient, WholeState};
 use crate::replica::{
-    BackupError, MachineHost, Replica, restore_with_token, write_backup, write_state_backup,
+    BackupError, MachineHost, Replica, find_restore_point, restore_to_point, restore_with_token,
+    write_backup, write_state_backup,
 };
 use crate::storage::data_directory;
 use crate::types::{Decree, MemberId};
@@ -119,4 +120,26 @@ pub fn restore_backup_with_token(
     token: &str,
 ) -> Result<(), BackupError> {
     restore_with_token(backup, &data_directory(directory, id, true)?, member_set(members), token).map(drop)
+}
+
+/// Like [`restore_backup_with_token`], and the new set also has the commands after the backup, up to a cut. That undoes a wrong
+/// command, and everything after it. `logs` is the data directory of an old member, or a copy of it, and is only read.
+///
+/// Returns the first position that is left out. Members form one set if that is the same for all, whichever old member their logs
+/// come from. With [`Until::End`] it may differ, so restore the other members up to the position of the first.
+///
+/// # Errors
+/// The same, and [`BackupError::Logs`] when the logs do not lead from the backup to the cut.
+pub fn restore_backup_until(
+    backup: &Path,
+    logs: &Path,
+    until: Until,
+    directory: &Path,
+    id: MemberId,
+    members: &[Member],
+    token: &str,
+) -> Result<Position, BackupError> {
+    let point = find_restore_point(backup, logs, until)?;
+    restore_to_point(&point, &data_directory(directory, id, true)?, id, member_set(members), token)?;
+    Ok(point.cut())
 }

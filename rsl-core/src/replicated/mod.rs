@@ -96,6 +96,8 @@ mod turnstile;
 pub use crate::replica::{BackupError, Snapshot};
 pub use application::{Application, StateDigest, Timed};
 pub use backups::{restore_backup, restore_backup_with_token};
+pub use application::{Application, Codec, Timed};
+pub use backups::{restore_backup, restore_backup_until, restore_backup_with_token};
 pub use batch::Batch;
 pub use codec::Codec;
 pub use control::ReplicaControl;
@@ -104,6 +106,8 @@ pub use handle::{Leader, Progress, Replicated};
 pub use on_disk::{DiskApplication, OnDisk, StoreResult};
 #[doc(inline)]
 pub use rsl_core_node::replicated::{Notes, Position, RequestId};
+#[doc(inline)]
+pub use rsl_core_storage::tools::Until;
 pub use settings::{Member, Settings, SettingsError, StartFailure};
 pub use state::Replicable;
 pub use stream::{Applied, Stream, StreamError};

@@ -4,12 +4,14 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
+use crate::node::replicated::{Clients, Kind, Time};
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
-use crate::storage::tools::{self, BackupFile, Stage};
+use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Timekeeping, Until};
 use crate::storage::{Disk, OsDisk};
-use crate::types::{Decree, MemberSet, SetId};
+use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
 /// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. It keeps the
 /// permissions of the file that it replaces, and a symbolic link is followed. Returns the decree of the state.
@@ -93,4 +95,38 @@ pub fn restore_with_token(
 ) -> Result<SetId, BackupError> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
     tools::restore_with_token(&disk, backup, own, crate::settings::without_stand_ins(members), token)
+}
+
+/// Finds the cut in the logs of the data directory `logs`, which continue a backup. Only reads.
+///
+/// # Errors
+/// When the backup is damaged, or the logs do not lead from it to the cut.
+pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
+    let timekeeping = Timekeeping {
+        of_state: |state| Clients::load(state).ok().map(|(_, time)| time.0),
+        after: |time, vote| Time(time).after(vote).0,
+        alarm: |time| Kind::Alarm.bare(Some(Time(time))),
+    };
+    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    RestorePoint::find(&disk, backup, logs, until, timekeeping)
+}
+
+/// Like [`restore_with_token`], for the member `id` of a set that has the history up to a cut.
+///
+/// # Errors
+/// When the directory has files already, `id` is not among the members, or the logs have changed.
+pub fn restore_to_point(
+    point: &RestorePoint,
+    own: &Path,
+    id: MemberId,
+    members: MemberSet,
+    token: &str,
+) -> Result<SetId, BackupError> {
+    let bits = u128::from(random()) << 64 | u128::from(random() | 1);
+    let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    point.make(
+        own,
+        NewMember { id, members: &crate::settings::without_stand_ins(members), token, directory, now },
+    )
 }

@@ -6,6 +6,9 @@ mod timer;
 
 pub use crate::node::files::receive_state;
 pub(crate) use crate::node::files::{FileSettings, Files, reserve_for};
-pub use backup::{BackupError, restore_directory, restore_with_token, write_backup, write_state_backup};
+pub use backup::{
+    BackupError, find_restore_point, restore_directory, restore_to_point, restore_with_token, write_backup,
+    write_state_backup,
+};
 pub use copying::Copying;
 pub(crate) use timer::SystemTimer;
