@@ -8,7 +8,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rsl_core::replicated::{Batch, DiskApplication, Notes, OnDisk, Snapshot, StoreResult};
+use rsl_core::replicated::{
+    Batch, DiskApplication, Notes, OnDisk, Snapshot, StoreResult, Until, restore_backup_until,
+};
 use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::testing::TestSet;
 use serde_json::Value;
@@ -207,5 +209,34 @@ fn a_survivor_whose_log_has_lost_a_change_gives_no_backup_with_the_old_members()
         let backup = set.directory(survivor).join("backup");
         let (code, said) = rsl(&["backup", text(&directory), text(&backup), "--existing"]);
         assert!(code == Some(1) && said.contains("does not know the members") && !backup.exists(), "{said}");
+    });
+}
+
+/// The old store has executed the wrong command, so it must not survive the restore [V7-45].
+#[test]
+fn a_store_is_restored_to_the_moment_before_a_command() {
+    block_on(async {
+        let mut set: Set = TestSet::start_on_disk(1, Sum::open).await;
+        let (place, members) = (set.directory(0), set.member(0).members());
+        let (backup, new, old) = (place.join("backup"), place.join("log"), place.join("old"));
+        set.write(&1).await;
+        set.member(0).backup(&backup).await.unwrap();
+        let (_, mut stream) = set.member(0).follow(|_| ()).await.unwrap();
+        set.member(0).write_many(&[2, 4, 8]).await.unwrap();
+        set.write(&16).await;
+        let wrong = stream.next().await.unwrap().position.next();
+        drop(stream);
+        set.stop(0).await;
+        fs::rename(&new, &old).unwrap();
+        let (logs, until, id) = (old.join("0"), Until::Position(wrong), members[0].id());
+        assert_eq!(restore_backup_until(&backup, &logs, until, &new, id, &members, "").unwrap(), wrong);
+
+        let refusal = set.try_restart(0).await.unwrap_err().to_string();
+        assert!(refusal.contains("belongs to another set"), "{refusal}");
+        fs::remove_dir_all(place.join("store")).unwrap();
+        for sum in [35, 67] {
+            set.restart(0).await;
+            assert_eq!(set.write(&32).await, sum);
+        }
     });
 }

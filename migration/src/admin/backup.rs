@@ -1,4 +1,4 @@
-//! `rsl checkpoint`, `rsl backup` and `rsl restore`.
+//! `rsl checkpoint` and `rsl backup`.
 
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
 use std::path::PathBuf;
@@ -6,19 +6,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use migration::host::{Member, MemberList};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::node::files::Watch;
-use rsl_core::replica::{Copying, restore_with_token, write_backup, write_state_backup};
-use rsl_core::storage::tools::{Exactly, restored_members};
-use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
+use rsl_core::replica::{Copying, write_backup, write_state_backup};
+use rsl_core::storage::tools::Exactly;
+use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::{Decree, MemberId};
 use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
 use super::contact::{Contact, RUNS_LEGACY, SLOW};
 use super::set::{Primary, Set, Step};
-use super::{Common, Done, finish, line, member_id};
+use super::{Common, Done, line, member_id};
 
 /// How long a secondary may take to become ready, as after an election.
 const READY: Duration = Duration::from_secs(10);
@@ -254,61 +253,5 @@ impl BackupArgs {
         let newest =
             set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint);
         newest.ok_or_else(|| "no member that takes commands from here has a checkpoint".to_owned())
-    }
-}
-
-/// Make the directories of a new set from a backup.
-///
-/// Each member gets a directory below --into, named after its id. The new set has an identity of its own, so members of the old
-/// one cannot disturb it. The identity follows from the backup, the ids and --token, so each machine may run the command for itself.
-/// The set begins when all its members run. Exit code 0: made; 1: not.
-#[derive(Debug, clap::Args)]
-pub(crate) struct RestoreArgs {
-    /// A file of `rsl backup`, or any checkpoint.
-    file: PathBuf,
-    /// The members of the new set: id@ip:port[:learnport][/hostname],...
-    #[arg(long, value_name = "LIST")]
-    members: MemberList,
-    /// Where the directories are made. They must be empty or missing.
-    #[arg(long, value_name = "DIR")]
-    into: PathBuf,
-    /// Make only the directory of this member. Every member needs the same file, list and token.
-    #[arg(long, value_parser = member_id)]
-    id: Option<MemberId>,
-    /// Any text, such as the date. It tells this set from an earlier one that was restored from the same backup.
-    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
-    token: String,
-    /// Print one JSON object with "ok".
-    #[arg(long)]
-    json: bool,
-}
-
-impl RestoreArgs {
-    pub(crate) fn run(self) -> ExitCode {
-        finish("restore", self.json, self.restore())
-    }
-
-    fn restore(&self) -> Result<Done, String> {
-        let backup = CheckpointReader::open(&OsDisk, &self.file)
-            .map_err(|error| format!("{}: {error}", self.file.display()))?;
-        let header = backup.header();
-        let members =
-            restored_members(header, self.members.0.iter().map(Member::node).collect::<Result<_, _>>()?);
-        if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
-            return Err(format!("--id {id} is not among --members"));
-        }
-        let (mut made, mut set) = (Vec::new(), String::new());
-        for node in members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id)) {
-            let own = data_directory(&self.into, node.id, true).map_err(|error| error.to_string())?;
-            let restored = restore_with_token(&self.file, &own, members.clone(), self.token.trim());
-            set = restored.map_err(|error| error.to_string())?.to_string();
-            made.push(own.display().to_string());
-        }
-        let text = line(format_args!(
-            "the state after decree {} is in {}; the new set is {set}",
-            header.executed,
-            made.join(", ")
-        ));
-        Ok(Done(text, json!({ "decree": header.executed.0, "directories": made, "set": set })))
     }
 }

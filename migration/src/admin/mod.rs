@@ -7,6 +7,7 @@ mod check;
 mod contact;
 mod member;
 mod repair;
+mod restore;
 mod set;
 mod skip;
 
@@ -22,6 +23,9 @@ pub(crate) use backup::{BackupArgs, CheckpointArgs, RestoreArgs};
 pub(crate) use check::CheckArgs;
 pub(crate) use member::{MemberArgs, TransferArgs};
 pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
+pub(crate) use backup::{BackupArgs, CheckpointArgs};
+pub(crate) use member::{MemberArgs, TransferArgs};
+pub(crate) use restore::RestoreArgs;
 use set::Set;
 pub(crate) use skip::SkipArgs;
 

@@ -9,6 +9,7 @@
 //! | `store.rs` | checkpoints that only point to a state on disk |
 //! | `dir.rs` | names in a working directory |
 //! | `identity.rs` | the set and member that a directory belongs to |
+//! | `commands.rs` | the commands of a `Replicated` service, with their positions and times |
 //! | `survey.rs` | the scan of all files |
 //! | `json.rs`, `show_json.rs`, `show_text.rs` | JSON and text output |
 //! | `legacy/` | the predicted restart of a legacy replica |
@@ -16,6 +17,7 @@
 
 pub mod app;
 pub mod checkpoint;
+mod commands;
 pub mod dir;
 pub mod identity;
 mod json;
@@ -66,6 +68,8 @@ pub struct Args {
     /// The start gives no member set: the files must contain it.
     #[arg(long, conflicts_with = "members")]
     no_members: bool,
+    #[command(flatten)]
+    selection: commands::Selection,
 }
 
 impl Args {
@@ -89,7 +93,9 @@ impl Args {
             None => Members::Assumed,
         };
         let out = BufWriter::new(output::Stdout);
-        if self.json {
+        if self.selection.is_given() {
+            self.selection.write(&self.path, self.json, out)
+        } else if self.json {
             inspect_json(&self.path, &members, out).map(|(sound, _)| sound)
         } else {
             inspect_text(&self.path, &members, out)

@@ -9,9 +9,11 @@
 //! |---|---|
 //! | `stream.rs` | converting a stream to UTF-8 |
 //! | `hex.rs` | bytes in hexadecimal, as tools print them |
+//! | `moment.rs` | positions, decrees and times |
 //! | `typed.rs` | characters that word processors, chat programs and shells substitute or add |
 
 mod hex;
+mod moment;
 mod stream;
 mod typed;
 
@@ -20,6 +22,7 @@ use std::path::Path;
 use encoding_rs::{UTF_16BE, UTF_16LE};
 
 pub use hex::{HexError, parse_hex};
+pub use moment::Moment;
 pub use stream::stream;
 pub use typed::{explain, explained, list_items, unquoted};
 
