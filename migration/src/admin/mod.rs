@@ -19,12 +19,10 @@ use migration::tls::TlsArgs;
 use rsl_core::types::{Escaped, MemberId};
 use serde_json::{Value, json};
 
-pub(crate) use backup::{BackupArgs, CheckpointArgs, RestoreArgs};
+pub(crate) use backup::{BackupArgs, CheckpointArgs};
 pub(crate) use check::CheckArgs;
 pub(crate) use member::{MemberArgs, TransferArgs};
 pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
-pub(crate) use backup::{BackupArgs, CheckpointArgs};
-pub(crate) use member::{MemberArgs, TransferArgs};
 pub(crate) use restore::RestoreArgs;
 use set::Set;
 pub(crate) use skip::SkipArgs;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::node::replicated::{Clients, Kind, Request, RequestId, Time};
+use rsl_core::node::replicated::{Kind, Request, RequestId, Time, load_head};
 use rsl_core::storage::tools::{journal_problem, read_chosen, without_history};
 use rsl_core::storage::{CheckpointReader, Disk, Listing, OsDisk};
 use rsl_core::types::{CommandPosition, Decree, Escaped};
@@ -143,7 +143,7 @@ impl Selection {
 
 /// The time in a checkpoint. That of a state on disk has none.
 fn saved_time(checkpoint: &Path) -> Option<Time> {
-    Clients::load(&mut CheckpointReader::open(&OsDisk, checkpoint).ok()?).ok().map(|(_, time)| time)
+    load_head(&mut CheckpointReader::open(&OsDisk, checkpoint).ok()?).ok().map(|(_, _, time)| time)
 }
 
 impl Entry<'_> {

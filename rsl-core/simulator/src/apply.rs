@@ -220,6 +220,13 @@ impl World<'_> {
     fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
         let (node, known) = (end.node, &self.nodes[end.node]);
         let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
+        // The save may have been due before a repair brought a later state.
+        let may_fail = may_fail
+            || self.course.is_open()
+                && known
+                    .process
+                    .as_ref()
+                    .is_some_and(|process| process.state.stored.skips_through() > Decree::ZERO);
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
         match outcome {
             SaveOutcome::Done { decree, .. } => {

@@ -242,7 +242,7 @@ impl World<'_> {
             }
             known.slips.deleted = None;
         }
-        if let Some(difference) = process.node.difference() {
+        if let Some(difference) = process.node.difference().filter(|_| process.node.has_other_history()) {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }
         if known.slips.restored.is_some_and(|backup| process.core().status().accepted.decree > backup.next())

@@ -95,8 +95,6 @@ mod turnstile;
 
 pub use crate::replica::{BackupError, Snapshot};
 pub use application::{Application, StateDigest, Timed};
-pub use backups::{restore_backup, restore_backup_with_token};
-pub use application::{Application, Codec, Timed};
 pub use backups::{restore_backup, restore_backup_until, restore_backup_with_token};
 pub use batch::Batch;
 pub use codec::Codec;

@@ -13,7 +13,7 @@ use rsl_core_storage::StoredPosition;
 
 use super::clients::{Clients, read_answer, write_answer};
 use super::request::Time;
-use super::{RequestId, Rules};
+use super::{RequestId, Rules, load_head};
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// The clients are written anew when the answers since then are so many batches, or longer than the clients by so many bytes.
@@ -75,9 +75,7 @@ impl Notebook {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
             let mut rest = &bytes[..];
             if key == 1 {
-                let mut after;
-                (rules, after) = Rules::load(&mut rest)?;
-                (notebook.base, clients) = (bytes.len(), Clients::load(&mut after)?.0);
+                (notebook.base, (rules, clients, _)) = (bytes.len(), load_head(&mut rest)?);
                 continue;
             }
             notebook.later += bytes.len();

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::tools::Timekeeping;
 
 const COMMAND: u8 = 0;
 const NUMBERED: u8 = 1;
@@ -56,6 +57,13 @@ impl Time {
         UNIX_EPOCH + Duration::from_micros(self.0)
     }
 }
+
+/// How the tools, which know neither requests nor states, read and write times.
+pub const TIMEKEEPING: Timekeeping = Timekeeping {
+    of_state: |state| super::load_head(state).ok().map(|(_, _, time)| time.0),
+    after: |time, vote| Time(time).after(vote).0,
+    alarm: |time| Kind::Alarm.bare(Some(Time(time))),
+};
 
 /// What a request wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

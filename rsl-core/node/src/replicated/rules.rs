@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::types::Decree;
 
-use super::Position;
+use super::{Clients, Position, Time};
 
 /// Comes before the clients in a checkpoint, unless the rules are those of every earlier release.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
@@ -34,7 +34,7 @@ impl Rules {
     }
 
     /// Reads the beginning of a checkpoint. Returns the rest of it too.
-    pub fn load(from: &mut dyn Read) -> io::Result<(Rules, impl Read)> {
+    fn load(from: &mut dyn Read) -> io::Result<(Rules, impl Read)> {
         let (mut first, mut rules) = (vec![0; MAGIC.len()], Rules::default());
         from.read_exact(&mut first)?;
         if first == MAGIC {
@@ -48,6 +48,12 @@ impl Rules {
         }
         Ok((rules, io::Cursor::new(first).chain(from)))
     }
+}
+
+/// Reads all of a checkpoint that precedes the state of the application.
+pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
+    let (rules, mut rest) = Rules::load(from)?;
+    Clients::load(&mut rest).map(|(clients, time)| (rules, clients, time))
 }
 
 /// The set has a version that the application of this member does not know.

@@ -11,7 +11,7 @@ use rsl_core_storage::StoredPosition;
 use super::answers::Answers;
 use super::notes::read_position;
 use super::request::Head;
-use super::rules::TooOld;
+use super::rules::{TooOld, load_head};
 use super::{Application, Batch, Clients, Done, Host, Notebook, Notes, Position, Rules, Time, read_head};
 
 /// A state on disk is made durable this often, so that a restart has little to repeat.
@@ -133,10 +133,8 @@ impl<A: Application> State<A> {
         let (mut clients, application) = (Clients::default(), &mut self.application);
         self.decree = position.decree;
         if let Some(from) = from {
-            let (rules, mut rest) = Rules::load(from)?;
-            TooOld::check(rules.version, own_version)?;
-            let from = &mut rest;
-            (self.rules, (clients, self.time)) = (rules, Clients::load(from)?);
+            (self.rules, clients, self.time) = load_head(from)?;
+            TooOld::check(self.rules.version, own_version)?;
             // A crash from here on leaves a part of a state, and `read_position` recognizes these notes.
             let mut notebook = Notebook::default();
             let loading =

@@ -10,22 +10,12 @@ use crate::process::DIRECTORY;
 use crate::service::Store;
 use crate::tools::{BACKUP, NoSet, Workstation, refused};
 use crate::world::World;
-use rsl_core_node::replicated::{Clients, Kind, Time};
+use rsl_core_node::replicated::{Kind, TIMEKEEPING, Time};
 use rsl_core_node::{Cookie, Host as _};
 use rsl_core_protocol::types::{CommandPosition, Decree, Instant, MemberSet};
 use rsl_core_protocol::wire::{Vote, VoteContent};
 use rsl_core_storage::tools::{ChosenEnd, Timekeeping, Until, journal_problem, read_chosen};
 use rsl_core_storage::{CheckpointReader, Listing, SaveAnswer};
-
-fn time_of(state: &mut dyn Read) -> Option<u64> {
-    Clients::load(state).ok().map(|(_, time)| time.0)
-}
-
-const TIMEKEEPING: Timekeeping = Timekeeping {
-    of_state: time_of,
-    after: |time, vote| Time(time).after(vote).0,
-    alarm: |time| Kind::Alarm.bare(Some(Time(time))),
-};
 
 fn violated(text: impl std::fmt::Display) -> NoSet {
     NoSet::Violation(fails(text))
@@ -142,7 +132,12 @@ impl World<'_> {
             (Some(vote), Some(_)) => {
                 let mut state = Vec::new();
                 machine.save(&mut state);
-                cut_in(vote, Time(time_of(&mut &state[..]).unwrap_or_default()), &machine, station)
+                cut_in(
+                    vote,
+                    Time((TIMEKEEPING.of_state)(&mut &state[..]).unwrap_or_default()),
+                    &machine,
+                    station,
+                )
             }
         };
         station.restore_until(dir, until, TIMEKEEPING, &members.nodes)?;

@@ -116,7 +116,10 @@ impl Plan {
             ];
             service.incident =
                 Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
-            service.has_digest |= service.incident == Some(Incident::Stray { node });
+            if service.incident == Some(Incident::Stray { node }) {
+                // Only digests show it for good, and members that stay at different versions compare none.
+                (service.has_digest, service.has_versions) = (true, false);
+            }
             self.faults.retain(|(_, fault)| fault.is_mild());
             self.frail.clear();
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rsl_core_node::ServiceState;
 use rsl_core_node::replicated::{
-    Alarm, Callers, Clients, Core, Create, Done, Ended, Host, Rules, Snapshot, Time,
+    Alarm, Callers, Clients, Core, Create, Done, Ended, Host, Rules, Snapshot, Time, load_head,
 };
 use rsl_core_protocol::types::{Decree, Instant, SetId};
 use rsl_core_protocol::wire::{Vote, checksum};
@@ -224,9 +224,8 @@ impl Service {
 
 /// The digest of the service that has saved these bytes. `None` when any of them is wrong.
 pub(crate) fn digest_of_saved(from: &mut dyn Read) -> Option<[u64; 4]> {
-    let (rules, mut from) = Rules::load(from).ok()?;
-    let (clients, time) = Clients::load(&mut from).ok()?;
-    Some(digest(&Data::load(&mut from).ok()?, time, &rules, &clients))
+    let (rules, clients, time) = load_head(from).ok()?;
+    Some(digest(&Data::load(from).ok()?, time, &rules, &clients))
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {

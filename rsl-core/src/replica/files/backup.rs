@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use crate::node::replicated::{Clients, Kind, Time};
+use crate::node::replicated::TIMEKEEPING;
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
-use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Timekeeping, Until};
+use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Until};
 use crate::storage::{Disk, OsDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
@@ -102,13 +102,8 @@ pub fn restore_with_token(
 /// # Errors
 /// When the backup is damaged, or the logs do not lead from it to the cut.
 pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
-    let timekeeping = Timekeeping {
-        of_state: |state| Clients::load(state).ok().map(|(_, time)| time.0),
-        after: |time, vote| Time(time).after(vote).0,
-        alarm: |time| Kind::Alarm.bare(Some(Time(time))),
-    };
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    RestorePoint::find(&disk, backup, logs, until, timekeeping)
+    RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 
 /// Like [`restore_with_token`], for the member `id` of a set that has the history up to a cut.

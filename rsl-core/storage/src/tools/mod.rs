@@ -9,8 +9,8 @@ mod cut;
 mod foreign;
 mod recover;
 mod restore;
-mod skip;
 mod restore_point;
+mod skip;
 
 use std::io;
 use std::path::Path;
@@ -21,8 +21,8 @@ pub use chosen::{ChosenEnd, read_chosen};
 pub use cut::{Timekeeping, Until};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
-pub use skip::{cancel_skip, order_skip};
 pub use restore_point::{NewMember, RestorePoint};
+pub use skip::{cancel_skip, order_skip};
 
 use crate::directory::sync_name;
 use crate::format::FileName;

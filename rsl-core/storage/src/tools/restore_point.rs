@@ -15,7 +15,9 @@ use super::cut::{Cut, LogsAfter, Timekeeping, Until};
 use super::foreign::contradiction;
 use super::restore::{BackupError, failed, open_backup, restored_members};
 use super::{create_directories, without_history};
-use crate::format::{CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, Promise, Record};
+use crate::format::{
+    CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, Promise, Record, Repairs,
+};
 use crate::history::{require_equal, wrong_result};
 use crate::identity::checksum_of_ids;
 use crate::rewrite::{publish, with_suffix};
@@ -23,7 +25,7 @@ use crate::types::{Ballot, CommandPosition, Decree, DirectoryId, MemberId, Membe
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 use crate::{
     CheckpointReader, CheckpointRewrite, Directory, Disk, DiskFile, Listing, OpenMode, RewriteError,
-    changed_header, difference, read_record,
+    changed_header, difference, read_record, read_repairs,
 };
 
 /// The number of bytes of the log that are written at a time.
@@ -40,6 +42,8 @@ pub struct RestorePoint {
     /// The identity file beside the logs.
     source: Option<DirectoryRecord>,
     cut: Cut,
+    /// The commands before the cut that the old set has skipped.
+    repairs: Repairs,
     /// The requests of the decree after the backup, unless the cut is before it.
     first: Option<Vec<Bytes>>,
     /// The checksums of the state, and of the requests that are kept.
@@ -96,7 +100,21 @@ impl RestorePoint {
         };
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let (backup_path, requests) = (backup.to_owned(), sum.value());
-        Ok(RestorePoint { backup: file, backup_path, header, logs, source, cut, first, state, requests })
+        let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?.before(cut.position);
+        // The backup knows the earlier ones. Members may have kept different numbers of those.
+        repairs.skips.retain(|skip| skip.decree > header.executed);
+        Ok(RestorePoint {
+            backup: file,
+            backup_path,
+            header,
+            logs,
+            source,
+            cut,
+            repairs,
+            first,
+            state,
+            requests,
+        })
     }
 
     /// The backup has the state after this decree.
@@ -157,26 +175,24 @@ impl RestorePoint {
         let directory = Directory::open(Arc::clone(disk), own)?;
         // The member may have voted from an earlier directory of this restore, so it asks the others first [HARD-395].
         directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
+        directory.write_repairs(&self.repairs).map_err(failed(own))?;
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-        let record = self.new_record(set, identity.claiming(identity.claim, member.now));
+        // It notes no fork, so that a start refuses every store of the old set [V7-45].
+        let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
         publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
         Ok(set)
-    }
-
-    /// The identity file of a new directory. Whatever it inherits from `source` up to `cut` is decided here. It notes no fork, so that
-    /// a start refuses every store of the old set [V7-45].
-    fn new_record(&self, set: SetId, identity: Identity) -> DirectoryRecord {
-        Lineage { set, forks: Vec::new() }.record(identity)
     }
 
     /// It covers requests, not votes, because the logs of two members may have one decree under different ballots [V7-45].
     fn set_id(&self, member: &NewMember<'_>) -> SetId {
         let CommandPosition { decree, index } = self.cut();
         let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
-        let bytes = [self.header.next_vote.encoded(), log.as_flattened(), member.token.as_bytes()].concat();
+        let skips = self.repairs.encode();
+        let bytes =
+            [self.header.next_vote.encoded(), log.as_flattened(), &skips, member.token.as_bytes()].concat();
         SetId::derived(self.state, checksum_of_ids(&bytes, &member.members.nodes))
     }
 
