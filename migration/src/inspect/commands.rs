@@ -161,6 +161,9 @@ impl Entry<'_> {
         };
         match kind {
             Kind::Numbered(id) | Kind::Checked(id) => ("once".to_owned(), Some(id), command),
+            Kind::Check { .. } => ("check".to_owned(), None, command),
+            Kind::Version(version) => (format!("version={version}"), None, command),
+            Kind::ResetTime => ("reset-time".to_owned(), None, command),
             other => (format!("{other:?}").to_lowercase(), None, command),
         }
     }

@@ -1,20 +1,19 @@
 //! An operator restores a backup and the logs of any node up to a random cut.
 
-use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
 use super::{Source, fails};
 use crate::machine::Machine;
 use crate::process::DIRECTORY;
-use crate::service::Store;
+use crate::service::{Build, Store};
 use crate::tools::{BACKUP, NoSet, Workstation, refused};
 use crate::world::World;
 use rsl_core_node::replicated::{Kind, TIMEKEEPING, Time};
 use rsl_core_node::{Cookie, Host as _};
 use rsl_core_protocol::types::{CommandPosition, Decree, Instant, MemberSet};
 use rsl_core_protocol::wire::{Vote, VoteContent};
-use rsl_core_storage::tools::{ChosenEnd, Timekeeping, Until, journal_problem, read_chosen};
+use rsl_core_storage::tools::{ChosenEnd, Until, journal_problem, read_chosen};
 use rsl_core_storage::{CheckpointReader, Listing, SaveAnswer};
 
 fn violated(text: impl std::fmt::Display) -> NoSet {
@@ -96,7 +95,7 @@ impl World<'_> {
 
     /// An application outside any set, with a saved state or an empty one.
     fn reference(&self, state: Option<&mut CheckpointReader>) -> Result<Machine, NoSet> {
-        let machine = Machine::new(&self.plan, &Store::default(), Instant(0));
+        let machine = Machine::new(&self.plan, &Store::default(), &Build::newest(&self.plan), Instant(0));
         let is_loaded = machine.load(state.map(|state| (state, Path::new(BACKUP))));
         is_loaded.then_some(machine).ok_or_else(|| refused("the application cannot load the backup"))
     }
