@@ -83,7 +83,7 @@ mod machine;
 mod many;
 mod on_disk;
 #[cfg(feature = "testing")]
-mod probe;
+pub(crate) mod probe;
 mod reads;
 mod request;
 mod settings;
