@@ -14,7 +14,8 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// When the application wants a batch, and the time of its last one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alarm {
-    pub(super) at: Option<Time>,
+    /// When the application wants a batch at the latest.
+    pub at: Option<Time>,
     pub(super) reached: Time,
 }
 
