@@ -1,10 +1,30 @@
 //! What [`testing`](crate::testing) needs of the inside of a member.
 
-use std::io;
+use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::{ReadError, Replicable, Replicated};
-use crate::types::Decree;
+use parking_lot::Mutex;
+
+use super::state::Typed;
+use super::{ReadError, Replicable, Replicated, Snapshot};
+use crate::node::replicated::{
+    Alarm, Answer as _, Callers, Clients, Core, Create, Done, Host, Notebook, Time, read_head,
+};
+use crate::types::{Decree, Instant, SetId};
+use crate::wire::Vote;
+
+/// Reads a note of a state on disk, without the exclusive access that the core has.
+pub(crate) type ReadNote<A> = fn(&A, u32) -> io::Result<Option<Vec<u8>>>;
+
+/// The bytes of the answers of one batch. An answer that cannot be encoded has none.
+pub(crate) type Answers = Vec<Option<Vec<u8>>>;
+
+/// A whole state, as a checkpoint has it. It holds nothing that is later than its decree and its time.
+pub(crate) struct Saved {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) decree: Decree,
+    pub(crate) time: Time,
+}
 
 impl<A: Replicable> Replicated<A> {
     /// Like [`read`](Self::read), with a decree that changes whenever the state may have.
@@ -29,10 +49,131 @@ impl<A: Replicable> Replicated<A> {
         Ok([before, view(empty)])
     }
 
+    /// The present state. `None` if no request has reached it.
+    pub(crate) fn saved(&self) -> io::Result<Option<Saved>> {
+        let (core, mut bytes) = (&self.0.machine.core, Vec::new());
+        if core.state().decree() == Decree::ZERO {
+            return Ok(None);
+        }
+        core.save(&mut bytes)?;
+        let state = core.state();
+        Ok(Some(Saved { bytes, decree: state.decree(), time: state.time() }))
+    }
+
     /// Ends the replica without a handover. The result tells whether the application still exists.
     pub(crate) async fn stop_at_once(self) -> impl Fn() -> bool {
         let (replica, machine) = (self.0.replica.clone(), Arc::downgrade(&self.0.machine));
         super::handle::blocking(move || replica.unload()).await.expect("a thread to end the replica");
         move || machine.strong_count() > 0
+    }
+}
+
+/// The core of a member without a replica: the test decides what it executes, and when it loads and syncs.
+pub(crate) struct Standalone<A: Replicable> {
+    core: Core<Typed<A>>,
+    host: StandaloneHost,
+}
+
+/// Holds the last alarm.
+#[derive(Default)]
+struct StandaloneHost(Mutex<Option<Time>>);
+
+impl Host for StandaloneHost {
+    /// The clock stands still, so the core never syncs by itself.
+    fn now(&self) -> Instant {
+        Instant(0)
+    }
+
+    fn set_identity(&self) -> Option<SetId> {
+        SetId::from_bytes([1; 16])
+    }
+
+    fn set_alarm(&self, alarm: Alarm) {
+        *self.0.lock() = alarm.at;
+    }
+}
+
+/// Collects the answers of a batch, and calls a function after each request.
+struct Collector<F>(Answers, F);
+
+impl<T: super::Codec, F: FnMut()> Callers<Typed<T>> for Collector<F> {
+    fn hold(&mut self, done: Done<Typed<T>>) {
+        if let Done::Applied(answer) = done {
+            self.0.push(answer.encode().ok());
+        }
+        (self.1)();
+    }
+
+    fn release(&mut self) {}
+
+    fn applied(&mut self, _: Decree) {}
+}
+
+impl<A: Replicable> Standalone<A> {
+    /// As in a replica, a [`load`](Self::load) must follow.
+    pub(crate) fn new(open: impl Fn() -> A + Send + Sync + 'static) -> Standalone<A> {
+        let mut application = open();
+        let create: Create<Typed<A>> = Box::new(move || Typed(open()));
+        let create = application.as_store().is_none().then_some(create);
+        Standalone { core: Core::new(Typed(application), create, 0), host: StandaloneHost::default() }
+    }
+
+    /// Loads a saved state. Without one, a state on disk continues as it is.
+    pub(crate) fn load(&self, saved: Option<(&mut dyn Read, Decree)>) -> io::Result<()> {
+        self.core.load(saved, 1, &self.host)
+    }
+
+    /// Applies a batch. `after_request` runs inside the application's `apply`.
+    pub(crate) fn execute(&self, vote: &Vote, after_request: impl FnMut()) -> io::Result<Answers> {
+        let mut collector = Collector(Vec::new(), after_request);
+        self.core.execute(vote, &self.host, &mut collector).map(|()| collector.0)
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.core.stored_position(&self.host).map(drop)
+    }
+
+    pub(crate) fn save(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.core.save(&mut bytes).map(|()| bytes)
+    }
+
+    pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        self.core.snapshot()
+    }
+
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&A) -> R) -> R {
+        read(&self.core.state().application().0)
+    }
+
+    pub(crate) fn keeps_time(&self) -> bool {
+        self.core.keeps_time()
+    }
+
+    pub(crate) fn alarm(&self) -> Option<Time> {
+        *self.host.0.lock()
+    }
+
+    pub(crate) fn decree(&self) -> Decree {
+        self.core.state().decree()
+    }
+
+    /// Fails unless a restart would find this decree, and the time and the clients of the core, in the notes.
+    pub(crate) fn check_notes(&self, note: ReadNote<A>, decree: Decree) -> io::Result<()> {
+        let state = self.core.state();
+        let note = |key| note(&state.application().0, key);
+        let noted = read_head(&note)?.0.decree;
+        if noted != decree {
+            return Err(io::Error::other(format!("the notes are those of decree {noted}, not of {decree}")));
+        }
+        let encode = |clients: &Clients, time| {
+            let mut bytes = Vec::new();
+            clients.save(time, &mut bytes).map(|()| bytes)
+        };
+        let (_, time, clients) = Notebook::read(&note)?;
+        if encode(&clients, time)? != encode(&self.core.clients(), state.time())? {
+            return Err(io::Error::other("a note has an earlier value, or that of another key"));
+        }
+        Ok(())
     }
 }

@@ -28,6 +28,8 @@
 //!
 //! The methods panic where a test would, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
 
+mod contract;
+mod flaw;
 mod shake;
 #[cfg(test)]
 mod tests;
@@ -43,12 +45,14 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use tempfile::TempDir;
 
+use crate::node::replicated::Store;
 use crate::replica::{Role, Setup};
+use crate::replicated::probe::ReadNote;
 use crate::replicated::{
     Application, DiskApplication, Member, OnDisk, Replicable, Replicated, RequestId, Settings, StartFailure,
 };
 use crate::runtime::random;
-pub use shake::Flaw;
+pub use flaw::Flaw;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(2);
@@ -57,7 +61,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
 /// Makes an application with its own files in a directory, and starts a member with such a one.
-type Open<A> = Box<dyn Fn(&Path) -> A + Send + Sync>;
+type Open<A> = Arc<dyn Fn(&Path) -> A + Send + Sync>;
 type Start<A> = Box<dyn Fn(Settings, &Path) -> Starting<A> + Send + Sync>;
 
 /// The members of a set, which are numbered from 0. Dropping it ends them and removes their files.
@@ -68,6 +72,8 @@ pub struct TestSet<A: Replicable> {
     /// Whom each member does not hear.
     cut_off: Vec<Arc<RwLock<Vec<Ipv4Addr>>>>,
     open: Open<A>,
+    /// Only a state on disk has notes.
+    note: Option<ReadNote<A>>,
     start: Start<A>,
     adjust: Box<dyn Fn(Settings) -> Settings + Send + Sync>,
     /// Each call of `write` is a client of its own.
@@ -93,7 +99,7 @@ impl<A: Application> TestSet<A> {
         let again = create.clone();
         let start: Start<A> =
             Box::new(move |settings, _| Box::pin(Replicated::start(settings, again.clone())));
-        TestSet::found(count, Box::new(move |_| create()), start).await
+        TestSet::found(count, Arc::new(move |_| create()), None, start).await
     }
 }
 
@@ -107,7 +113,7 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
         let again = open.clone();
         let start: Start<OnDisk<D>> =
             Box::new(move |settings, path| Box::pin(Replicated::start_on_disk(settings, again(path))));
-        TestSet::found(count, Box::new(move |path| OnDisk(open(path))), start).await
+        TestSet::found(count, Arc::new(move |path| OnDisk(open(path))), Some(Store::note), start).await
     }
 }
 
@@ -125,7 +131,7 @@ fn free_addresses(count: u8) -> (Vec<Ipv4Addr>, u16) {
 }
 
 impl<A: Replicable> TestSet<A> {
-    async fn found(count: u8, open: Open<A>, start: Start<A>) -> TestSet<A> {
+    async fn found(count: u8, open: Open<A>, note: Option<ReadNote<A>>, start: Start<A>) -> TestSet<A> {
         assert!((1..255).contains(&count), "a set has 1 to 254 members");
         let (addresses, port) = free_addresses(count);
         let member = |(id, ip): (usize, _)| {
@@ -137,6 +143,7 @@ impl<A: Replicable> TestSet<A> {
             cut_off: addresses.iter().map(|_| Arc::default()).collect(),
             addresses,
             open,
+            note,
             start,
             adjust: Box::new(|settings| settings),
             clients: AtomicU64::new(u64::MAX),

@@ -1,30 +1,41 @@
-//! Runs an application through random faults.
+//! Checks an application's contract, and runs it through random faults.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
-use super::TestSet;
+use super::contract::{self, Origin};
+use super::{Flaw, TestSet};
 use crate::engine::Prng;
 use crate::replicated::Replicable;
 
 /// The commands between two faults.
 const COMMANDS: usize = 8;
 
-/// A fault of an application.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum Flaw {
-    /// Members that have applied the same commands have different states.
-    #[error("the application is not deterministic: {0}")]
-    NotDeterministic(String),
-    /// A state that was saved and loaded, or opened again, is not the same.
-    #[error("`load` does not undo `save`: {0}")]
-    LoadDiffers(String),
-}
-
 impl<A: Replicable> TestSet<A> {
-    /// Writes commands, with `faults` stops, partitions, checkpoints and lost disks between them, and compares what `view` shows of
-    /// the states after each. `command` makes one from a random number. The seed decides the commands and the faults, but not the
-    /// timing. All members run afterwards.
+    /// Checks each clause of the application's contract, and names the first broken one. `command` makes a command from a random
+    /// number. `view` shows a state: all of it, in a fixed order, and without reading a clock.
+    ///
+    /// First, copies of the application apply about 70 commands outside of the set, beginning with its present state. This blocks
+    /// the calling thread for a few seconds. Then the set applies the same commands and more, with `faults` stops, partitions,
+    /// checkpoints and lost disks between them. The seed decides the commands and the faults, but not the timing. All members run
+    /// afterwards.
+    ///
+    /// A test sees only what its commands reach, and what `view` or an answer shows. Beyond that:
+    ///
+    /// | flaw | the check | it does not see |
+    /// |---|---|---|
+    /// | [`NotDeterministic`](Flaw::NotDeterministic), [`AnswersDiffer`](Flaw::AnswersDiffer) | repeats the batches at once, with `sync` and `save` between them, and a second later. In an unused set, the machine's clock also passes the first `alarm` between two runs | a clock in minutes; what differs only between machines; answers whose encoding varies by itself |
+    /// | [`ApplyFails`](Flaw::ApplyFails) | looks for an error or a panic | |
+    /// | [`LoadDiffers`](Flaw::LoadDiffers) | loads into a new application, or opens the store again, and continues there | what needs a large state |
+    /// | [`LoadKeepsOldState`](Flaw::LoadKeepsOldState), [`LoadChangesNotes`](Flaw::LoadChangesNotes) | loads into a used store, also after a crash in a load | |
+    /// | [`SnapshotSeesLaterCommands`](Flaw::SnapshotSeesLaterCommands), [`SnapshotBlocks`](Flaw::SnapshotBlocks) | applies batches before it writes the snapshot | a race with a batch that runs at the same moment |
+    /// | [`AlarmLost`](Flaw::AlarmLost) | tries whether something was due at an alarm that a load or a restart has lost | an alarm that is always late; anything, if `view` shows the time |
+    /// | [`NotesNotStored`](Flaw::NotesNotStored) | reads the notes after each batch, load and restart | |
+    /// | [`NotAtomic`](Flaw::NotAtomic) | opens copies of the files from during and between batches, and the store after a panic in a batch | two transactions of which neither reaches the files before `sync`; a very short gap between two |
+    /// | [`SyncNotDurable`](Flaw::SyncNotDurable) | opens a copy of the files from right after `sync` | a missing `fsync` |
+    ///
+    /// A copy of the files is what a killed process leaves, not what a power failure leaves. None is made of a store that has more
+    /// than 32 MiB, or whose files cannot be read while it is open.
     ///
     /// # Errors
     /// The first flaw of the application that shows.
@@ -40,6 +51,9 @@ impl<A: Replicable> TestSet<A> {
     ) -> Result<(), Flaw> {
         assert!(self.members.len() >= 3, "a smaller set survives no fault");
         let (mut random, mut has_loaded) = (Prng::new(seed), false);
+        let mut commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
+        let origin = self.origin().await?;
+        contract::check(&origin, &commands, &view).map_err(|flaw| flaw.at(&format!("with seed {seed}")))?;
         // The first round has no fault, so that a difference there has one cause only.
         for round in 0..=faults {
             let member = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
@@ -49,8 +63,10 @@ impl<A: Replicable> TestSet<A> {
                 Some(1) => self.stop(member).await,
                 _ => {}
             }
-            for _ in 0..COMMANDS {
-                self.write(&command(random.next_u64())).await;
+            // The set gets every command that was made, because the caller may keep a model of its state.
+            commands.extend((0..COMMANDS).map(|_| command(random.next_u64())));
+            for command in std::mem::take(&mut commands) {
+                self.write(&command).await;
             }
             if fault >= Some(2) {
                 // An election may interrupt it. The member then restarts from its log, which is as good a test.
@@ -72,6 +88,18 @@ impl<A: Replicable> TestSet<A> {
             }
         }
         Ok(())
+    }
+
+    /// The commands may rely on what the test has written before, such as a table.
+    async fn origin(&self) -> Result<Origin<A>, Flaw> {
+        let leader = self.member(self.leader().await);
+        leader.ready().await.unwrap_or_else(|error| panic!("the leader cannot read: {error}"));
+        Ok(Origin {
+            open: Arc::clone(&self.open),
+            note: self.note,
+            parent: self.directory.path().to_owned(),
+            saved: leader.saved().map_err(|error| Flaw::LoadDiffers(error.to_string()))?,
+        })
     }
 
     fn reload<V: PartialEq + Debug>(&self, member: usize, view: impl Fn(&A) -> V) -> Result<(), String> {

@@ -1,0 +1,195 @@
+//! A store that is opened again has the state that its notes name, and everything that was synced.
+
+use std::fmt::Debug;
+use std::io::{self, Read};
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::files::{Files, Series};
+use super::recording::{COMMANDS, Recording, STRIDE};
+use super::subject::{Home, Subject, call};
+use crate::replicated::Replicable;
+use crate::testing::Flaw;
+
+/// The batches after a `sync` during which the store crashes.
+const UNSYNCED: usize = 3;
+/// The pause between two copies during a batch. It is shorter than most commits that wait for a disk.
+const COPY_INTERVAL: Duration = Duration::from_micros(200);
+
+/// The source of a load. It copies the files at some reads, and at the last ones.
+struct CopyingReader<'a> {
+    rest: &'a [u8],
+    reads: u64,
+    directory: &'a Path,
+    copies: Series,
+}
+
+impl Read for CopyingReader<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.reads += 1;
+        if self.reads.is_power_of_two() || self.rest.len() <= into.len() {
+            self.copies.add(self.directory);
+        }
+        self.rest.read(into)
+    }
+}
+
+/// All notes that a run can have given to a store.
+fn notes(application: &mut impl Replicable) -> io::Result<Vec<Option<Vec<u8>>>> {
+    let store = application.as_store().expect("the state is on disk");
+    (0..).take(COMMANDS).map(|key| store.note(key)).collect()
+}
+
+impl<A: Replicable> Subject<A> {
+    /// Leaves the files as they are now, without what the application writes when it is dropped.
+    fn kill(self) -> Home {
+        let files = Files::copy(self.home.path());
+        let home = self.close();
+        files.iter().for_each(Files::restore);
+        home
+    }
+}
+
+impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
+    fn restart(&self, home: Home, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
+        self.origin.restart(home).map_err(|why| flaw(format!("the store cannot be opened: {why}")))
+    }
+
+    /// An orderly restart loses nothing.
+    pub(super) fn check_restart(&self) -> Result<(), Flaw> {
+        self.restored(Flaw::LoadDiffers, "a restart on the same store", |subject, at| {
+            subject.sync()?;
+            let subject = self.restart(subject.close(), Flaw::LoadDiffers)?;
+            if self.position(&subject) == Some(at) {
+                return Ok(subject);
+            }
+            Err(match self.compare(&subject, at) {
+                Ok(()) => Flaw::NotesNotStored("the state is there, but its notes are not".to_owned()),
+                Err(why) => Flaw::SyncNotDurable(why),
+            })
+        })
+    }
+
+    pub(super) fn check_sync(&self) -> Result<(), Flaw> {
+        self.disturbed(Flaw::SyncNotDurable, "a `sync` and a crash", |subject, _| {
+            subject.sync()?;
+            self.restart(subject.kill(), Flaw::SyncNotDurable)
+        })?;
+        // Only here `sync` has notes to store, and no batch precedes it.
+        let (bytes, subject) = (self.subject_at(STRIDE)?.save()?, self.origin.empty()?);
+        self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
+        self.restart(subject.kill(), Flaw::SyncNotDurable)
+            .and_then(|subject| self.resume(&subject, STRIDE, STRIDE).map_err(Flaw::SyncNotDurable))
+            .map_err(|flaw| flaw.at("after a load, its `sync` and a crash"))
+    }
+
+    /// The notes stay as they are during a load, and after a crash in it another load succeeds.
+    pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
+        let (subject, at) = (self.subject_at(STRIDE)?, STRIDE);
+        let (whole, mut state) = (subject.save()?, Vec::new());
+        call(|| subject.core.read(|application| application.write_state(&mut state)))
+            .map_err(Flaw::LoadDiffers)?;
+        self.follow(&subject, at, at + STRIDE).map_err(Flaw::NotDeterministic)?;
+        subject.sync()?;
+        let mut home = subject.close();
+
+        // The core would write notes after the load, so the application loads without one.
+        let mut from =
+            CopyingReader { rest: &state, reads: 0, directory: home.path(), copies: Series::default() };
+        let [before, after] = call(|| {
+            let mut application = self.origin.application(&home);
+            let before = notes(&mut application)?;
+            application.read_state(&mut from)?;
+            from.copies.add(home.path());
+            Ok([before, notes(&mut application)?])
+        })
+        .map_err(|why| Flaw::LoadKeepsOldState(format!("the load fails: {why}")))?;
+        if before != after {
+            return Err(Flaw::LoadChangesNotes("it removes them, or the snapshot brings others".to_owned()));
+        }
+        let Series(copies) = from.copies;
+        for files in &copies {
+            files.restore();
+            let why = match call(|| notes(&mut self.origin.application(&home))) {
+                Ok(found) if found == before => continue,
+                Ok(_) => "they differ".to_owned(),
+                Err(why) => format!("they cannot be read: {why}"),
+            };
+            return Err(Flaw::LoadChangesNotes(format!("after a crash in a load, {why}")));
+        }
+        for files in &copies {
+            files.restore();
+            let load_again = || {
+                let subject = self.origin.open(home).map_err(Flaw::LoadKeepsOldState)?;
+                self.origin.load(&subject, &whole, at, Flaw::LoadKeepsOldState)?;
+                self.resume(&subject, at, at + 1).map_err(Flaw::LoadKeepsOldState)?;
+                Ok(subject.close())
+            };
+            home = load_again().map_err(|flaw: Flaw| flaw.at("after a crash in a load and another load"))?;
+        }
+        Ok(())
+    }
+
+    /// A member may end without a `sync`, and by a panic inside `Batch::run` when it cannot decode a command. Many stores write
+    /// what they have when they are dropped.
+    pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
+        self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
+            subject.sync()?;
+            self.follow(&subject, at, self.after(at, UNSYNCED)).map_err(Flaw::NotDeterministic)?;
+            self.restart(subject.close(), Flaw::NotAtomic)
+        })?;
+        self.disturbed(Flaw::NotAtomic, "a panic in the next batch and a restart", |subject, at| {
+            subject.sync()?;
+            let vote = &self.steps[at].vote;
+            let mut left = vote.request_count();
+            let panic_after_last = || {
+                left -= 1;
+                if left == 0 {
+                    // Unlike `panic!`, this prints nothing.
+                    resume_unwind(Box::new("the test interrupts a batch"));
+                }
+            };
+            drop(call(|| subject.core.execute(vote, panic_after_last)));
+            self.restart(subject.close(), Flaw::NotAtomic)
+        })
+    }
+
+    /// A crash at any moment of a batch keeps or loses it as a whole.
+    pub(super) fn check_crashes(&self) -> Result<(), Flaw> {
+        self.disturbed(Flaw::NotAtomic, "a crash soon after a `sync`", |subject, at| {
+            subject.sync()?;
+            let Series(copies) = self.copies_during_batches(&subject, at).map_err(Flaw::NotDeterministic)?;
+            let mut home = subject.close();
+            for files in copies {
+                files.restore();
+                let subject = self.restart(home, Flaw::NotAtomic)?;
+                self.resume(&subject, at, at + 1).map_err(Flaw::NotAtomic)?;
+                home = subject.close();
+            }
+            self.restart(home, Flaw::NotAtomic)
+        })
+    }
+
+    /// Copies the files after each request and each batch. Nothing calls the test between two commits of the application, so
+    /// another thread copies them too.
+    fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
+        let (copies, directory) = (Mutex::new(Series::default()), subject.home.path());
+        let copy = || copies.lock().add(directory);
+        thread::scope(|scope| {
+            let (_applying, applied) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while applied.recv_timeout(COPY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    copy();
+                }
+            });
+            let mut votes = self.steps[at..self.after(at, UNSYNCED)].iter().map(|step| &step.vote);
+            votes.try_for_each(|vote| call(|| subject.core.execute(vote, copy)).map(|_| copy()))
+        })?;
+        Ok(copies.into_inner())
+    }
+}

@@ -1,0 +1,71 @@
+//! The state and the batch alone decide each result.
+
+use std::fmt::Debug;
+use std::time::{Duration, SystemTime};
+
+use super::recording::{Recording, SECOND, Step, other_answer};
+use crate::node::replicated::Time;
+use crate::replicated::Replicable;
+use crate::testing::Flaw;
+
+impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
+    pub(super) fn repeat_at_once(&self) -> Result<(), Flaw> {
+        self.repeat("in a second run (random numbers, the order of a hash table, or the machine's clock?)")
+    }
+
+    pub(super) fn repeat_later(&self) -> Result<(), Flaw> {
+        std::thread::sleep(self.later.duration_since(SystemTime::now()).unwrap_or_default());
+        self.repeat("in a run at a later time (the machine's clock?)")
+    }
+
+    /// A different state anywhere in the run takes precedence, because it explains different answers.
+    fn repeat(&self, when: &str) -> Result<(), Flaw> {
+        let again = self.again(self.steps[0].time)?;
+        let pairs = || (1..).zip(self.steps.iter().zip(&again.steps));
+        let state =
+            pairs().find(|(_, (first, second))| first.view != second.view).map(|(batch, (first, second))| {
+                Flaw::NotDeterministic(format!(
+                    "batch {batch} leads to {:?} instead of {:?}",
+                    second.view, first.view
+                ))
+            });
+        let answer = || {
+            pairs().find_map(|(batch, (first, second))| {
+                let other = other_answer::<A::Answer>(&first.answers, &second.answers)?;
+                Some(Flaw::AnswersDiffer(format!("in batch {batch} {other}")))
+            })
+        };
+        state.or_else(answer).map_or(Ok(()), |flaw| Err(flaw.at(when)))
+    }
+
+    /// Records the run with all times moved, so that the machine's clock passes the first alarm between this run and a later one. An
+    /// application that compares its deadlines with that clock then differs. `None` without an alarm, or if the time would go back.
+    pub(super) fn just_before_alarm(&self) -> Result<Option<Self>, Flaw> {
+        let Some(alarm) = self.steps.iter().find_map(Step::pending_alarm) else { return Ok(None) };
+        let mut lead = 2 * self.took;
+        loop {
+            // The move is in whole seconds, because the application may round its deadlines.
+            let second = Time((Time::reaching(SystemTime::now() + lead).0 / SECOND + 1) * SECOND);
+            let start = Time(self.steps[0].time.0 + second.0 - alarm.0 / SECOND * SECOND);
+            if start < self.origin.time() {
+                return Ok(None);
+            }
+            let mut moved = self.again(start)?;
+            if SystemTime::now() < second.system() {
+                moved.later = second.system() + Duration::from_secs(1);
+                return Ok(Some(moved));
+            }
+            // A busy machine has delayed the run beyond the alarm.
+            lead += 2 * moved.took;
+        }
+    }
+
+    /// Members sync and save at different positions, so neither may change anything.
+    pub(super) fn check_pauses(&self) -> Result<(), Flaw> {
+        self.disturbed(Flaw::NotDeterministic, "a call of `sync` or `save`", |subject, _| {
+            subject.sync()?;
+            subject.save()?;
+            Ok(subject)
+        })
+    }
+}

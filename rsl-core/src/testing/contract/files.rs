@@ -1,0 +1,64 @@
+//! The files of a store at one moment: what would be left if its process were killed then.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+/// Several copies are in memory at once, so a larger store gets none.
+const MOST_BYTES: u64 = 32 << 20;
+/// The copies that one series keeps.
+const MOST_COPIES: usize = 12;
+
+/// The contents by path. A directory has none.
+#[derive(PartialEq)]
+pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
+
+impl Files {
+    /// `None` if the files cannot be copied. Another thread may be writing, so only two equal readings show one moment.
+    pub(super) fn copy(directory: &Path) -> Option<Files> {
+        let first = Files::read(directory).ok()?;
+        (Files::read(directory).ok()? == first).then_some(first)
+    }
+
+    fn read(directory: &Path) -> io::Result<Files> {
+        let (mut files, mut unread, mut bytes) = (BTreeMap::new(), vec![directory.to_owned()], 0);
+        while let Some(path) = unread.pop() {
+            let metadata = fs::symlink_metadata(&path)?;
+            bytes += metadata.len();
+            let contents = if metadata.is_dir() {
+                fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| unread.push(entry.path())))?;
+                None
+            } else if metadata.is_file() && bytes <= MOST_BYTES {
+                Some(fs::read(&path)?)
+            } else {
+                return Err(io::ErrorKind::Unsupported.into());
+            };
+            files.insert(path, contents);
+        }
+        Ok(Files(files))
+    }
+
+    /// Puts the files back in their closed store. They keep their paths, because a store may have recorded them.
+    pub(super) fn restore(&self) {
+        let (directory, _) = self.0.first_key_value().expect("the directory precedes its files");
+        fs::remove_dir_all(directory).expect("the files of a closed store can be removed");
+        for (path, contents) in &self.0 {
+            let written =
+                contents.as_ref().map_or_else(|| fs::create_dir(path), |bytes| fs::write(path, bytes));
+            written.expect("the files of a store can be written");
+        }
+    }
+}
+
+/// The different contents that a directory has had, in order.
+#[derive(Default)]
+pub(super) struct Series(pub(super) Vec<Files>);
+
+impl Series {
+    pub(super) fn add(&mut self, directory: &Path) {
+        if self.0.len() < MOST_COPIES {
+            let changed = Files::copy(directory).filter(|files| self.0.last() != Some(files));
+            self.0.extend(changed);
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! `load` restores what `save` or a snapshot has written, and the alarm with it.
+
+use std::fmt::Debug;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use super::recording::{Recording, SECOND, STRIDE, vote};
+use super::subject::{Subject, call, caught};
+use crate::node::replicated::Time;
+use crate::replicated::{Replicable, Snapshot};
+use crate::testing::Flaw;
+
+fn write(snapshot: Snapshot) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    call(|| snapshot(&mut bytes)).map_err(|why| format!("the snapshot cannot be written: {why}"))?;
+    Ok(bytes)
+}
+
+impl<A: Replicable> Subject<A> {
+    fn snapshot(&self) -> Result<Option<Snapshot>, Flaw> {
+        call(|| self.core.snapshot()).map_err(|why| Flaw::LoadDiffers(format!("`snapshot` fails: {why}")))
+    }
+}
+
+impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
+    fn loaded(&self, bytes: &[u8], at: usize, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
+        let subject = self.origin.empty()?;
+        self.origin.load(&subject, bytes, at, flaw)?;
+        Ok(subject)
+    }
+
+    pub(super) fn check_load(&self) -> Result<(), Flaw> {
+        self.restored(Flaw::LoadDiffers, "a restart from a checkpoint", |subject, at| {
+            self.loaded(&subject.save()?, at, Flaw::LoadDiffers)
+        })?;
+        // A state on disk has only one way to write itself.
+        if self.origin.note.is_some() {
+            return Ok(());
+        }
+        self.restored(Flaw::LoadDiffers, "a restart from a snapshot", |subject, at| {
+            let Some(snapshot) = subject.snapshot()? else { return Ok(subject) };
+            self.loaded(&write(snapshot).map_err(Flaw::LoadDiffers)?, at, Flaw::LoadDiffers)
+        })
+    }
+
+    /// The store is ahead of what it loads, so it has rows that must go even if no command deletes any.
+    pub(super) fn check_load_into_used_store(&self) -> Result<(), Flaw> {
+        self.restored(Flaw::LoadKeepsOldState, "a load of the state", |subject, at| {
+            let bytes = subject.save()?;
+            self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::LoadKeepsOldState)?;
+            self.origin.load(&subject, &bytes, at, Flaw::LoadKeepsOldState)?;
+            Ok(subject)
+        })
+    }
+
+    pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
+        // A busy machine may delay some batches for so long, but not those after every snapshot.
+        let (patience, mut always_blocks) = (Duration::from_secs(1) + 2 * self.took, true);
+        self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
+            let Some(snapshot) = subject.snapshot()? else {
+                always_blocks = false;
+                return Ok(subject);
+            };
+            let (applying, applied) = mpsc::channel::<()>();
+            let (followed, written) = thread::scope(|scope| {
+                // The wait has an end, because the batches may wait for the snapshot.
+                let writer = scope.spawn(move || (applied.recv_timeout(patience), write(snapshot)));
+                let followed =
+                    self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::SnapshotBlocks);
+                let followed = followed.and_then(|()| subject.sync());
+                drop(applying);
+                (followed, writer.join())
+            });
+            followed?;
+            let (waited, bytes) = written.expect("the writer catches a panic");
+            always_blocks &= waited == Err(RecvTimeoutError::Timeout);
+            self.loaded(&bytes.map_err(Flaw::SnapshotSeesLaterCommands)?, at, Flaw::SnapshotSeesLaterCommands)
+        })?;
+        if always_blocks {
+            return Err(Flaw::SnapshotBlocks(format!("they wait for {patience:.1?}, until it is written")));
+        }
+        Ok(())
+    }
+
+    /// Like [`disturbed`](Self::disturbed), for a `restore` that keeps the position. It also checks the alarm.
+    pub(super) fn restored(
+        &self,
+        flaw: fn(String) -> Flaw,
+        event: &str,
+        restore: impl Fn(Subject<A>, usize) -> Result<Subject<A>, Flaw>,
+    ) -> Result<(), Flaw> {
+        let mut postponed = Vec::new();
+        self.disturbed(flaw, event, |subject, at| {
+            let subject = restore(subject, at)?;
+            if let Some(alarm) = self.steps[..at].last().and_then(|step| step.pending_alarm())
+                && subject.core.alarm().is_none_or(|restored| restored > alarm)
+            {
+                postponed.push((at, alarm));
+            }
+            Ok(subject)
+        })?;
+        postponed.into_iter().try_for_each(|(at, alarm)| {
+            let subject = restore(self.subject_at(at)?, at)?;
+            self.check_nothing_is_due(&subject, at, alarm)
+                .map_err(|why| Flaw::AlarmLost(why).at(&format!("after {event} at batch {at}")))
+        })
+    }
+
+    /// An alarm may be early, for instance that of a lease which was renewed, so a later one is no flaw by itself. It is one if time
+    /// alone changes the state at the lost alarm, and not during as long a time before it.
+    fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
+        let (step, restored) = (&self.steps[at - 1], subject.core.alarm());
+        let view_at = |batch, time| {
+            let vote = vote(self.origin.decree(batch), Some(Time(time)), &[]);
+            call(|| subject.core.execute(&vote, || ()))?;
+            caught(|| subject.core.read(self.view))
+        };
+        // The application may round, or wait until a deadline has passed.
+        let margin = (lost.0 - step.time.0 - 1).min(2 * SECOND);
+        let soon_after = (lost.0 + margin).min(restored.map_or(u64::MAX, |restored| restored.0 - 1));
+        if view_at(at + 1, lost.0 - 1)? != step.view || view_at(at + 2, soon_after)? == step.view {
+            return Ok(());
+        }
+        let wait = Duration::from_micros(lost.0 - step.time.0);
+        Err(format!("something is due in {wait:?}, but `alarm` names no time until then"))
+    }
+}

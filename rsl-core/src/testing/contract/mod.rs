@@ -1,0 +1,66 @@
+//! Checks the clauses of an application's contract, on copies of it that have no replica and no network.
+//!
+//! One undisturbed run is recorded. Each check repeats its batches with one kind of disturbance, so a difference has one cause.
+//!
+//! | file | job |
+//! |---|---|
+//! | `subject` | one copy of the application, with its directory |
+//! | `recording` | the batches, their results, and the comparison of another run with them |
+//! | `determinism` | plain repeats, also at a later moment |
+//! | `loads` | `save`, `snapshot`, `load`, and the alarm after them |
+//! | `crashes` | restarts and crashes of a store |
+//! | `files` | the files of a store, as a crash would leave them |
+
+mod crashes;
+mod determinism;
+mod files;
+mod loads;
+mod recording;
+mod subject;
+
+use std::fmt::Debug;
+
+use super::Flaw;
+use crate::replicated::{Codec as _, Replicable};
+pub(super) use recording::COMMANDS;
+use recording::Recording;
+pub(super) use subject::Origin;
+
+/// Returns the first broken clause. It needs [`COMMANDS`] commands.
+pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
+    origin: &Origin<A>,
+    commands: &[A::Command],
+    view: &dyn Fn(&A) -> V,
+) -> Result<(), Flaw> {
+    let encode = |command: &A::Command| {
+        let mut bytes = Vec::new();
+        command.encode(&mut bytes).unwrap_or_else(|error| panic!("a command cannot be encoded: {error}"));
+        bytes
+    };
+    let commands: Vec<_> = commands.iter().map(encode).collect();
+    let recording = Recording::first(origin, &commands, view)?;
+    recording.repeat_at_once()?;
+    let before_alarm = recording.just_before_alarm()?;
+    let disturbed = disturb(&recording);
+    // Any check can stumble over a clock or a rare random choice, so these explanations take precedence.
+    let repeats = if disturbed.is_ok() { 1 } else { 4 };
+    (0..repeats).try_for_each(|_| recording.repeat_later())?;
+    before_alarm.iter().try_for_each(Recording::repeat_later)?;
+    disturbed
+}
+
+/// The order matters: each check relies on the clauses before it.
+fn disturb<A: Replicable, V: PartialEq + Debug>(recording: &Recording<'_, A, V>) -> Result<(), Flaw> {
+    recording.check_pauses()?;
+    recording.check_load()?;
+    recording.check_snapshot()?;
+    if recording.origin.note.is_some() {
+        recording.check_restart()?;
+        recording.check_load_into_used_store()?;
+        recording.check_sync()?;
+        recording.check_interrupted_load()?;
+        recording.check_unfinished_batches()?;
+        recording.check_crashes()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,203 @@
+//! The batches of a check with the results of an undisturbed run, and the comparison of other runs with them.
+
+use std::fmt::Debug;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+
+use super::subject::{Origin, Subject, call, caught};
+use crate::node::replicated::{Kind, RequestId, Time};
+use crate::replicated::probe::Answers;
+use crate::replicated::{Codec, Replicable};
+use crate::testing::Flaw;
+use crate::types::{Ballot, Decree, MemberId, ProtocolVersion};
+use crate::wire::{Header, Vote, VoteContent};
+
+/// The commands of each batch. An application without time gets no empty batch. The first one is long and nothing is viewed before
+/// it, because a view may expect something in the state.
+const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
+/// The commands of all batches.
+pub(in crate::testing) const COMMANDS: usize = 72;
+/// A run is disturbed after every so many batches.
+pub(super) const STRIDE: usize = 5;
+/// In microseconds, like the times of the log.
+pub(super) const SECOND: u64 = 1_000_000;
+/// An alarm beyond a month may stand for "never", so no batch has its time.
+const FARTHEST: u64 = 31 * 86_400 * SECOND;
+
+/// A batch, and what the application made of it.
+pub(super) struct Step<V> {
+    pub(super) vote: Vote,
+    pub(super) time: Time,
+    pub(super) answers: Answers,
+    pub(super) view: V,
+    pub(super) alarm: Option<Time>,
+}
+
+impl<V> Step<V> {
+    /// The alarm, if a later batch can reach it.
+    pub(super) fn pending_alarm(&self) -> Option<Time> {
+        self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= FARTHEST)
+    }
+}
+
+/// A position in a run is the number of batches that are applied.
+pub(super) struct Recording<'a, A, V> {
+    pub(super) origin: &'a Origin<A>,
+    commands: &'a [Vec<u8>],
+    pub(super) view: &'a dyn Fn(&A) -> V,
+    pub(super) steps: Vec<Step<V>>,
+    pub(super) took: Duration,
+    /// From this moment on, the machine's clock shows another second than during the run.
+    pub(super) later: SystemTime,
+}
+
+/// A batch. Every other command has a client of its own, so that a store gets more than one note.
+pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
+    let request = |(index, command): (u64, &Vec<u8>)| {
+        let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
+        let kind = if index % 2 == 0 { Kind::Numbered(id) } else { Kind::Command };
+        Bytes::from([&kind.bare(time)[..], command].concat())
+    };
+    let mut requests: Vec<_> = (0..).zip(commands).map(request).collect();
+    if requests.is_empty() {
+        requests.push(Kind::Alarm.bare(time));
+    }
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), decree, 1, Ballot::EMPTY);
+    Vote::new(header, &VoteContent { requests, ..VoteContent::default() }).expect("the commands fit a vote")
+}
+
+/// Describes the first answer that differs. Bytes prove nothing if one value has several encodings, as a `HashSet` has.
+pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
+    let varies = |bytes: &Vec<u8>| {
+        let recode = || {
+            let mut again = Vec::new();
+            T::decode(bytes).and_then(|answer| answer.encode(&mut again)).ok().map(|()| again)
+        };
+        let first = recode();
+        (0..64).any(|_| recode() != first)
+    };
+    let show = |bytes: &[u8]| format!("`{}`", String::from_utf8_lossy(bytes).escape_debug());
+    (1..).zip(expected.iter().zip(found)).find_map(|(number, (expected, found))| {
+        let (expected, found) = (expected.as_ref()?, found.as_ref()?);
+        (expected != found && !varies(expected)).then(|| {
+            format!("command {number} is answered with {} instead of {}", show(found), show(expected))
+        })
+    })
+}
+
+impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
+    /// The time of the log begins at that of the machine. Its steps grow from a millisecond to half a minute, and an empty batch comes
+    /// at the alarm, so that things expire whatever their lifetime is.
+    pub(super) fn first(
+        origin: &'a Origin<A>,
+        commands: &'a [Vec<u8>],
+        view: &'a dyn Fn(&A) -> V,
+    ) -> Result<Self, Flaw> {
+        Recording::record(origin, commands, view, &|steps, is_empty| {
+            let Some(last) = steps.last() else {
+                return Time::reaching(SystemTime::now()).max(origin.time());
+            };
+            let usual = Time(last.time.0 + (1000 << (2 * steps.len() / 3)));
+            last.pending_alarm().filter(|_| is_empty).unwrap_or(usual)
+        })
+    }
+
+    /// Records the same batches again, the first one at `start`.
+    pub(super) fn again(&self, start: Time) -> Result<Self, Flaw> {
+        Recording::record(self.origin, self.commands, self.view, &|steps, _| {
+            Time(start.0 + (self.steps[steps.len()].time.0 - self.steps[0].time.0))
+        })
+    }
+
+    /// `next_time` gets the steps so far, and whether the next batch is empty.
+    fn record(
+        origin: &'a Origin<A>,
+        commands: &'a [Vec<u8>],
+        view: &'a dyn Fn(&A) -> V,
+        next_time: &dyn Fn(&[Step<V>], bool) -> Time,
+    ) -> Result<Self, Flaw> {
+        let (begun, subject) = (Instant::now(), origin.start()?);
+        let (mut steps, mut rest, keeps_time) = (Vec::new(), commands, subject.core.keeps_time());
+        for count in BATCHES.into_iter().filter(|count| keeps_time || *count > 0) {
+            let (batch, time) = (steps.len() + 1, next_time(&steps, count == 0));
+            let commands = rest.split_off(..count).expect("there are commands for all batches");
+            let vote = vote(origin.decree(batch), keeps_time.then_some(time), commands);
+            let answers = call(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails);
+            let answers = answers
+                .and_then(|answers| origin.check_notes(&subject, batch).map(|()| answers))
+                .map_err(|flaw| flaw.at(&format!("in batch {batch}")))?;
+            let (view, alarm) = (subject.core.read(view), subject.core.alarm());
+            steps.push(Step { vote, time, answers, view, alarm });
+        }
+        let later = SystemTime::now() + Duration::from_secs(1);
+        Ok(Recording { origin, commands, view, steps, took: begun.elapsed(), later })
+    }
+
+    /// The position that a subject claims. `None` if it is outside of this run.
+    pub(super) fn position(&self, subject: &Subject<A>) -> Option<usize> {
+        (0..=self.steps.len()).find(|at| self.origin.decree(*at) == subject.core.decree())
+    }
+
+    /// The position so many batches later, or the end.
+    pub(super) fn after(&self, at: usize, batches: usize) -> usize {
+        self.steps.len().min(at + batches)
+    }
+
+    /// Compares a subject's state with that at a position.
+    pub(super) fn compare(&self, subject: &Subject<A>, at: usize) -> Result<(), String> {
+        let Some(Step { view: expected, .. }) = self.steps[..at].last() else { return Ok(()) };
+        let found = caught(|| subject.core.read(self.view))?;
+        if found == *expected { Ok(()) } else { Err(format!("{expected:?} comes back as {found:?}")) }
+    }
+
+    /// Applies the batches between two positions, and compares each result.
+    pub(super) fn follow(&self, subject: &Subject<A>, from: usize, to: usize) -> Result<(), String> {
+        for (batch, Step { vote, answers, view, .. }) in (from + 1..).zip(&self.steps[from..to]) {
+            let answered = call(|| subject.core.execute(vote, || ()))
+                .map_err(|why| format!("batch {batch} fails: {why}"))?;
+            let found = caught(|| subject.core.read(self.view))?;
+            if found != *view {
+                return Err(format!("batch {batch} leads to {found:?} instead of {view:?}"));
+            }
+            if let Some(other) = other_answer::<A::Answer>(answers, &answered) {
+                return Err(format!("in batch {batch} {other}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A new subject at a position.
+    pub(super) fn subject_at(&self, at: usize) -> Result<Subject<A>, Flaw> {
+        let subject = self.origin.start()?;
+        self.follow(&subject, 0, at).map_err(Flaw::NotDeterministic)?;
+        Ok(subject)
+    }
+
+    /// Repeats the run, and calls `disturb` with the subject and its position before every few batches. The run continues with the
+    /// subject that it returns, from the position that this claims. A difference counts as `flaw`, and `event` names its cause.
+    pub(super) fn disturbed(
+        &self,
+        flaw: fn(String) -> Flaw,
+        event: &str,
+        mut disturb: impl FnMut(Subject<A>, usize) -> Result<Subject<A>, Flaw>,
+    ) -> Result<(), Flaw> {
+        let mut subject = self.origin.start()?;
+        for at in (0..self.steps.len()).step_by(STRIDE) {
+            let when = format!("after {event} at batch {at}");
+            subject = disturb(subject, at).map_err(|flaw| flaw.at(&when))?;
+            self.resume(&subject, at, self.after(at, STRIDE)).map_err(|why| flaw(why).at(&when))?;
+        }
+        Ok(())
+    }
+
+    /// Checks that a subject has the state that it claims, which is not before `earliest`, and brings it to `to`.
+    pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
+        let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
+            let (found, expected) = (subject.core.decree(), self.origin.decree(earliest));
+            return Err(format!("the store is at decree {found}, but it has synced decree {expected}"));
+        };
+        self.compare(subject, at)?;
+        self.follow(subject, at, to.max(at))
+    }
+}

@@ -1,0 +1,138 @@
+//! One copy of the application under test, with its directory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+
+use tempfile::TempDir;
+
+use crate::node::replicated::Time;
+use crate::replicated::Replicable;
+use crate::replicated::probe::{ReadNote, Saved, Standalone};
+use crate::testing::{Flaw, Open};
+use crate::threads::catch_panic;
+use crate::types::Decree;
+
+/// Calls the application on a thread of its own, as a replica does: it may block in ways that an async runtime forbids. A panic
+/// becomes an error.
+pub(super) fn call<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Result<T, String> {
+    let joined = thread::scope(|scope| scope.spawn(|| caught(body)).join());
+    joined.expect("the panic is caught")?.map_err(|error| error.to_string())
+}
+
+/// Returns the message of a panic as an error.
+pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
+    let mut result = None;
+    catch_panic("of the application", || result = Some(body()))?;
+    Ok(result.expect("the body has returned"))
+}
+
+/// Holds the directory of a store. That is one level down, because an application may put files beside it.
+pub(super) struct Home(TempDir);
+
+impl Home {
+    pub(super) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn store(&self) -> PathBuf {
+        self.path().join("store")
+    }
+}
+
+/// Makes copies of the application.
+pub(in crate::testing) struct Origin<A> {
+    pub(in crate::testing) open: Open<A>,
+    /// Only a state on disk has notes.
+    pub(in crate::testing) note: Option<ReadNote<A>>,
+    /// The directory for the stores.
+    pub(in crate::testing) parent: PathBuf,
+    /// The state before the first batch, unless it is empty.
+    pub(in crate::testing) saved: Option<Saved>,
+}
+
+pub(super) struct Subject<A: Replicable> {
+    pub(super) core: Standalone<A>,
+    pub(super) home: Home,
+}
+
+impl<A: Replicable> Subject<A> {
+    pub(super) fn sync(&self) -> Result<(), Flaw> {
+        call(|| self.core.sync()).map_err(|why| Flaw::SyncNotDurable(format!("it fails: {why}")))
+    }
+
+    pub(super) fn save(&self) -> Result<Vec<u8>, Flaw> {
+        call(|| self.core.save()).map_err(|why| Flaw::LoadDiffers(format!("the save fails: {why}")))
+    }
+
+    /// Drops the application, and leaves its files.
+    pub(super) fn close(self) -> Home {
+        let Subject { core, home } = self;
+        // A panic in `drop` is no worse than a crash.
+        let _ = caught(|| drop(core));
+        home
+    }
+}
+
+impl<A: Replicable> Origin<A> {
+    /// The decree of the state after so many batches.
+    pub(super) fn decree(&self, batches: usize) -> Decree {
+        Decree(self.saved.as_ref().map_or(0, |saved| saved.decree.0) + batches as u64)
+    }
+
+    /// No batch may have an earlier time.
+    pub(super) fn time(&self) -> Time {
+        self.saved.as_ref().map(|saved| saved.time).unwrap_or_default()
+    }
+
+    /// The application alone, without a core.
+    pub(super) fn application(&self, home: &Home) -> A {
+        (self.open)(&home.store())
+    }
+
+    /// Opens a store, and loads nothing yet.
+    pub(super) fn open(&self, home: Home) -> Result<Subject<A>, String> {
+        let (open, store) = (Arc::clone(&self.open), home.store());
+        Ok(Subject { core: call(|| Ok(Standalone::new(move || open(&store))))?, home })
+    }
+
+    /// Continues with what a store has, like a member that starts.
+    pub(super) fn restart(&self, home: Home) -> Result<Subject<A>, String> {
+        let subject = self.open(home)?;
+        call(|| subject.core.load(None))?;
+        Ok(subject)
+    }
+
+    pub(super) fn empty(&self) -> Result<Subject<A>, Flaw> {
+        let home = Home(tempfile::tempdir_in(&self.parent).expect("a temporary directory"));
+        std::fs::create_dir(home.store()).expect("a directory for the store");
+        self.restart(home).map_err(|why| Flaw::ApplyFails(format!("a new application does not start: {why}")))
+    }
+
+    /// A copy that is ready for the first batch.
+    pub(super) fn start(&self) -> Result<Subject<A>, Flaw> {
+        let subject = self.empty()?;
+        self.saved.iter().try_for_each(|saved| self.load(&subject, &saved.bytes, 0, Flaw::LoadDiffers))?;
+        Ok(subject)
+    }
+
+    /// Loads the state after so many batches. An error of `load` counts as `flaw`.
+    pub(super) fn load(
+        &self,
+        subject: &Subject<A>,
+        mut bytes: &[u8],
+        batches: usize,
+        flaw: fn(String) -> Flaw,
+    ) -> Result<(), Flaw> {
+        let decree = self.decree(batches);
+        call(|| subject.core.load(Some((&mut bytes, decree))))
+            .map_err(|why| flaw(format!("the load fails: {why}")))?;
+        self.check_notes(subject, batches).map_err(|flaw| flaw.at("after a load and its `sync`"))
+    }
+
+    pub(super) fn check_notes(&self, subject: &Subject<A>, batches: usize) -> Result<(), Flaw> {
+        let check = |note| call(|| subject.core.check_notes(note, self.decree(batches)));
+        self.note.map_or(Ok(()), check).map_err(Flaw::NotesNotStored)
+    }
+}

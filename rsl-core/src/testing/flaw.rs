@@ -1,0 +1,63 @@
+//! The clauses of its contract that an application can break.
+
+/// A fault of an application. The text says where it has shown.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Flaw {
+    /// Members that have applied the same commands have different states, for instance by their clocks.
+    #[error("the application is not deterministic: {0}")]
+    NotDeterministic(String),
+    /// A state that was saved and loaded, or opened again, is not the same.
+    #[error("`load` does not undo `save`: {0}")]
+    LoadDiffers(String),
+    /// The same commands get different answers, although the states look alike.
+    #[error("the answers are not deterministic: {0}")]
+    AnswersDiffer(String),
+    /// `apply` or `alarm` returns an error or panics, which would end every member.
+    #[error("a batch fails, but even an invalid command needs an answer: {0}")]
+    ApplyFails(String),
+    /// Something of a store's earlier state survives a `load`.
+    #[error("`load` does not replace a used state: {0}")]
+    LoadKeepsOldState(String),
+    /// `load` changes the notes, by which a restart recognizes an interrupted load.
+    #[error("`load` does not leave the notes alone: {0}")]
+    LoadChangesNotes(String),
+    /// A snapshot writes another state than that at the call of `snapshot`.
+    #[error("a snapshot sees later commands: {0}")]
+    SnapshotSeesLaterCommands(String),
+    /// Batches wait or fail until a snapshot is written.
+    #[error("a snapshot blocks later batches: {0}")]
+    SnapshotBlocks(String),
+    /// After a load or a restart, `alarm` misses a time at which something is due.
+    #[error("`alarm` is not restored: {0}")]
+    AlarmLost(String),
+    /// The notes of a batch or of `sync` are not stored, or `note` returns other values.
+    #[error("`note` does not return the notes that were given last: {0}")]
+    NotesNotStored(String),
+    /// A crash keeps a part of a batch, or separates a state from its notes.
+    #[error("a batch and its notes are not stored in one transaction: {0}")]
+    NotAtomic(String),
+    /// A crash loses what preceded a `sync`.
+    #[error("`sync` is not durable: {0}")]
+    SyncNotDurable(String),
+}
+
+impl Flaw {
+    /// Puts the circumstances before the text.
+    pub(super) fn at(mut self, circumstances: &str) -> Flaw {
+        let (Flaw::NotDeterministic(text)
+        | Flaw::LoadDiffers(text)
+        | Flaw::AnswersDiffer(text)
+        | Flaw::ApplyFails(text)
+        | Flaw::LoadKeepsOldState(text)
+        | Flaw::LoadChangesNotes(text)
+        | Flaw::SnapshotSeesLaterCommands(text)
+        | Flaw::SnapshotBlocks(text)
+        | Flaw::AlarmLost(text)
+        | Flaw::NotesNotStored(text)
+        | Flaw::NotAtomic(text)
+        | Flaw::SyncNotDurable(text)) = &mut self;
+        *text = format!("{circumstances}, {text}");
+        self
+    }
+}
