@@ -7,6 +7,9 @@
 //!
 //! In containers the environment names the members: see `deploy/`.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::env::var;
 use std::error::Error;
@@ -138,7 +141,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let mut stop = std::pin::pin!(stop_signal());
     // Variables such as RSL_ADMIN change the settings.
-    let settings = Settings::new("data", &id, &members)?.wait_for_all_founders().setup(rsl_core::replica::Setup::environment);
+    let settings = Settings::new("data", &id, &members)?
+        .wait_for_all_founders()
+        .setup(rsl_core::replica::Setup::environment);
     let store = tokio::select! {
         started = Replicated::start(settings, Store::default) => started?,
         stopped = &mut stop => return Ok(stopped?),
@@ -149,11 +154,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .route("/status", get(status))
         .with_state(store.clone());
     let listener = tokio::net::TcpListener::bind(address).await?;
+    let work = async {
+        tokio::select! { served = axum::serve(listener, routes).into_future() => served, stopped = stop => stopped }
+    };
+    serve(&store, work).await
+}
+
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+async fn serve(
+    store: &Replicated<Store>,
+    work: impl Future<Output = io::Result<()>>,
+) -> Result<(), Box<dyn Error>> {
     tokio::select! {
-        served = async { axum::serve(listener, routes).await } => served?,
-        // A replica that cannot go on ends the process, so that it is started again.
         reason = store.ended() => return Err(format!("the replica has ended: {reason:?}").into()),
-        stopped = stop => stopped?,
+        done = work => done?,
     }
     // A leader hands over first.
     store.shutdown().await;

@@ -4,6 +4,9 @@
 //! Each lock has a *fencing number* that rises with every owner. Who uses the locked thing checks it, because an owner that
 //! was paused may not know that its lease is over.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -12,11 +15,12 @@ use std::time::{Duration, SystemTime};
 use rsl_core::replicated::{Application, Member, Replicated, Settings, Timed};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tracing_subscriber::filter::LevelFilter;
 
 /// A lock is free again after this time without renewal.
 const LEASE: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Lock {
     owner: String,
     fencing: u64,
@@ -107,28 +111,45 @@ async fn stop_signal() -> io::Result<()> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() {
+    tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_writer(io::stderr).init();
+    let result = run().await.inspect_err(|error| eprintln!("{error}"));
+    // A return would wait for the next line of input.
+    std::process::exit(result.is_err().into())
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:42{id}0"));
     let members = [member("1")?, member("2")?, member("3")?];
+    let settings = Settings::new("locks-data", &id, &members)?.wait_for_all_founders();
     let mut stop = std::pin::pin!(stop_signal());
     let locks = tokio::select! {
-        started = Replicated::start(Settings::new("locks-data", &id, &members)?.wait_for_all_founders(), Locks::default) => started?,
+        started = Replicated::start(settings, Locks::default) => started?,
         stopped = &mut stop => return Ok(stopped?),
     };
+    let work = async {
+        tokio::select! { typed = console(&locks) => typed, stopped = stop => stopped }
+    };
+    serve(&locks, work).await
+}
 
+/// Runs `work` to its end. A replica that cannot continue ends the process, so that a service manager starts it again.
+async fn serve(
+    locks: &Replicated<Locks>,
+    work: impl Future<Output = io::Result<()>>,
+) -> Result<(), Box<dyn Error>> {
     tokio::select! {
-        typed = console(&locks) => typed?,
-        stopped = stop => stopped?,
+        reason = locks.ended() => return Err(format!("the replica has ended: {reason:?}").into()),
+        done = work => done?,
     }
     // A leader hands over first.
     locks.shutdown().await;
-    // A return would wait for the next line of input.
-    std::process::exit(0)
+    Ok(())
 }
 
 /// Executes what is typed, until the input ends.
-async fn console(locks: &Replicated<Locks>) -> Result<(), Box<dyn Error>> {
+async fn console(locks: &Replicated<Locks>) -> io::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -140,7 +161,8 @@ async fn console(locks: &Replicated<Locks>) -> Result<(), Box<dyn Error>> {
                 Command::Unlock { name: name.clone(), owner: owner.clone() }
             }
             _ => {
-                println!("{:#?}", locks.read(|locks| locks.locks.clone()).await?);
+                let shown = locks.read(|locks| format!("{:#?}", locks.locks)).await;
+                println!("{}", shown.unwrap_or_else(|error| error.to_string()));
                 continue;
             }
         };
