@@ -45,6 +45,7 @@ mod cpp;
 mod crates;
 mod dist;
 mod dotnet;
+mod examples;
 mod guest;
 mod header;
 mod install;

@@ -10,7 +10,9 @@ use anyhow::{Context as _, Result, ensure};
 use super::sources::{files, root};
 use super::spec::Selection;
 use super::steps::{self, Outcome, Steps};
-use super::{clauses, dotnet, install, prerequisites, readme, test_programs, tidy, windows_headers};
+use super::{
+    clauses, dotnet, examples, install, prerequisites, readme, test_programs, tidy, windows_headers,
+};
 use crate::native;
 pub(crate) use crate::native::cargo;
 
@@ -66,6 +68,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
     });
     native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
+    steps.run("examples", examples::step);
     steps.run("tidy", || Ok(Outcome::check(tidy::run()?)));
     steps.run("clauses of complete files", || {
         let complete: Result<Vec<Selection>, String> = COMPLETE.iter().map(|file| file.parse()).collect();
@@ -95,7 +98,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     Ok(steps.summary())
 }
 
-/// Packages outside of the workspace are built at night only. A new dependency of the library outdates their lock files.
+/// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other step notices that.
 fn lock_files() -> Result<Outcome> {
     let mut outcome = Outcome::none();
     for lock in files(root(), &["Cargo.lock"])? {
