@@ -51,8 +51,8 @@ pub trait DiskApplication: Send + Sync + 'static {
     /// Then the copy or the backup fails, and this member continues.
     fn snapshot(&self) -> StoreResult<Snapshot>;
 
-    /// Replaces the state by what a snapshot has written. It may take several transactions if it leaves the notes alone: after a
-    /// crash it is called again.
+    /// Replaces the state by what a snapshot has written, and leaves the notes alone. It may take several transactions: after a crash
+    /// it is called again.
     ///
     /// # Errors
     /// When the store fails.

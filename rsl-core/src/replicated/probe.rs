@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::state::Typed;
 use super::{ReadError, Replicable, Replicated, Snapshot};
+use crate::node::ServiceState;
 use crate::node::replicated::{
     Alarm, Answer as _, Callers, Clients, Core, Create, Done, Host, Notebook, Time, read_head,
 };
@@ -91,6 +92,11 @@ impl Host for StandaloneHost {
     fn set_alarm(&self, alarm: Alarm) {
         *self.0.lock() = alarm.at;
     }
+
+    /// No node reads it.
+    fn service(&self) -> Arc<ServiceState> {
+        Arc::default()
+    }
 }
 
 /// Collects the answers of a batch, and calls a function after each request.
@@ -99,7 +105,8 @@ struct Collector<F>(Answers, F);
 impl<T: super::Codec, F: FnMut()> Callers<Typed<T>> for Collector<F> {
     fn hold(&mut self, done: Done<Typed<T>>) {
         if let Done::Applied(answer) = done {
-            self.0.push(answer.encode().ok());
+            let mut bytes = Vec::new();
+            self.0.push(answer.encode(&mut bytes).ok().map(|()| bytes));
         }
         (self.1)();
     }
@@ -126,7 +133,7 @@ impl<A: Replicable> Standalone<A> {
     /// Applies a batch. `after_request` runs inside the application's `apply`.
     pub(crate) fn execute(&self, vote: &Vote, after_request: impl FnMut()) -> io::Result<Answers> {
         let mut collector = Collector(Vec::new(), after_request);
-        self.core.execute(vote, &self.host, &mut collector).map(|()| collector.0)
+        self.core.execute(vote, &self.host, &mut collector).map(|()| collector.0).map_err(io::Error::other)
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
@@ -170,7 +177,7 @@ impl<A: Replicable> Standalone<A> {
             let mut bytes = Vec::new();
             clients.save(time, &mut bytes).map(|()| bytes)
         };
-        let (_, time, clients) = Notebook::read(&note)?;
+        let (_, time, _, clients) = Notebook::read(&note)?;
         if encode(&clients, time)? != encode(&self.core.clients(), state.time())? {
             return Err(io::Error::other("a note has an earlier value, or that of another key"));
         }

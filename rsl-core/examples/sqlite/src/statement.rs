@@ -7,7 +7,7 @@
 //! | what a connection remembers, and a restart forgets | each batch has a new connection; temporary and virtual tables are refused |
 //! | `random()`, `changes()`, the clock and the like | they fail in a write, also in a trigger, a view or a default |
 //! | SQLite draws row ids at random after the largest one | that one is refused |
-//! | a deferred foreign key would fail the commit | it is checked after each statement |
+//! | a deferred foreign key would fail the commit | it cannot be created, because each statement stands alone anyway; an imported one is not enforced |
 //! | a conflict or a trigger rolls the whole batch back | the statements before it are repeated |
 //! | no end, or no bound on the size | [`MOST_STEPS`] and [`MOST_BYTES`], which are the same on every machine |
 
@@ -101,16 +101,16 @@ impl Transaction {
         if let Some(name) = RESERVED.iter().find(|name| text.contains(*name)) {
             return Err(refusal(format!("only a select may contain {name}")));
         }
+        if ["create", "alter"].iter().any(|kind| text.starts_with(kind)) && text.contains("deferred") {
+            return Err(refusal("a foreign key cannot be deferred, because each statement is a transaction of its own"));
+        }
         let answer = run_limited(&self.db, sql);
         // This comes first, because the answer may depend on a random id.
         if self.wrote_largest_id.swap(false, Ordering::Relaxed) {
             return Err(refusal("the largest row id is reserved"));
         }
         let answer = answer?;
-        if violates_deferred_key(&self.db) {
-            return Err(refusal("FOREIGN KEY constraint failed"));
-        }
-        // This resets the count of violations. The repair of an imported violation can make it negative, which fails a commit too.
+        // This resets the count of deferred violations, which an imported key can raise.
         self.db.execute_batch("pragma defer_foreign_keys = off").map(|()| answer)
     }
 }
@@ -125,15 +125,6 @@ fn disable_unstable_functions(db: &Connection) -> Result<()> {
         let why = format!("{name}() may differ between members; select its value and write that");
         db.create_scalar_function(&*name, arguments, flags, move |_| Err::<Value, _>(refusal(&why)))
     })
-}
-
-fn violates_deferred_key(db: &Connection) -> bool {
-    let (mut violates, mut unused) = (0, 0);
-    // SAFETY: the connection is open and belongs to this thread, and both numbers outlive the call. rusqlite has no method for it.
-    unsafe {
-        ffi::sqlite3_db_status(db.handle(), ffi::SQLITE_DBSTATUS_DEFERRED_FKS, &mut violates, &mut unused, 0);
-    }
-    violates != 0
 }
 
 /// Runs one statement within the limits. They do not hold for the notes, which can be long.

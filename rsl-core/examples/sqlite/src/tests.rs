@@ -10,7 +10,7 @@ use crate::statement::Transaction;
 
 const SCHEMA: [&str; 12] = [
     "create table author (id integer primary key, name unique check (name != ''))",
-    "create table book (author references author (id) deferrable initially deferred)",
+    "create table book (author references author (id))",
     "create table strict_keys (key unique on conflict rollback)",
     "create table counted (id integer primary key autoincrement, must not null)",
     "create table stamped (text, at default current_timestamp, luck default (random()))",
@@ -27,6 +27,7 @@ const SCHEMA: [&str; 12] = [
 const REFUSED: &[(&str, &str)] = &[
     ("insert into book values (7)", "FOREIGN KEY"),
     ("insert or fail into book values (7), (abs(-9223372036854775808))", "overflow"),
+    ("create table late (author references author (id) deferrable initially/**/DEFERRED)", "cannot be deferred"),
     ("pragma defer_foreign_keys = on", "begins with"),
     ("delete from book; pragma query_only = on", "not authorized"),
     ("delete from author; commit", "Multiple statements"),
