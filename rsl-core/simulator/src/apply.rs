@@ -8,7 +8,7 @@ use super::app::App;
 use super::checker::Violation;
 use super::machine::Call;
 use super::network::End;
-use super::process::{CallbackTask, Work};
+use super::process::{CallbackTask, Process, Work};
 use super::world::{Check, Event, World};
 use rsl_core_node::{Cookie, Due, NextVote, NodeEvent, Notification, Performed, Step};
 use rsl_core_protocol::engine::{Answer, Event as EngineEvent, Question, QuestionId, SaveOutcome};
@@ -220,13 +220,11 @@ impl World<'_> {
     fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
         let (node, known) = (end.node, &self.nodes[end.node]);
         let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
-        // The save may have been due before a repair brought a later state.
-        let may_fail = may_fail
-            || self.course.is_open()
-                && known
-                    .process
-                    .as_ref()
-                    .is_some_and(|process| process.state.stored.skips_through() > Decree::ZERO);
+        // The save may have been due before the application failed, or before a repair brought a later state.
+        let is_excused = |process: &Process| {
+            process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
+        };
+        let may_fail = may_fail || (self.course.is_open() && known.process.as_ref().is_some_and(is_excused));
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
         match outcome {
             SaveOutcome::Done { decree, .. } => {

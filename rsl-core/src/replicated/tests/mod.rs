@@ -369,9 +369,9 @@ impl Application for Troubled {
 /// A command that no replica could read is refused where it is written.
 #[test]
 fn unreadable_commands_are_not_replicated() {
-    super::request::encode(Kind::Command, None, &OneWay("command")).unwrap_err();
+    super::request::encode(Kind::Command, None, &OneWay("command"), u64::MAX).unwrap_err();
     let id = RequestId { client: 1, number: 1 };
-    let request = super::request::encode(Kind::Numbered(id), None, &"command".to_owned()).unwrap();
+    let request = super::request::encode(Kind::Numbered(id), None, &"command".to_owned(), u64::MAX).unwrap();
     assert!(request.ends_with(b"command"));
 }
 

@@ -134,7 +134,7 @@ fn every_kind_has_its_name_and_keeps_its_bytes() {
         assert_eq!(envelope.kind(), named.kind());
         // Earlier releases judge a connection by the envelope. They get no reminders.
         let is_judged_alike = named.traits().is_answer == envelope.traits().is_answer;
-        assert!(is_judged_alike || named.kind() == Kind::Reminder, "{named:?}");
+        assert!(is_judged_alike || matches!(named.kind(), Kind::Reminder | Kind::ServiceAnswer), "{named:?}");
     }
     let seen: BTreeSet<Kind> = all.iter().map(|(named, _)| named.kind()).collect();
     assert_eq!(Vec::from_iter(seen), Kind::ALL);
