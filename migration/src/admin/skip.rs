@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rsl_core::format::Repair;
 use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
-use rsl_core::storage::{Disk, OsDisk, read_repairs, read_unfinished};
+use rsl_core::storage::{Disk, OsDisk, read_execution, read_repairs};
 use rsl_core::types::{CommandPosition, MemberId};
 use serde_json::json;
 
@@ -61,8 +61,9 @@ impl SkipArgs {
         if let Some(why) = without_history(&OsDisk, &self.directory) {
             return Err(std::io::Error::other(why));
         }
-        let (unfinished, repairs) =
-            (read_unfinished(&OsDisk, &self.directory)?, read_repairs(&OsDisk, &self.directory)?);
+        let (note, repairs) =
+            (read_execution(&OsDisk, &self.directory)?, read_repairs(&OsDisk, &self.directory)?);
+        let unfinished = note.unfinished.map(|unfinished| (unfinished, note.why));
         let mut lines = vec![match &unfinished {
             Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),
             Some((unfinished, why)) => line(format_args!("the last run has ended in {unfinished}: {why}")),

@@ -16,7 +16,7 @@ use rsl_core_node::{Grouping, Order};
 use rsl_core_protocol::format::Repair;
 use rsl_core_protocol::types::{Decree, Instant, MemberId};
 use rsl_core_storage::tools::{cancel_skip, order_skip};
-use rsl_core_storage::{Disk, read_repairs, read_unfinished};
+use rsl_core_storage::{Disk, read_execution, read_repairs};
 
 /// The pause between two looks of the operator.
 const LOOK: Duration = Duration::from_millis(700);
@@ -245,7 +245,8 @@ impl World<'_> {
 
     /// The position at which the directory of a member says that it has ended.
     fn has_ended_at(&self, node: usize) -> Option<Position> {
-        let (unfinished, why) = read_unfinished(&*self.disk_of(node), Path::new(DIRECTORY)).ok()??;
+        let note = read_execution(&*self.disk_of(node), Path::new(DIRECTORY)).ok()?;
+        let (unfinished, why) = (note.unfinished?, note.why);
         Some(Position { decree: unfinished.decree, index: unfinished.index? }).filter(|_| why == "poison")
     }
 

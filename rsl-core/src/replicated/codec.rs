@@ -106,7 +106,7 @@ impl<T: Codec> Codec for Option<T> {
 /// crate needs `serde_json`.
 ///
 /// A member ends at a command with a field that its type would ignore, unless that is `null`. To retire a field, leave it in the type
-/// with `#[serde(default, skip_serializing)]`: the log still has commands with it.
+/// as an `Option` with `#[serde(skip_serializing_if = "Option::is_none")]`, and write `None`: the log still has commands with it.
 #[macro_export]
 macro_rules! json_codec {
     ($($type:ty),+ $(,)?) => {$(

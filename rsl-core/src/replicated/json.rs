@@ -126,8 +126,9 @@ mod tests {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         parts: Vec<Pay>,
         #[serde(skip_serializing)]
-        #[expect(dead_code, reason = "it is retired")]
         fee: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        retired: Option<serde_json::Value>,
         by: HashMap<String, Kind>,
     }
 
@@ -140,8 +141,8 @@ mod tests {
 
     #[derive(Serialize, Deserialize)]
     struct Computed {
-        #[serde(skip_deserializing)]
-        hint: u8,
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        hint: Option<u8>,
     }
 
     crate::json_codec!(Pay, Computed);
@@ -156,7 +157,10 @@ mod tests {
     fn only_a_field_that_nothing_reads_is_dropped() {
         for (json, field) in [
             (r#"{"amount":1,"by":{}}"#, None),
-            (r#"{"sum":340282366920938463463374607431768211455,"parts":[],"fee":5,"later":null}"#, None),
+            (
+                r#"{"sum":340282366920938463463374607431768211455,"parts":[],"fee":5,"retired":{"a":1},"later":null}"#,
+                None,
+            ),
             (r#"{"by":{"a":{"kind":"Cash"},"b":{"kind":"Cash"},"c":{"number":1,"kind":"Card"}}}"#, None),
             (r#"{"sum":340282366920938463463374607431768211455,"tip":0}"#, Some("tip")),
             (r#"{"parts":[{"fee":1},{"fee":1,"tip":false}]}"#, Some("tip")),

@@ -269,6 +269,8 @@ impl<A: Replicable> StateMachine for Machine<A> {
         }
         // Reads that met the end of the last run try again.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
+        // A store or a copy may be ahead of the execution.
+        let applied = applied.max(self.core.state().decree());
         self.progress.send_modify(|progress| (progress.run, progress.applied) = (run, applied));
         loaded.is_ok()
     }

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use super::directory::Directory;
 use super::disk::{Disk, OpenMode, read_file};
 use super::guard::LegacyBarrier;
+use super::repairs::read_repairs;
 use super::rewrite::publish;
-use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lineage};
+use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lineage, Repair};
 use crate::types::{Node, SetClaim, SetId};
 use crate::wire::checksum;
 
@@ -83,9 +84,16 @@ pub fn read_lineage(disk: &dyn Disk, directory: &Path) -> io::Result<Option<Line
     read(disk, directory, Lineage::decode)
 }
 
-/// What the operator has to know about a directory whose replica has stopped for a difference [V7-47].
+/// What the operator has to know about a directory whose replica has stopped for a difference, or is being repaired for one [V7-47].
 #[must_use]
 pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
+    if let Some(Repair::TakeState(source)) =
+        read_repairs(disk, directory).ok().and_then(|repairs| repairs.pending)
+    {
+        return Some(format!(
+            "its replica has given up its state, and does not have that of member {source} yet"
+        ));
+    }
     let record = read_record(disk, directory).ok()??;
     let ((first, last), what, section) =
         (record.differs?, record.differs_in.difference(), record.differs_in.section());

@@ -127,7 +127,7 @@ pub use preallocation::Preallocation;
 #[expect(deprecated, reason = "earlier names keep working")]
 pub use preallocation::Room;
 pub use progress::vouch;
-pub use repairs::{read_repairs, read_unfinished};
+pub use repairs::{read_execution, read_repairs};
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
     restore_or_repair,

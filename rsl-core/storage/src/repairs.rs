@@ -1,11 +1,11 @@
-//! The repairs that an operator has ordered for a directory, and the command that its application has not finished.
+//! The repairs that an operator has ordered for a directory, and how far its application has come.
 
 use std::io;
 use std::path::Path;
 
 use super::directory::Directory;
 use super::disk::{Disk, read_file};
-use crate::format::{COMMAND_FILE, REPAIRS_FILE, Repairs, Unfinished};
+use crate::format::{EXECUTION_FILE, ExecutionNote, REPAIRS_FILE, Repairs};
 
 /// Neither file is ever so long.
 const LONGEST: usize = 1 << 20;
@@ -41,13 +41,11 @@ pub fn read_repairs(disk: &dyn Disk, directory: &Path) -> io::Result<Repairs> {
     Repairs::decode(&bytes.into()).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
-/// What the application was applying when its last run ended, and the reason if that is known.
+/// What the application of a directory has done.
 ///
 /// # Errors
 /// When the disk fails.
-pub fn read_unfinished(disk: &dyn Disk, directory: &Path) -> io::Result<Option<(Unfinished, String)>> {
-    let bytes = read(disk, &directory.join(COMMAND_FILE))?.unwrap_or_default();
-    let text = String::from_utf8_lossy(&bytes);
-    let why = text.split_once('\n').map_or("", |(_, why)| why.trim());
-    Ok(Unfinished::parse(&text).map(|unfinished| (unfinished, why.to_owned())))
+pub fn read_execution(disk: &dyn Disk, directory: &Path) -> io::Result<ExecutionNote> {
+    let bytes = read(disk, &directory.join(EXECUTION_FILE))?.unwrap_or_default();
+    Ok(ExecutionNote::parse(&String::from_utf8_lossy(&bytes)))
 }

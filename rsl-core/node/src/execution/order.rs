@@ -310,6 +310,7 @@ impl ExecutionOrder {
     /// The notifications that are left when the execution thread has ended, and the aborts of all that has not reached the
     /// engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
+        state.service.breadcrumb.lock().close();
         self.reach_all();
         let mut left = std::mem::take(&mut self.due);
         left.extend(aborts(std::mem::take(&mut self.late), Refused::ShuttingDown));

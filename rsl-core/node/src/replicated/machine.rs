@@ -156,7 +156,6 @@ impl<A: Application> Core<A> {
         state.is_torn = false;
         self.recent.add(vote, state.time, repeats);
         self.publish(&mut state, &service, head.check.is_some());
-        self.set_alarm(&mut state, host)?;
         drop(state);
         callers.release();
         callers.applied(decree);
@@ -175,25 +174,31 @@ impl<A: Application> Core<A> {
         (host, service): (&impl Host, &ServiceState),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
-        let mut unfinished = Unfinished { decree: vote.decree(), index: None };
-        let is_traced = service.breadcrumb.lock().begin(unfinished.decree);
-        let mut applying = |index| {
-            unfinished.index = index;
-            if is_traced {
-                service.breadcrumb.lock().note(Some(unfinished));
-            }
+        let (decree, mut unfinished) = (vote.decree(), None);
+        let is_traced = service.breadcrumb.lock().begin(decree);
+        // No command is to blame for a failure before the first one.
+        let mut applying = |index: Option<u32>| {
+            unfinished =
+                Some(Unfinished { decree, index }).filter(|_| index.is_some() || unfinished.is_some());
+            unfinished.into_iter().filter(|_| is_traced).for_each(|at| service.breadcrumb.lock().note(at));
         };
-        let failure = match catch_unwind(AssertUnwindSafe(|| {
-            state.apply(vote, host, &self.clients, &mut applying, done)
-        })) {
+        let apply = || {
+            state.apply(vote, host, &self.clients, &mut applying, done)?;
+            self.set_alarm(state, host)
+        };
+        let failure = match catch_unwind(AssertUnwindSafe(apply)) {
             Ok(Ok(())) => {
-                if is_traced {
-                    service.breadcrumb.lock().finish();
-                }
+                service.breadcrumb.lock().finish(decree, host.now());
                 return Ok(());
             }
             Ok(Err(error)) => Ended::from(error),
             Err(payload) => Ended::of_panic(&*payload),
+        };
+        let Some(unfinished) = unfinished else {
+            return Err(Ended {
+                why: format!("{failure}, before any command of decree {decree}"),
+                ..failure
+            });
         };
         service.breadcrumb.lock().fail(unfinished, &failure.why);
         let why = format!(
@@ -220,7 +225,10 @@ impl<A: Application> Core<A> {
             return;
         }
         let state = self.state.read();
-        let (digest, took) = (state.application.digest(), host.now().since(begun));
+        // Otherwise the library's own request would end every member.
+        let digest = catch_unwind(AssertUnwindSafe(|| state.application.digest()))
+            .unwrap_or_else(|payload| Err(io::Error::other(Ended::of_panic(&*payload))));
+        let took = host.now().since(begun);
         *next_at = begun + took * DIGEST_SHARE;
         let applied = &mut *service.applied.lock();
         applied.digest_took = took;

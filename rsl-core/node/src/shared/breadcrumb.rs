@@ -1,129 +1,147 @@
-//! Notes in the directory which command the application has not finished, so that an operator can skip it [V7-52].
+//! Notes in the directory how far the application has come and which command it has not finished, so that an operator can skip that
+//! command and no applied one [V7-52].
 //!
-//! A panic or an error is noted when it happens. An application may also take the whole process with it. For that, a start marks the
-//! directory while it executes its log. If the next start finds the mark, it notes each command before it is applied.
+//! A panic or an error is noted when it happens. An application may also take the whole process with it. For that, a start says in the
+//! note that it executes its log. If the next start finds that word, it notes each command before it is applied.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::format::{COMMAND_FILE, Unfinished};
-use crate::storage::{Disk, DiskFile, OpenMode, read_unfinished};
-use crate::types::Decree;
+use crate::format::{EXECUTION_FILE, ExecutionNote, Unfinished};
+use crate::storage::{Disk, DiskFile, OpenMode, read_execution};
+use crate::types::{Decree, Instant};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Mode {
-    /// The start is over, or the failure is noted.
-    #[default]
-    Off,
-    /// The start has executed nothing yet.
-    Unmarked,
-    Marked,
-    /// The last start has not got through its log. What it has named stays until this decree.
-    Tracing(Decree),
-}
+/// The last applied decree is written at most this often.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Breadcrumb {
     directory: Option<(Arc<dyn Disk>, PathBuf)>,
     file: Option<Arc<dyn DiskFile>>,
-    mode: Mode,
+    /// It is written but for `applied`, which follows at `write_at` or at the end.
+    note: ExecutionNote,
+    write_at: Instant,
+    /// This start has not got through its log yet.
+    is_starting: bool,
+    /// Nor had the last one, so each command is noted. What that has named stays until its decree.
+    is_tracing: bool,
 }
 
 impl fmt::Debug for Breadcrumb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.mode.fmt(f)
+        self.note.fmt(f)
     }
 }
 
 impl Breadcrumb {
     /// Reads what the last run has left.
     pub(crate) fn open(disk: &Arc<dyn Disk>, directory: &Path) -> Breadcrumb {
-        let found = read_unfinished(&**disk, directory).ok().flatten();
-        if let Some((unfinished, why)) = &found {
+        let note = read_execution(&**disk, directory).unwrap_or_default();
+        if let Some(unfinished) = note.unfinished {
             tracing::warn!(
-                why,
+                why = note.why,
                 "the last run has ended in {unfinished} (see docs/RECOVERY.md, \"A poison command\")"
             );
         }
-        let mode = match disk.open(&directory.join(COMMAND_FILE), OpenMode::Read) {
-            Ok(_) => Mode::Tracing(found.map_or(Decree::ZERO, |(unfinished, _)| unfinished.decree)),
-            Err(_) => Mode::Unmarked,
-        };
-        Breadcrumb { directory: Some((Arc::clone(disk), directory.to_owned())), file: None, mode }
+        Breadcrumb {
+            directory: Some((Arc::clone(disk), directory.to_owned())),
+            is_starting: true,
+            is_tracing: note.is_starting || note.unfinished.is_some(),
+            note,
+            ..Breadcrumb::default()
+        }
     }
 
-    /// The application is about to get a batch. Returns whether [`note`](Self::note) has to follow its steps.
+    /// Whether the command that the note names is still to come after this decree.
+    fn names_later(&self, decree: Decree) -> bool {
+        self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
+    }
+
+    /// The application is about to get a batch. Returns whether each of its commands has to be [noted](Self::note).
     pub(crate) fn begin(&mut self, decree: Decree) -> bool {
-        match self.mode {
-            Mode::Unmarked => {
-                self.mode = Mode::Marked;
-                self.note(None);
-                false
-            }
-            Mode::Tracing(from) if decree >= from => {
-                self.note(Some(Unfinished { decree, index: None }));
-                true
-            }
-            Mode::Off | Mode::Marked | Mode::Tracing(_) => false,
+        if self.is_starting && !self.note.is_starting {
+            self.note.is_starting = true;
+            self.write(false);
+        }
+        self.is_tracing && !self.names_later(decree)
+    }
+
+    pub(crate) fn note(&mut self, unfinished: Unfinished) {
+        // The reason of the last run stays until this one knows better.
+        if self.note.unfinished.replace(unfinished) != Some(unfinished) {
+            self.note.why.clear();
+            self.write(false);
         }
     }
 
-    pub(crate) fn note(&mut self, unfinished: Option<Unfinished>) {
-        if self.mode != Mode::Off {
-            self.write(&Unfinished::line(unfinished), false);
+    /// The application has applied the batch of a decree.
+    pub(crate) fn finish(&mut self, decree: Decree, now: Instant) {
+        let is_new = decree > self.note.applied;
+        self.note.applied = self.note.applied.max(decree);
+        let was_named = !self.names_later(decree) && self.note.unfinished.take().is_some();
+        if was_named {
+            self.note.why.clear();
         }
-    }
-
-    /// The application has finished a batch whose steps were noted.
-    pub(crate) fn finish(&mut self) {
-        let Mode::Tracing(from) = std::mem::replace(&mut self.mode, Mode::Off) else { return };
-        // A power failure must not bring back the word that this member has not applied the command.
-        self.write(&Unfinished::line(None), from > Decree::ZERO);
-        self.mode = Mode::Tracing(Decree::ZERO);
+        if was_named || (is_new && now >= self.write_at) {
+            self.write_at = now + INTERVAL;
+            self.write(false);
+        }
     }
 
     /// The application has failed.
     pub(crate) fn fail(&mut self, unfinished: Unfinished, why: &str) {
-        let why: String = why.chars().take(4096).collect();
-        self.write(&format!("{}{why}\n", Unfinished::line(Some(unfinished))), true);
-        (self.mode, self.file) = (Mode::Off, None);
+        (self.note.unfinished, self.note.why) = (Some(unfinished), why.chars().take(4096).collect());
+        self.write(true);
+        self.directory = None;
     }
 
-    /// Removes the mark, unless the command that it names is still to come. The start has executed its log up to `executed`.
+    /// The start has executed its log up to `executed`. It is over unless the command that the note names is still to come.
     pub(crate) fn end_start(&mut self, executed: Decree) {
-        if self.mode == Mode::Off || matches!(self.mode, Mode::Tracing(from) if executed < from) {
+        if !self.is_starting || self.names_later(executed) {
             return;
         }
-        let was_marked = self.mode != Mode::Unmarked;
-        (self.mode, self.file) = (Mode::Off, None);
-        if let Some((disk, directory)) = self.directory.as_ref().filter(|_| was_marked) {
-            // A mark that stays only makes the next start slower.
-            let _ = disk.remove(&directory.join(COMMAND_FILE));
+        // A power failure must not bring back the word that this member has not applied a command.
+        let is_durable = std::mem::take(&mut self.is_tracing);
+        self.is_starting = false;
+        if self.note.is_starting || self.note.unfinished.is_some() {
+            self.note = ExecutionNote { applied: self.note.applied, ..ExecutionNote::default() };
+            self.write(is_durable);
         }
+    }
+
+    /// The run ends in good order.
+    pub(crate) fn close(&mut self) {
+        if self.file.is_some() {
+            self.write(false);
+        }
+        (self.directory, self.file) = (None, None);
     }
 
     /// Nothing depends on the file but an operator's command, which is refused without it.
-    fn write(&mut self, text: &str, is_durable: bool) {
-        if let Err(error) = self.try_write(text, is_durable) {
-            tracing::debug!(%error, "{COMMAND_FILE} cannot be written");
+    fn write(&mut self, is_durable: bool) {
+        if let Err(error) = self.try_write(is_durable) {
+            tracing::debug!(%error, "{EXECUTION_FILE} cannot be written");
         }
     }
 
-    fn try_write(&mut self, text: &str, is_durable: bool) -> io::Result<()> {
-        let Some((disk, directory)) = &self.directory else { return Ok(()) };
+    fn try_write(&mut self, is_durable: bool) -> io::Result<()> {
+        let (Some((disk, directory)), text) = (&self.directory, self.note.encode()) else { return Ok(()) };
         let file = match &self.file {
             Some(file) => file,
             None => {
-                let path = directory.join(COMMAND_FILE);
-                let file =
-                    disk.open(&path, OpenMode::Write).or_else(|_| disk.open(&path, OpenMode::Create))?;
-                file.set_len(text.len() as u64)?;
-                self.file.insert(file)
+                let path = directory.join(EXECUTION_FILE);
+                self.file.insert(
+                    disk.open(&path, OpenMode::Write).or_else(|_| disk.open(&path, OpenMode::Create))?,
+                )
             }
         };
         file.write_at(0, text.as_bytes())?;
+        if file.size()? > text.len() as u64 {
+            file.set_len(text.len() as u64)?;
+        }
         if is_durable { file.sync().and_then(|()| disk.sync_dir(directory)) } else { Ok(()) }
     }
 }

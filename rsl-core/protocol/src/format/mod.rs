@@ -37,7 +37,7 @@ pub use names::{
 pub use names::{copy_mark, parse_copy_mark};
 pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
-pub use repairs::{COMMAND_FILE, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
+pub use repairs::{EXECUTION_FILE, ExecutionNote, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
 pub use small::{Promise, PromiseError, decode_defunct, encode_defunct};
 pub use stream::{RecordStream, StreamError};

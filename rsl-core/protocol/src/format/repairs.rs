@@ -1,4 +1,4 @@
-//! The files with which an operator repairs the application of a `Replicated`: the command that it has not finished, and what the
+//! The files with which an operator repairs the application of a `Replicated`: how far it has come, and what the
 //! replica has to do about its state. Legacy directories do not have them.
 
 use std::fmt;
@@ -11,9 +11,8 @@ use crate::wire::{DecodeError, checksum};
 
 /// The file with the [`Repairs`].
 pub const REPAIRS_FILE: &str = "repairs.dat";
-/// The text file that names what is [`Unfinished`] in its first line, and why in the others. While a start executes its log, it is
-/// there without a name.
-pub const COMMAND_FILE: &str = "unfinished.txt";
+/// The text file with the [`ExecutionNote`].
+pub const EXECUTION_FILE: &str = "execution.txt";
 /// So many of the newest skipped commands are kept. A state remembers all that it has skipped.
 pub const MAX_SKIPS: usize = 32;
 
@@ -128,7 +127,7 @@ fn read_position(from: &mut Reader<'_>) -> Result<CommandPosition, DecodeError> 
 pub struct Unfinished {
     /// The decree of the batch.
     pub decree: Decree,
-    /// The command in it. `None` for the work before or after the commands, such as the commit of a transaction.
+    /// The command in it. `None` for the work after the commands, such as the commit of a transaction.
     pub index: Option<u32>,
 }
 
@@ -138,23 +137,47 @@ impl Unfinished {
     pub fn covers(self, position: CommandPosition) -> bool {
         self.decree == position.decree && self.index.is_none_or(|index| index == position.index)
     }
+}
 
-    /// The first line of the file. All have the same length, so that one can overwrite another.
+/// What the application of a directory has done. The file is overwritten in place and seldom synced, so an outdated one must not lead
+/// to a skip.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExecutionNote {
+    /// A decree that it has applied whole, in this run or an earlier one.
+    pub applied: Decree,
+    /// A start is executing its log, or has ended in that.
+    pub is_starting: bool,
+    /// What it was applying last, and has not finished.
+    pub unfinished: Option<Unfinished>,
+    /// Why, if it has failed there.
+    pub why: String,
+}
+
+impl ExecutionNote {
+    /// The text of the file. It has the same length whenever there is no reason, so that one can overwrite another.
     #[must_use]
-    pub fn line(this: Option<Unfinished>) -> String {
-        let decree = this.map(|this| this.decree.to_string()).unwrap_or_default();
-        let index = this.and_then(|this| this.index).map(|index| format!(".{index}")).unwrap_or_default();
-        format!("{:32}\n", decree + &index)
+    pub fn encode(&self) -> String {
+        let decree = self.unfinished.map(|at| at.decree.to_string()).unwrap_or_default();
+        let index =
+            self.unfinished.and_then(|at| at.index).map(|index| format!(".{index}")).unwrap_or_default();
+        let (applied, starting) = (self.applied.0, u8::from(self.is_starting));
+        format!("applied {applied:<20}\nstarting {starting}\nunfinished {:31}\n{}", decree + &index, self.why)
     }
 
-    /// Reads the file. `None` if it names nothing.
+    /// Reads the file. What is damaged says nothing.
     #[must_use]
-    pub fn parse(text: &str) -> Option<Unfinished> {
-        let line = text.lines().next()?.trim();
-        match line.parse() {
+    pub fn parse(text: &str) -> ExecutionNote {
+        let mut lines = text.splitn(4, '\n');
+        let mut field =
+            |name: &str| lines.next().and_then(|line| line.strip_prefix(name)).unwrap_or_default().trim();
+        let (applied, is_starting, at) =
+            (field("applied").parse().ok().map(Decree), field("starting") == "1", field("unfinished"));
+        let unfinished = match at.parse() {
             Ok(CommandPosition { decree, index }) => Some(Unfinished { decree, index: Some(index) }),
-            Err(_) => line.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),
-        }
+            Err(_) => at.parse().ok().map(|decree| Unfinished { decree: Decree(decree), index: None }),
+        };
+        let why = field("").to_owned();
+        applied.map(|applied| ExecutionNote { applied, is_starting, unfinished, why }).unwrap_or_default()
     }
 }
 
@@ -204,11 +227,20 @@ mod tests {
     }
 
     #[test]
-    fn every_line_overwrites_every_other() {
-        let unfinished = |index| Some(Unfinished { decree: Decree(u64::MAX), index });
-        for this in [None, unfinished(None), unfinished(Some(u32::MAX))] {
-            let line = Unfinished::line(this);
-            assert_eq!((line.len(), Unfinished::parse(&(line + "why\n"))), (33, this));
+    fn every_note_overwrites_every_other() {
+        let at = |index| Some(Unfinished { decree: Decree(u64::MAX), index });
+        for unfinished in [None, at(None), at(Some(u32::MAX))] {
+            let mut note = ExecutionNote {
+                applied: Decree(u64::MAX),
+                is_starting: true,
+                unfinished,
+                why: String::new(),
+            };
+            assert_eq!(note.encode().len(), ExecutionNote::default().encode().len());
+            note.why = "two\nlines".to_owned();
+            assert_eq!(ExecutionNote::parse(&note.encode().replace('\n', "\r\n")).unfinished, unfinished);
+            assert_eq!(ExecutionNote::parse(&note.encode()), note);
+            assert_eq!(ExecutionNote::parse(&note.encode()[1..]), ExecutionNote::default());
         }
     }
 }

@@ -211,6 +211,11 @@ impl Administration {
     }
 
     fn newest_checkpoint(&self) -> io::Result<(u64, File)> {
+        if !self.replica.shared().service.serves_checkpoints() {
+            return Err(io::Error::other(
+                "this member has given up its state, and takes that of another one",
+            ));
+        }
         let decree = self.files.current_checkpoint().ok_or(io::ErrorKind::NotFound)?;
         let file = File::open(self.files.checkpoint_path(decree))?;
         Ok((file.metadata()?.len(), file))

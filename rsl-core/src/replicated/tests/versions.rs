@@ -17,7 +17,7 @@ impl Application for Versioned {
     type Answer = u64;
 
     fn apply(&mut self, command: u64) -> u64 {
-        assert_ne!(command, 666, "poison");
+        assert!(command != 666 || self.quirk == 666, "poison");
         if command == 100 { self.quirk } else { self.set.into() }
     }
 
@@ -100,6 +100,32 @@ async fn other_answers_stop_a_member_only_by_the_setting() {
     }
 }
 
+/// A new build may fail at a command that the last one has applied and answered [V7-52].
+#[tokio::test]
+async fn a_command_that_an_earlier_run_has_applied_cannot_be_skipped() {
+    let (place, members) = (Place::new(), members(1));
+    let start = |quirk| {
+        Replicated::start(Settings::new(&place.0, "1", &members).unwrap(), move || Versioned {
+            own: 0,
+            set: 0,
+            quirk,
+        })
+    };
+    let member = start(666).await.unwrap();
+    for command in [0, 666] {
+        member.write_anywhere(&command, PATIENCE).await.unwrap();
+    }
+    let position = Position { decree: member.read_with_decree(|_| ()).await.unwrap().0, index: 0 };
+    member.write(&0).await.unwrap();
+    member.shutdown().await;
+    let failure = start(0).await.unwrap_err().to_string();
+    assert!(failure.contains(&format!("poison, in the command at position {position} ")), "{failure}");
+    let disk: Arc<dyn crate::storage::Disk> = Arc::new(crate::storage::OsDisk);
+    let refusal =
+        crate::storage::tools::order_skip(&disk, &place.0.join("1"), position, &[]).unwrap_err().to_string();
+    assert!(refusal.starts_with("this member has applied the command in an earlier run"), "{refusal}");
+}
+
 /// The directory was written by the release that has brought versions and skips, and is never changed [V7-52].
 #[tokio::test]
 async fn a_kept_directory_has_its_version_and_skips_its_poison() {
@@ -135,7 +161,7 @@ async fn make_kept() {
     member.write(&666).await.unwrap_err();
     println!("{:?}", member.ended().await);
     let disk: Arc<dyn crate::storage::Disk> = Arc::new(crate::storage::OsDisk);
-    let (at, _) = crate::storage::read_unfinished(&*disk, &path.join("1")).unwrap().unwrap();
+    let at = crate::storage::read_execution(&*disk, &path.join("1")).unwrap().unfinished.unwrap();
     crate::storage::tools::order_skip(&disk, &path.join("1"), Position { decree: at.decree, index: 0 }, &[])
         .unwrap();
     let member = start().await.unwrap();

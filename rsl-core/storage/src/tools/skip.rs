@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::without_history;
 use crate::format::{Repair, Repairs};
 use crate::types::{CommandPosition, MemberId};
-use crate::{Directory, Disk, Listing, read_repairs, read_unfinished};
+use crate::{Directory, Disk, Listing, read_execution, read_repairs};
 
 fn open(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<(Directory, Repairs)> {
     if let Some(why) = without_history(&**disk, path) {
@@ -43,9 +43,17 @@ pub fn order_skip(
             "this member has applied the command: it has a checkpoint of decree {saved}"
         ));
     }
-    match read_unfinished(&**disk, path)? {
-        Some((unfinished, _)) if unfinished.covers(position) => {}
-        Some((unfinished, _)) => {
+    let note = read_execution(&**disk, path)?;
+    match note.unfinished {
+        _ if note.applied >= position.decree => {
+            return refused(format!(
+                "this member has applied the command in an earlier run, which got to decree {}: start a version of the service that \
+                 can apply it",
+                note.applied
+            ));
+        }
+        Some(unfinished) if unfinished.covers(position) => {}
+        Some(unfinished) => {
             return refused(format!("this member has ended in {unfinished}, not at position {position}"));
         }
         // A log does not show what was executed. A member may even answer before its own log has the command.

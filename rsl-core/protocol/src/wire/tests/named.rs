@@ -13,7 +13,7 @@ use crate::wire::{
     BatchId, DecodeError, Doubt, Follows, Forward, Header, Heartbeat, HeartbeatResponse, InquiryResponse,
     Kind, LogRange, Message, Named, Parcel, Placement, Prepare, Pulse, ReadIndexResponse, StatusResponse,
 };
-use crate::wire::{Reminder, Summary};
+use crate::wire::{Reminder, ServiceReport, Summary};
 
 /// The header that the receiver of a parcel sees.
 fn sender() -> Header {
@@ -87,6 +87,21 @@ fn own_messages() -> Vec<(Named, Message)> {
     let summary =
         Summary { incarnation, generation, held, checksums, wants_checkpoint, client_address: None };
     let reminder = Reminder { incarnation, generation, held };
+    let at = crate::types::CommandPosition { decree: Decree(8), index: 9 };
+    let report = ServiceReport {
+        incarnation,
+        sent_at: Instant(2),
+        wants_answer: true,
+        version: 3,
+        clock: 4,
+        majority_clock: 5,
+        answers: vec![(Decree(6), 7)],
+        trail: vec![(at, 10)],
+        digests: vec![(Decree(11), 12)],
+        skips: vec![at],
+        waits_to_skip: None,
+    };
+    let reported = [1, 2, 1, 3, 4, 5, 1, 6, 7, 1, 8, 9, 10, 1, 11, 12, 1, 8, 9];
     let mut all = vec![
         (Named::Busy(from), signal(b"RSLbusy ")),
         (Named::TakeOver(from), signal(b"RSLtake ")),
@@ -110,6 +125,12 @@ fn own_messages() -> Vec<(Named, Message)> {
         (Named::Receipt(sender(), ()), Message::Prepare(carrier(8, &[], b""))),
         (Named::Summary(sender(), summary), Message::Prepare(carrier(9, &[1, 2, 3, 1, 4, 5, 6], b"\0"))),
         (Named::Reminder(sender(), reminder), Message::Prepare(carrier(10, &[1, 2, 3], b""))),
+        (
+            Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
+            Message::Prepare(carrier(11, &[1, 5, 6], b"")),
+        ),
+        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, b"\0"))),
+        (Named::ServiceAnswer(sender(), report), Message::Prepare(carrier(13, &reported, b"\0"))),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
     all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));
