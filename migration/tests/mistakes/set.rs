@@ -116,14 +116,17 @@ impl Set {
         answer.trim_end().strip_prefix("ok ").map(str::to_owned).ok_or(answer)
     }
 
-    /// Repeats a command whose outcome an election has left unknown.
+    /// Repeats a command whose outcome an election has left unknown, or that a member without a state has refused.
     pub(crate) fn write(&mut self, id: usize, command: &str) -> String {
-        loop {
-            match self.ask(id, command) {
-                Err(error) if error.contains("the outcome is unknown") => {}
-                answer => return answer.unwrap(),
-            }
-        }
+        let mut answer = Ok(String::new());
+        until("a write is answered", || {
+            answer = self.ask(id, command);
+            let passes = |error: &String| {
+                error.contains("the outcome is unknown") || error.contains("no leader has taken")
+            };
+            !answer.as_ref().is_err_and(passes)
+        });
+        answer.unwrap()
     }
 
     pub(crate) fn metric(&mut self, id: usize, name: &str) -> Option<f64> {

@@ -116,7 +116,7 @@ fn a_command_ends_every_member(set: &mut Set) {
             .contains(&format!("nobody has thought of this, in the command at position {position} "))
     );
     says(set.rsl(&format!("inspect data/1 --at {position}")), true, "Panic");
-    says(set.rsl("skip data/1 2.0"), false, "not at position 2.0");
+    says(set.rsl("skip data/1 9000.0"), false, "not at position 9000.0");
     for id in [1, 2] {
         set.rsl(&format!("skip data/{id} {position}")).unwrap();
         set.restart(id, 2);

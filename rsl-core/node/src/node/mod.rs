@@ -322,6 +322,9 @@ impl<C: Consensus> ReplicaNode<C> {
         self.take_summaries(now, environment);
         let is_due = now >= self.absences.check_at();
         let restart = self.watch_service(now, is_due, environment, actions);
+        if is_due {
+            self.ask_unknown_peers(environment, actions);
+        }
         self.note_served_logs();
         self.add_conditions(now, environment);
         self.watch_links(now, environment, actions);

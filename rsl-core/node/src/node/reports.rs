@@ -16,6 +16,8 @@ pub(super) struct Reports {
     said: LogLimit<(&'static str, MemberId)>,
     /// The same for differences: by subject, kind, peer, and whether the position is known.
     differences: LogLimit<(Subject, &'static str, MemberId, bool)>,
+    /// The same for what a repair waits for: the operator follows each change.
+    repairs: LogLimit<String>,
     /// Since when a legacy member is connected that cannot read the votes of the set.
     excluded_since: Option<Instant>,
 }
@@ -105,7 +107,7 @@ impl Reports {
     }
 
     pub(super) fn tell_repair(&mut self, now: Instant, waits_for: &str) {
-        if self.said.allows(now, ("repair", MemberId::EMPTY)).is_some() {
+        if self.repairs.allows(now, waits_for.to_owned()).is_some() {
             tracing::warn!("this replica is under repair: {waits_for}");
         }
     }

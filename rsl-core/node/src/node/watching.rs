@@ -6,7 +6,7 @@ use super::links::Remedy;
 use super::reports::Reports;
 use super::{Action, Environment, ReplicaNode};
 use crate::engine::{Consensus, Destination, Event, Role};
-use crate::types::{Ballot, Decree, Instant};
+use crate::types::{Ballot, Decree, Instant, MemberId};
 use crate::wire::{Header, Message, Named};
 
 impl<C: Consensus> ReplicaNode<C> {
@@ -31,16 +31,27 @@ impl<C: Consensus> ReplicaNode<C> {
         self.moving.clear();
         for (member, remedy) in self.links.take_due(now, &peers) {
             match remedy {
-                Remedy::Probe => {
-                    let probe = Message::StatusQuery(Header::anonymous(version));
-                    actions.push(Action::Send(Destination::Peer(member), probe));
-                }
+                Remedy::Probe => actions.push(self.probe(member)),
                 Remedy::Redial => {
                     self.reports.tell_silent_connection(now, member);
                     actions.push(Action::Redial(member));
                 }
                 Remedy::SendAgain => self.events.push(Event::Reset(member)),
             }
+        }
+    }
+
+    fn probe(&self, member: MemberId) -> Action {
+        Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(self.core.version())))
+    }
+
+    /// Asks the connected peers that have not said what they are. The answer to the first question is lost if the peer was just
+    /// restarting, and votes are answered without an announcement. Legacy members never say it, so a set that may have some is spared.
+    pub(super) fn ask_unknown_peers(&self, environment: &impl Environment, actions: &mut Vec<Action>) {
+        if self.identity.is_some() && (self.core.is_pipelining() || self.state.service.is_on()) {
+            let idle = environment.links().into_iter().filter(|peer| peer.connected && peer.unsent == 0);
+            let unknown = idle.filter(|peer| self.links.process(peer.member).is_none());
+            actions.extend(unknown.map(|peer| self.probe(peer.member)));
         }
     }
 

@@ -57,7 +57,7 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 pub struct Core<A> {
     /// A state on disk has none, and is loaded in place.
     create: Option<Create<A>>,
-    traits: Traits,
+    pub(super) traits: Traits,
     /// The highest version of the set that a state here has had.
     version: AtomicU32,
     /// No digest is taken before this time, unless an operator waits for it.
@@ -195,10 +195,8 @@ impl<A: Application> Core<A> {
             Err(payload) => Ended::of_panic(&*payload),
         };
         let Some(unfinished) = unfinished else {
-            return Err(Ended {
-                why: format!("{failure}, before any command of decree {decree}"),
-                ..failure
-            });
+            tracing::error!("the application has failed before any command of decree {decree}");
+            return Err(failure);
         };
         service.breadcrumb.lock().fail(unfinished, &failure.why);
         let why = format!(

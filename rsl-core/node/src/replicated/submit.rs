@@ -89,7 +89,8 @@ impl<A: Application> Core<A> {
         if needs > version {
             return Err(TooEarly::Version {
                 version,
-                may_rise: needs <= service.lowest_version.load(Ordering::Relaxed),
+                may_rise: needs <= self.traits.version
+                    && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
             });
         } else if !self.keeps_time() {
             return Ok(None);

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -65,8 +64,8 @@ pub struct ServiceState {
     /// The contents of the repairs file.
     pub(crate) repairs: Mutex<Repairs>,
     pub(crate) breadcrumb: Mutex<Breadcrumb>,
-    /// The lowest version among the members that this one hears, itself included.
-    pub(crate) lowest_version: AtomicU32,
+    /// The lowest version among the other members that this one hears.
+    pub(crate) lowest_version: Mutex<Option<u32>>,
 }
 
 impl ServiceState {
@@ -76,9 +75,7 @@ impl ServiceState {
     }
 
     pub(crate) fn attach(&self, traits: Traits) {
-        if self.traits.set(traits).is_ok() {
-            self.lowest_version.store(traits.version, Ordering::Relaxed);
-        }
+        self.traits.get_or_init(|| traits);
     }
 
     /// The time for a new request, if the wall clock here shows `own` at `now`. `None` while too few clocks are known.

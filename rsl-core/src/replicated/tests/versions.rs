@@ -142,30 +142,3 @@ async fn a_kept_directory_has_its_version_and_skips_its_poison() {
     assert_eq!(member.0.machine.core.state().rules().skipped.len(), 1);
     member.shutdown().await;
 }
-
-#[tokio::test]
-#[ignore]
-async fn make_kept() {
-    let path = Path::new("/tmp/w/kept");
-    let start = || {
-        Replicated::start(
-            Settings::new(path, "1", &[Member::new("1", "127.0.0.1:21000").unwrap()])
-                .unwrap()
-                .setup(|s| s.zeroed_log(false)),
-            || Versioned { own: 2, set: 0, quirk: 0 },
-        )
-    };
-    let member = start().await.unwrap();
-    member.write_anywhere(&2, PATIENCE).await.unwrap();
-    member.checkpoint().await.unwrap();
-    member.write(&666).await.unwrap_err();
-    println!("{:?}", member.ended().await);
-    let disk: Arc<dyn crate::storage::Disk> = Arc::new(crate::storage::OsDisk);
-    let at = crate::storage::read_execution(&*disk, &path.join("1")).unwrap().unfinished.unwrap();
-    crate::storage::tools::order_skip(&disk, &path.join("1"), Position { decree: at.decree, index: 0 }, &[])
-        .unwrap();
-    let member = start().await.unwrap();
-    member.write_anywhere(&2, PATIENCE).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    member.shutdown().await;
-}

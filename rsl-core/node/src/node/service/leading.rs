@@ -1,7 +1,6 @@
 //! The requests that the library itself submits at the primary: for digests, for a higher version of the set, and for a reset of its
 //! time [V7-49] [V7-51] [V7-53].
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::engine::Consensus;
@@ -53,8 +52,9 @@ impl<C: Consensus> ReplicaNode<C> {
                 (service.connected.contains(&member) && self.links.is_earlier_release(member)).then_some(0)
             }
         };
-        let lowest = self.others().filter_map(version_of).fold(traits.version, u32::min);
-        shared.lowest_version.store(lowest, Ordering::Relaxed);
+        let of_others = self.others().filter_map(version_of).min();
+        *shared.lowest_version.lock() = of_others;
+        let lowest = of_others.unwrap_or(u32::MAX).min(traits.version);
         // A silent member may have any version.
         let are_all_known = self.others().all(|member| version_of(member).is_some())
             && !self.summaries.members.nodes.is_empty();
