@@ -1,4 +1,4 @@
-//! `include/rsl_c.h`, generated from the crate `rsl-ffi`.
+//! `include/rsl_c.h` and `include/rsl_replicated_c.h`, generated from the crate `rsl-ffi`.
 
 use std::path::PathBuf;
 
@@ -19,6 +19,22 @@ const HEADER: &str = "\
  *   not initialised, functions with a status give RSL_E_STATE, others 0; structs of a wrong size give RSL_E_ABI.
  * - What is handed out has one function that releases it; nothing is freed across the boundary otherwise.
  * - Strings are UTF-8 and end with a NUL. A backslash in a path is a separator; outside Windows a path may have any encoding.
+ *
+ * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
+
+const REPLICATED: &str = "\
+/* Replicated over bytes: the C ABI for new services, since ABI 1.13. docs/SERVICES.md is the guide to it, and rsl_replicated.h is its
+ * C++ interface. It needs no rsl_init, and never ends the process.
+ *
+ * Rules for every function, unless its comment says otherwise:
+ * - A status is RSL_OK, or a negative code whose text rsl_last_error has on the same thread. A NULL or malformed argument gives such
+ *   a code and changes nothing.
+ * - Input is borrowed for the call and copied. What a callback gets is valid until it returns. No exception may leave a callback.
+ * - Any thread may call it, beside any other call. A callback that makes a call which could wait for it gets RSL_E_REENTRANT.
+ * - A function with an rsl_done_fn does not block. If it returns RSL_OK, done is called exactly once, possibly before the function has
+ *   returned, and otherwise never. Each replica has one thread for all its completions, so a completion must not wait for another
+ *   one. A call cannot be cancelled: a caller that gives up ignores its completion.
+ * - Strings are UTF-8 and end with a NUL.
  *
  * Generated from rsl-ffi by `cargo xtask header`. Do not edit. */";
 
@@ -52,10 +68,33 @@ pub fn path() -> PathBuf {
 /// # Errors
 /// When the crate cannot be parsed.
 pub fn generate() -> Result<String> {
+    // In the order in which the header is read best.
+    let files = "codes types callbacks process lifecycle settings ends cancel domains calls queries members metrics streams \
+                 checkpoint_tools vouch machine";
+    header_of("rsl-ffi/src", files, "RSL_C_H", HEADER, PLATFORM)
+}
+
+/// Where the header for new services is kept.
+#[must_use]
+pub fn replicated_path() -> PathBuf {
+    root().join("include/rsl_replicated_c.h")
+}
+
+/// Like [`generate`], for that header.
+///
+/// # Errors
+/// When the crate cannot be parsed.
+pub fn generate_replicated() -> Result<String> {
+    let files = "types callback replica calls administration test_set";
+    let beginning = "\n#include \"rsl_c.h\"\n\n#pragma pack(push, 8)";
+    header_of("rsl-ffi/src/replicated", files, "RSL_REPLICATED_C_H", REPLICATED, beginning)
+}
+
+fn header_of(directory: &str, files: &str, guard: &str, comment: &str, beginning: &str) -> Result<String> {
     let mut config = Config {
         language: Language::C,
-        header: Some(HEADER.to_owned()),
-        include_guard: Some("RSL_C_H".to_owned()),
+        header: Some(comment.to_owned()),
+        include_guard: Some(guard.to_owned()),
         cpp_compat: true,
         documentation_style: DocumentationStyle::C99,
         documentation_length: DocumentationLength::Full,
@@ -63,45 +102,26 @@ pub fn generate() -> Result<String> {
         usize_is_size_t: true,
         no_includes: true,
         sys_includes: vec!["stddef.h".to_owned(), "stdint.h".to_owned()],
-        after_includes: Some(PLATFORM.to_owned()),
+        after_includes: Some(beginning.to_owned()),
         line_length: 110,
         ..Config::default()
     };
     config.function.sort_by = Some(SortKey::None);
-    let sources = root().join("rsl-ffi/src");
+    let sources = root().join(directory);
     let mut builder = Builder::new().with_config(config);
-    // In the order in which the header is read best.
-    for file in [
-        "codes",
-        "types",
-        "callbacks",
-        "process",
-        "lifecycle",
-        "settings",
-        "ends",
-        "cancel",
-        "domains",
-        "calls",
-        "queries",
-        "members",
-        "metrics",
-        "streams",
-        "checkpoint_tools",
-        "vouch",
-        "machine",
-    ] {
+    for file in files.split_whitespace() {
         builder = builder.with_src(sources.join(file).with_extension("rs"));
     }
-    let bindings = builder.generate().context("rsl-ffi/src")?;
+    let bindings = builder.generate().context(directory.to_owned())?;
     let mut text = Vec::new();
     bindings.write(&mut text);
     // The sections for Rust's own readers say nothing that the rules at the top do not.
     let text = String::from_utf8(text)?;
-    with_platform(&with_parentheses(&without_safety(&text)))
+    with_platform(&with_parentheses(&without_safety(&text)), guard)
 }
 
 /// Spells out the calling convention of every function and callback, and ends what [`PLATFORM`] begins.
-fn with_platform(text: &str) -> Result<String> {
+fn with_platform(text: &str, guard: &str) -> Result<String> {
     let mut out = String::new();
     // Parameters on lines of their own stay below the first.
     let mut indent = "";
@@ -115,7 +135,7 @@ fn with_platform(text: &str) -> Result<String> {
             indent = "";
         }
     }
-    let guard = "#endif  /* RSL_C_H */";
+    let guard = &format!("#endif  /* {guard} */");
     let (declarations, _) = out.split_once(guard).context("the end of the header")?;
     Ok(format!("{declarations}{END_OF_LAYOUT}\n{guard}\n"))
 }

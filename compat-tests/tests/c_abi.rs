@@ -41,7 +41,11 @@ fn the_header_is_up_to_date_and_compiles() {
     let committed = std::fs::read_to_string(compat_tests::c_header::path()).unwrap();
     let generated = compat_tests::c_header::generate().unwrap();
     assert!(committed == generated, "include/rsl_c.h is not what `cargo xtask header` writes");
-    let header = compat_tests::c_header::path();
+    // It includes the other one.
+    let header = compat_tests::c_header::replicated_path();
+    let is_current =
+        std::fs::read_to_string(&header).unwrap() == compat_tests::c_header::generate_replicated().unwrap();
+    assert!(is_current, "include/rsl_replicated_c.h is not what `cargo xtask header` writes");
     for language in [Language::C, Language::Cpp(11), Language::Cpp(20)] {
         for compiler in language.compilers() {
             let mut build = Build::new(language);
@@ -61,7 +65,8 @@ fn exported_symbols() {
     let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
     let mut symbols: Vec<&str> = listed.lines().filter_map(|line| line.split(' ').next()).collect();
     symbols.sort_unstable();
-    let header = std::fs::read_to_string(compat_tests::c_header::path()).unwrap();
+    let headers = [compat_tests::c_header::path(), compat_tests::c_header::replicated_path()];
+    let header = headers.map(|path| std::fs::read_to_string(path).unwrap()).concat();
     for symbol in &symbols {
         assert!(symbol.starts_with("rsl_"), "{symbol}");
         assert!(header.contains(&format!("{symbol}(")), "{symbol} is not in the header");

@@ -50,10 +50,13 @@ pub(crate) fn last_error() -> String {
 
 /// Guards the body of an exported function: converts its pointers with the functions of this module, and lets no panic
 /// out. `guard!(status, [machine = handle(machine), text = text(path)] { ... })`; the body is that of a function which
-/// returns `Result<(), Fail>` (`status`), or `Result<T, Fail>` with the value to return instead of an error.
+/// returns `Result<(), Fail>` (`status`), or `Result<T, Fail>` with the value to return instead of an error. `caught` is like
+/// `status`, but a panic becomes an error and does not end the process.
 macro_rules! guard {
-    (status, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
-        $crate::guard::status(|| {
+    (status, $($rest:tt)*) => { guard!(@with status, $($rest)*) };
+    (caught, $($rest:tt)*) => { guard!(@with caught, $($rest)*) };
+    (@with $run:ident, [$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {
+        $crate::guard::$run(|| {
             $(
                 // SAFETY: the caller of the exported function passes pointers as its documentation and the rules at
                 // the top of this crate say: NULL, or valid for the call; the conversion checks for NULL.
@@ -97,6 +100,12 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
     }
 }
 
+/// Like [`status`], for a function that must not end the process.
+pub(crate) fn caught(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
+    let failed = |payload: Box<dyn Any + Send>| Err(Fail::new(crate::RSL_E_FAILED, panic_text(&*payload)));
+    status(|| catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(failed))
+}
+
 /// Runs the body of a function that answers with a value.
 pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> T {
     no_panic(body).unwrap_or_else(|fail| {
@@ -112,13 +121,14 @@ fn remember(fail: Fail) {
 
 /// Runs `body`; a panic ends the process [CABI-24] [CABI-25].
 pub(crate) fn no_panic<T>(body: impl FnOnce() -> T) -> T {
-    catch_unwind(AssertUnwindSafe(body)).unwrap_or_else(|payload| fatal(&panic_text(&*payload)))
+    catch_unwind(AssertUnwindSafe(body))
+        .unwrap_or_else(|payload| fatal(&format!("panic: {}", panic_text(&*payload))))
 }
 
-fn panic_text(payload: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    format!("panic: {}", text.unwrap_or("(no text)"))
+    text.unwrap_or("(no text)").to_owned()
 }
 
 /// Marks the thread as inside a callback of the process while it lives: a log entry, a notification or the exit policy. Any
@@ -163,6 +173,15 @@ pub(crate) unsafe fn borrow<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
     unsafe { pointer.as_ref() }.ok_or_else(|| Fail::argument("is NULL"))
 }
 
+/// A struct that the call changes, or an error for NULL.
+///
+/// # Safety
+/// `pointer` is NULL or valid during `'a`, and nothing else uses it meanwhile.
+pub(crate) unsafe fn borrow_mut<'a, T>(pointer: *mut T) -> Result<&'a mut T, Fail> {
+    // SAFETY: as the caller promises.
+    unsafe { pointer.as_mut() }.ok_or_else(|| Fail::argument("is NULL"))
+}
+
 /// A handle, or an error for NULL; a released one ends the process in debug builds [CABI-16].
 ///
 /// # Safety
@@ -180,7 +199,7 @@ pub(crate) unsafe fn handle<'a, T>(pointer: *const T) -> Result<&'a T, Fail> {
 pub(crate) unsafe fn handle_mut<'a, T>(pointer: *mut T) -> Result<&'a mut T, Fail> {
     check_live(pointer);
     // SAFETY: as the caller promises.
-    unsafe { pointer.as_mut() }.ok_or_else(|| Fail::argument("is NULL"))
+    unsafe { borrow_mut(pointer) }
 }
 
 /// A string.

@@ -19,6 +19,7 @@
 //! | `members.rs` | member sets handed out |
 //! | `streams.rs` | checkpoint streams |
 //! | `checkpoint_tools.rs` | offline tools for checkpoint files |
+//! | `replicated/` | `Replicated` over bytes, for new services: `include/rsl_replicated_c.h`, with rules of its own |
 //! | `vouch.rs` | the operator's word for a directory |
 //! | `process.rs`, `log.rs`, `log_files.rs` | process-wide settings; log entries |
 //! | `standard.rs` | lines on standard output and standard error |
@@ -62,6 +63,7 @@ mod paths;
 mod priority;
 mod process;
 mod queries;
+mod replicated;
 mod settings;
 mod sized;
 mod standard;
@@ -84,6 +86,7 @@ pub use members::*;
 pub use metrics::*;
 pub use process::*;
 pub use queries::*;
+pub use replicated::*;
 pub use settings::*;
 pub use streams::*;
 pub use types::*;

@@ -24,6 +24,7 @@ use crate::fatal::c_text;
 use crate::guard::{Fail, Inside};
 use crate::lasting::lasting;
 use crate::log_files::{Line, LogFiles};
+use crate::replicated::logs as replica_logs;
 use crate::standard::error_line;
 use crate::types::{RSL_INIT_DEBUG_LOG, rsl_init_params, rsl_log_fn, rsl_log_record, rsl_notify_fn};
 
@@ -82,6 +83,8 @@ static IN_CALLBACK: RwLock<()> = RwLock::new(());
 static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std::ptr::null_mut())));
 /// No sink takes entries.
 static SILENT: AtomicBool = AtomicBool::new(false);
+/// Something else than a `Replicated` has been used. Until then the sink gets only warnings that no replica takes.
+static HAS_USERS: AtomicBool = AtomicBool::new(false);
 /// Warnings, errors and alerts are also notified [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
 
@@ -89,8 +92,16 @@ thread_local! {
     static LOGGING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes entries arrive here.
+/// Makes entries arrive here, for machines and their tools.
 pub(crate) fn connect() {
+    if !HAS_USERS.swap(true, Ordering::Relaxed) {
+        tracing::callsite::rebuild_interest_cache();
+    }
+    subscribe();
+}
+
+/// Makes entries arrive here, for a replica that has a log of its own.
+pub(crate) fn subscribe() {
     static CONNECTED: Once = Once::new();
     CONNECTED.call_once(|| {
         // A program in Rust that links this crate may have a subscriber of its own, which stays.
@@ -273,6 +284,8 @@ struct Entries;
 
 /// The target of the span that names a replica. Its id holds the replica's address, so nothing has to be stored.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
+/// Marks the id of a span that holds the number of the replica's own log instead.
+const OWN_LOG: u64 = 2 << 48;
 
 thread_local! {
     /// The ids of the spans that this thread is in, innermost first. A callback of one replica may start another.
@@ -281,11 +294,12 @@ thread_local! {
 
 /// The most detailed level that anybody takes.
 fn wanted_level() -> LevelFilter {
-    match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
-        (false, _) => LevelFilter::DEBUG,
-        (true, true) => LevelFilter::WARN,
+    let of_process = match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
+        (false, _) if HAS_USERS.load(Ordering::Relaxed) => LevelFilter::DEBUG,
         (true, false) => LevelFilter::OFF,
-    }
+        _ => LevelFilter::WARN,
+    };
+    of_process.max(replica_logs::wanted_level())
 }
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
@@ -306,13 +320,15 @@ impl Subscriber for Entries {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let mut id = 1 << 48;
+        let (mut id, mut log) = (1 << 48, None);
         span.record(&mut |field: &Field, value: &dyn fmt::Debug| {
             if let ("address", Ok(address)) = (field.name(), format!("{value:?}").parse::<SocketAddrV4>()) {
                 id |= u64::from(address.ip().to_bits()) << 16 | u64::from(address.port());
+            } else if field.name() == "log" {
+                log = format!("{value:?}").parse::<u32>().ok();
             }
         });
-        Id::from_u64(id)
+        Id::from_u64(log.map_or(id, |log| OWN_LOG | u64::from(log)))
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -321,9 +337,18 @@ impl Subscriber for Entries {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
+        let (span, has_users) = (ENTERED.get()[0], HAS_USERS.load(Ordering::Relaxed));
+        let number = u32::try_from(span ^ OWN_LOG).ok();
+        // An entry of no replica must be seen somewhere.
+        let own_log = (number.is_some() || !has_users).then(|| replica_logs::find(number)).flatten();
+        let least =
+            own_log.as_ref().map_or(if has_users { Level::DEBUG } else { Level::WARN }, |log| log.level());
+        if *metadata.level() > least {
+            return;
+        }
         let mut fields = Fields::default();
         event.record(&mut fields);
-        if let [0, 1, a, b, c, d, high, low] = ENTERED.get()[0].to_be_bytes() {
+        if let [0, 1, a, b, c, d, high, low] = span.to_be_bytes() {
             fields.add("replica", &SocketAddrV4::new([a, b, c, d].into(), u16::from_be_bytes([high, low])));
         }
         let level = match *metadata.level() {
@@ -334,6 +359,9 @@ impl Subscriber for Entries {
             Level::INFO => LEVEL_INFO,
             _ => LEVEL_DEBUG,
         };
+        if own_log.is_some_and(|log| log.write(level, &fields.title, &fields.text)) {
+            return;
+        }
         let target = metadata.target();
         deliver(&Entry {
             level,

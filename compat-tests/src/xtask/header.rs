@@ -1,4 +1,4 @@
-//! `cargo xtask header`: generates `include/rsl_c.h`, from it the declarations of the C# bindings, and `include/rsl_names.h`.
+//! `cargo xtask header`: generates the C headers, from `include/rsl_c.h` the declarations of the C# bindings, and `include/rsl_names.h`.
 
 use crate::{c_header, csharp, header_names};
 use anyhow::{Context as _, Result};
@@ -7,7 +7,11 @@ use anyhow::{Context as _, Result};
 pub(crate) fn run() -> Result<bool> {
     let header = c_header::generate()?;
     let declarations = csharp::generate(&header)?;
-    for (path, text) in [(c_header::path(), header), (csharp::path(), declarations)] {
+    for (path, text) in [
+        (c_header::path(), header),
+        (csharp::path(), declarations),
+        (c_header::replicated_path(), c_header::generate_replicated()?),
+    ] {
         std::fs::write(&path, text).with_context(|| path.display().to_string())?;
         println!("{} written", path.display());
     }

@@ -38,7 +38,7 @@ impl Runtime {
 }
 
 impl Health {
-    pub(super) fn of(readings: &[Reading]) -> Health {
+    pub(crate) fn of(readings: &[Reading]) -> Health {
         let mut health = Health::default();
         if readings.is_empty() {
             health.not_ready.push("no replica was started".to_owned());

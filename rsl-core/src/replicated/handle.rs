@@ -165,7 +165,7 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    async fn launch(
+    pub(super) async fn launch(
         settings: Settings,
         machine: impl FnOnce() -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {

@@ -71,6 +71,8 @@ mod anywhere;
 mod application;
 mod backups;
 mod batch;
+#[doc(hidden)]
+pub mod bindings;
 mod calls;
 mod changes;
 mod codec;
@@ -81,6 +83,7 @@ mod handle;
 pub mod json;
 mod machine;
 mod many;
+mod named;
 mod on_disk;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;

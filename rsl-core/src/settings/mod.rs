@@ -18,7 +18,7 @@ pub(crate) use setup::FileSystem;
 pub use setup::Setup;
 pub use table::{ALL, Config};
 pub use value::ByteSize;
-use value::{Bad, Range};
+use value::{Bad, Range, Value};
 
 /// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ pub struct Setting {
 }
 
 /// A name without what differs between languages: letter case, `-`, `_` and the `m_` of C++.
-fn letters(name: &str) -> String {
+pub(crate) fn letters(name: &str) -> String {
     let name = name.trim().to_lowercase();
     name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")
 }
@@ -84,6 +84,12 @@ impl Setting {
 /// Like [`Setup::set`].
 pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
     Config::defaults(Default::default()).set(name, name, value.as_ref())
+}
+
+/// A value in the form that the table of settings takes.
+#[cfg(feature = "replicated")]
+pub(crate) fn parse<T: Value>(text: &str) -> Result<T, String> {
+    T::parse(text).ok().flatten().ok_or_else(|| format!("{text:?} is not {}", T::FORM))
 }
 
 impl Config {

@@ -15,7 +15,7 @@ use crate::net::tls::Tls;
 use crate::net::trunk::Trunks;
 use crate::runtime::{Runtime, ThreadSpawner};
 use crate::storage::Disk;
-use crate::types::{MemberSet, Node, ProtocolVersion};
+use crate::types::{MemberId, MemberSet, Node, ProtocolVersion};
 
 /// All arguments of a start except the state machine: the arguments of the legacy `Initialize`, and additional
 /// options with defaults.
@@ -39,8 +39,10 @@ pub struct Setup {
     /// For tests: other trunks and another disk than those of the runtime.
     pub(crate) trunks: Option<Arc<Trunks>>,
     pub(crate) disk: Option<FileSystem>,
-    /// For tests: the addresses of the members that this one does not hear.
-    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<Ipv4Addr>>>>,
+    /// For tests: the members that this one does not hear.
+    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
+    /// For the C ABI: the number of the callback that takes its log entries.
+    pub(crate) log: Option<u32>,
 }
 
 /// A disk in a setup.
@@ -73,6 +75,7 @@ impl Setup {
             trunks: None,
             disk: None,
             cut_off: None,
+            log: None,
         }
         .within_memory()
     }

@@ -53,14 +53,14 @@ pub(super) type Range = Option<(&'static str, &'static str)>;
 
 /// Why a text is not a value.
 #[derive(Debug)]
-pub(super) enum Bad {
+pub(crate) enum Bad {
     Form,
     /// It is a number outside of what this text allows.
     Range(String),
 }
 
 /// The type of a setting.
-pub(super) trait Value: Sized + PartialOrd + fmt::Debug {
+pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     /// What a value looks like.
     const FORM: &str;
     /// The value that a flag without one stands for.

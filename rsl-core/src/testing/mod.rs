@@ -28,6 +28,7 @@
 //!
 //! The methods panic where a test would, and wait a minute at most. [`TestSet::shake`] looks for faults of the application.
 
+mod addresses;
 mod contract;
 mod flaw;
 mod shake;
@@ -35,7 +36,6 @@ mod shake;
 mod tests;
 
 use std::fmt::{self, Debug};
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,8 +50,10 @@ use crate::replica::{Role, Setup};
 use crate::replicated::probe::ReadNote;
 use crate::replicated::{
     Application, DiskApplication, Member, OnDisk, Replicable, Replicated, RequestId, Settings, StartFailure,
+    bindings,
 };
-use crate::runtime::random;
+use crate::types::MemberId;
+use addresses::Addresses;
 pub use flaw::Flaw;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -68,9 +70,9 @@ type Start<A> = Box<dyn Fn(Settings, &Path) -> Starting<A> + Send + Sync>;
 pub struct TestSet<A: Replicable> {
     running: Vec<Option<Replicated<A>>>,
     members: Vec<Member>,
-    addresses: Vec<Ipv4Addr>,
+    _addresses: Addresses,
     /// Whom each member does not hear.
-    cut_off: Vec<Arc<RwLock<Vec<Ipv4Addr>>>>,
+    cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
     open: Open<A>,
     /// Only a state on disk has notes.
     note: Option<ReadNote<A>>,
@@ -117,31 +119,41 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
     }
 }
 
-/// So many addresses on loopback, and a port that is free on all of them, with the next one.
-fn free_addresses(count: u8) -> (Vec<Ipv4Addr>, u16) {
-    let draw = |_| {
-        let [a, b, high, low, ..] = random().to_le_bytes();
-        let addresses: Vec<_> = (1..=count).map(|last| Ipv4Addr::new(127, a | 0x40, b, last)).collect();
-        let port = 10_000 + u16::from_le_bytes([high, low]) % 10_000;
-        let is_free =
-            |ip: &Ipv4Addr| [port, port + 1].iter().all(|port| TcpListener::bind((*ip, *port)).is_ok());
-        addresses.iter().all(is_free).then_some((addresses, port))
-    };
-    (0..100).find_map(draw).expect("addresses in 127.0.0.0/8 can be used")
-}
-
 impl<A: Replicable> TestSet<A> {
+    /// For the C ABI: a set with either kind of state. `adjust` changes the settings from the first start on.
+    #[doc(hidden)]
+    pub async fn start_any(
+        count: u8,
+        open: impl Fn(&Path) -> A + Clone + Send + Sync + 'static,
+        note: Option<ReadNote<A>>,
+        adjust: impl Fn(Settings) -> Settings + Send + Sync + 'static,
+    ) -> TestSet<A> {
+        let again = open.clone();
+        let start: Start<A> = Box::new(move |settings, path| {
+            let (open, own) = (again.clone(), path.to_owned());
+            let create = note.is_none().then(|| Arc::new(move || open(&own)) as _);
+            Box::pin(bindings::start(adjust(settings), again(path), create))
+        });
+        TestSet::found(count, Arc::new(open), note, start).await
+    }
+
+    /// Like [`member`](Self::member). `None` if it is stopped, or there is no such member.
+    #[must_use]
+    pub fn running(&self, member: usize) -> Option<&Replicated<A>> {
+        self.running.get(member)?.as_ref()
+    }
+
     async fn found(count: u8, open: Open<A>, note: Option<ReadNote<A>>, start: Start<A>) -> TestSet<A> {
         assert!((1..255).contains(&count), "a set has 1 to 254 members");
-        let (addresses, port) = free_addresses(count);
-        let member = |(id, ip): (usize, _)| {
-            Member::new(&id.to_string(), &format!("{ip}:{port}")).expect("a valid member")
+        let addresses = Addresses::find(count);
+        let member = |(id, address): (usize, _)| {
+            Member::new(&id.to_string(), &format!("{address}")).expect("a valid member")
         };
         let mut set = TestSet {
-            running: addresses.iter().map(|_| None).collect(),
-            members: addresses.iter().enumerate().map(member).collect(),
-            cut_off: addresses.iter().map(|_| Arc::default()).collect(),
-            addresses,
+            running: (0..count).map(|_| None).collect(),
+            members: addresses.members.iter().enumerate().map(member).collect(),
+            cut_off: (0..count).map(|_| Arc::default()).collect(),
+            _addresses: addresses,
             open,
             note,
             start,
@@ -268,7 +280,7 @@ impl<A: Replicable> TestSet<A> {
         for (member, cut_off) in self.cut_off.iter().enumerate() {
             let others =
                 (0..self.members.len()).filter(|other| side.contains(other) != side.contains(&member));
-            *cut_off.write() = others.map(|other| self.addresses[other]).collect();
+            *cut_off.write() = others.map(|other| self.members[other].id()).collect();
         }
     }
 

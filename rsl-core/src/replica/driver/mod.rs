@@ -7,7 +7,6 @@ mod hosted_loop;
 mod loop_threads;
 mod sockets;
 
-use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -256,7 +255,7 @@ impl<C: Consensus> Driver<C> {
     /// The links to the peers, without those that a test has cut off.
     fn heard_links(&self) -> Vec<PeerLink> {
         let mut links = self.net.links();
-        links.retain(|link| self.shared.hears(SocketAddrV4::new(link.ip, link.learn_port)));
+        links.retain(|link| self.shared.hears(link.member));
         links
     }
 

@@ -29,7 +29,7 @@ impl Environment for Sockets<'_> {
                     self.shared.counters.received();
                     let announcement =
                         if Announcement::fits(&message) { announcements.next().flatten() } else { None };
-                    if self.shared.hears(from.address) {
+                    if self.shared.hears(message.header().member) {
                         arrived.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
                     }
                 }

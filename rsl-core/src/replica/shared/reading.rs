@@ -120,6 +120,16 @@ impl Replicas {
 
     /// Without the part of a loop that does not answer in time.
     pub(crate) fn read_within(&self, patience: Duration) -> Vec<Reading> {
+        Replicas::read_runs(self.runs(), patience)
+    }
+
+    /// Reads one replica.
+    #[cfg(feature = "replicated")]
+    pub(crate) fn read_one(run: Arc<Shared>) -> Vec<Reading> {
+        Replicas::read_runs(vec![(Arc::new(run.node.clone()), run)], PATIENCE)
+    }
+
+    fn read_runs(runs: Vec<(Arc<Node>, Arc<Shared>)>, patience: Duration) -> Vec<Reading> {
         let ask = |(node, shared): (_, Arc<Shared>)| {
             let (sender, receiver) = channel();
             let mut silent_for = Duration::ZERO;
@@ -129,7 +139,7 @@ impl Replicas {
             }
             (node, shared, receiver, silent_for)
         };
-        let asked: Vec<_> = self.runs().into_iter().map(ask).collect();
+        let asked: Vec<_> = runs.into_iter().map(ask).collect();
         let until = std::time::Instant::now() + patience;
         let read = |(node, shared, receiver, silent_for): (_, Arc<Shared>, Receiver<_>, _)| {
             let of_loop = receiver.recv_timeout(until.saturating_duration_since(std::time::Instant::now()));

@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     /// As the loop has last reported it. The liveness probe does not wait for the loop.
     pub(crate) execution_lag: Mutex<Duration>,
     /// For tests: the addresses of the members that this one does not hear.
-    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<std::net::Ipv4Addr>>>>,
+    pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<crate::types::MemberId>>>>,
     /// The payload of this replica's answers to votes [API-84].
     pub(crate) vote_payload: AtomicU64,
     /// The election delay that the application has set in place of the configured one. All runs have the same.
@@ -182,7 +182,8 @@ impl Shared {
                 parent: None,
                 "replica",
                 id = %setup.node.id,
-                address = %SocketAddrV4::new(setup.node.ip, setup.node.rsl_port)
+                address = %SocketAddrV4::new(setup.node.ip, setup.node.rsl_port),
+                log = setup.log
             ),
             resolved: Mutex::default(),
             execution: ExecutionQueue::new(&state),
@@ -337,7 +338,7 @@ impl Shared {
         self.note_failure(why).into_iter().for_each(|reason| self.stop(reason));
     }
 
-    pub(crate) fn hears(&self, from: SocketAddrV4) -> bool {
-        self.cut_off.as_ref().is_none_or(|cut_off| !cut_off.read().contains(from.ip()))
+    pub(crate) fn hears(&self, from: crate::types::MemberId) -> bool {
+        self.cut_off.as_ref().is_none_or(|cut_off| !cut_off.read().contains(&from))
     }
 }

@@ -1,0 +1,232 @@
+//! Settings as pairs of a name and a text, as the bindings for other languages get them.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+
+use super::{Member, Settings};
+use crate::net::tls::Tls;
+use crate::replica::ByteSize;
+use crate::settings::{check, letters, parse};
+use crate::types::MemberId;
+
+/// Those of the member. A test set chooses them itself.
+const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
+/// The others that are not in the table of settings.
+const MORE: [&str; 5] =
+    ["read_timeout", "stream_memory", "tls_thumbprints", "tls_certificates", "tls_validate_chain"];
+
+/// Settings by name. Of two with the same name the later one counts. Each error begins with the name as it was written.
+#[derive(Clone, Debug)]
+pub struct Named(Vec<(String, String)>);
+
+fn is_among(names: &[&str], name: &str) -> bool {
+    names.iter().any(|known| letters(known) == letters(name))
+}
+
+impl Named {
+    /// # Errors
+    /// When a name is unknown, or a value of the table of settings is wrong.
+    pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
+        let named = Named(pairs);
+        named
+            .of_table()
+            .try_for_each(|(name, value)| check(name, value))
+            .map_err(|error| error.to_string())?;
+        Ok(named)
+    }
+
+    fn of_table(&self) -> impl Iterator<Item = &(String, String)> {
+        self.0.iter().filter(|(name, _)| !is_among(&OWN, name) && !is_among(&MORE, name))
+    }
+
+    /// `None` if it is missing or blank.
+    fn get<T, E: Display>(
+        &self,
+        name: &str,
+        read: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, String> {
+        let found = self.0.iter().rfind(|(written, _)| is_among(&[name], written));
+        found
+            .filter(|(_, value)| !value.trim().is_empty())
+            .map(|(written, value)| read(value.trim()).map_err(|error| format!("{written}: {error}")))
+            .transpose()
+    }
+
+    fn text(&self, name: &str) -> Option<String> {
+        self.get(name, str::parse).ok().flatten()
+    }
+
+    /// # Errors
+    /// When it is missing.
+    pub fn directory(&self) -> Result<PathBuf, String> {
+        let directory = self.text("directory").map(PathBuf::from);
+        directory.ok_or_else(|| "directory is not set: it names where the member keeps its files".to_owned())
+    }
+
+    /// The directory for a state on disk.
+    ///
+    /// # Errors
+    /// When it is not set, and has no default.
+    pub fn store(&self) -> Result<PathBuf, String> {
+        let usual = || Ok(self.directory()?.join(format!("{}.store", self.id()?)));
+        self.text("store").map_or_else(usual, |store| Ok(store.into()))
+    }
+
+    /// # Errors
+    /// When it is missing or invalid.
+    pub fn id(&self) -> Result<MemberId, String> {
+        self.get("id", str::parse)?.ok_or_else(|| "id is not set: it says which member this is".to_owned())
+    }
+
+    /// The first members of the set. Empty for a member that joins.
+    ///
+    /// # Errors
+    /// When one is invalid, or this member is not among them.
+    pub fn members(&self) -> Result<Vec<Member>, String> {
+        let (id, client) = (self.id()?, self.text("client_address").unwrap_or_default());
+        let member = |text: &str| {
+            let (id, address) =
+                text.split_once('@').ok_or_else(|| format!("{:?} is not ID@HOST:PORT", text.trim()))?;
+            Member::new(id, address).map_err(|error| error.to_string())
+        };
+        let list = |text: &str| {
+            let entries = text.split([',', ';', '\n']).filter(|entry| !entry.trim().is_empty());
+            let mut members = entries.map(member).collect::<Result<Vec<_>, _>>()?;
+            let own = members.iter_mut().find(|member| member.id() == id);
+            let own = own.ok_or_else(|| format!("this member has the id {id}, which is not in the list"))?;
+            *own = own.clone().with_client_address(client);
+            Ok::<_, String>(members)
+        };
+        Ok(self.get("members", list)?.unwrap_or_default())
+    }
+
+    /// All settings of a member. Its founders wait for each other, unless a setting says otherwise.
+    ///
+    /// # Errors
+    /// When one is missing or wrong.
+    pub fn settings(&self) -> Result<Settings, String> {
+        let (directory, id, members) = (self.directory()?, self.id()?.to_string(), self.members()?);
+        let settings = match (self.get("address", |address| Member::new(&id, address))?, members.is_empty()) {
+            (None, false) => Settings::new(directory, &id, &members).map_err(|error| error.to_string())?,
+            (Some(own), true) => Settings::joining(
+                directory,
+                own.with_client_address(self.text("client_address").unwrap_or_default()),
+            ),
+            _ => {
+                return Err("set either members, to found a set (1@HOST:PORT,2@HOST:PORT), or address, to join one (HOST:PORT)"
+                    .to_owned());
+            }
+        };
+        Ok(self.adjust()?(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment))
+    }
+
+    /// What they change in the settings of a test set.
+    ///
+    /// # Errors
+    /// When one is wrong, or belongs to a single member.
+    pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
+        match self.0.iter().find(|(name, _)| is_among(&OWN, name)) {
+            Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
+            None => self.adjust(),
+        }
+    }
+
+    fn adjust(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
+        let (read_timeout, tls) = (self.get("read_timeout", parse)?, self.tls()?);
+        let memory = self.get("stream_memory", parse::<ByteSize>)?;
+        let of_table: Vec<_> = self.of_table().cloned().collect();
+        Ok(move |mut settings: Settings| {
+            settings.read_timeout = read_timeout.unwrap_or(settings.read_timeout);
+            settings.stream_memory = memory
+                .map_or(settings.stream_memory, |size| size.as_bytes().try_into().unwrap_or(usize::MAX));
+            let (of_table, tls) = (of_table.clone(), tls.clone());
+            settings.setup(move |setup| {
+                let setup = tls.iter().fold(setup, |setup, tls| setup.tls(tls.clone()));
+                of_table
+                    .iter()
+                    .fold(setup, |setup, (name, value)| setup.set(name, value).expect("it was checked"))
+            })
+        })
+    }
+
+    /// `None`: that of the process counts.
+    #[cfg(feature = "tls")]
+    fn tls(&self) -> Result<Option<Tls>, String> {
+        let (tls, validates) = (Tls::plain(), self.get("tls_validate_chain", parse::<bool>)?);
+        let source =
+            self.get("tls_certificates", |source| source.parse().and_then(|source| tls.set_source(source)))?;
+        let switch_on = |list: &str| {
+            let (a, b) = list.split_once(',').map_or((list, None), |(a, b)| (a.trim(), Some(b.trim())));
+            let validates = validates.unwrap_or(false);
+            tls.set_thumbprints(Some(a), b, validates, validates)
+        };
+        match self.get("tls_thumbprints", switch_on)? {
+            Some(()) => Ok(Some(tls)),
+            // The service expects TLS, and must not run in plain text.
+            None if source.is_some() || validates.is_some() => {
+                Err("tls_thumbprints is not set, and without it the other settings for TLS have no effect"
+                    .to_owned())
+            }
+            None => Ok(None),
+        }
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn tls(&self) -> Result<Option<Tls>, String> {
+        let asked = self.0.iter().find(|(name, _)| letters(name).starts_with("tls"));
+        asked.map_or(Ok(None), |(name, _)| Err(format!("{name}: the library was built without TLS")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn settings(more: &[(&str, &str)]) -> Result<Settings, String> {
+        let usual = [("Directory", "d"), ("ID", " 1"), ("members", "1@h:4000, 2@h:4002;\r\n3@h:4004\n")];
+        let pairs = usual.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        Named::new(pairs.collect())?.settings()
+    }
+
+    #[test]
+    fn founders_wait_unless_a_setting_says_otherwise() {
+        let waits = |more| settings(more).unwrap().into_setup().unwrap().config().wait_for_all_founders;
+        assert!(waits(&[]));
+        assert!(!waits(&[("WaitForAllFounders", "False")]));
+    }
+
+    #[test]
+    fn values_reach_the_replica() {
+        let more = [("ReadTimeout", "2 s"), ("election-delay", "3 s"), ("ClientAddress", "http://a")];
+        let settings = settings(&more).unwrap();
+        assert_eq!(settings.read_timeout, Duration::from_secs(2));
+        let setup = settings.into_setup().unwrap();
+        assert_eq!(setup.config().election_delay, Duration::from_secs(3));
+        assert_eq!(setup.client_address.as_deref(), Some(&b"http://a"[..]));
+        assert_eq!(setup.members.unwrap().nodes.len(), 3);
+    }
+
+    #[test]
+    fn an_error_has_the_name_as_it_was_written() {
+        for (name, value) in [
+            ("ElektionDelay", "3 s"),
+            ("ElectionDelay", "00:00:03"),
+            ("Read-Timeout", "soon"),
+            ("StreamMemory", "-1"),
+            ("MEMBERS", "1@h"),
+            ("Members", "2@h:4000"),
+            ("Members", "h:4000"),
+            ("Id", &"a".repeat(64)),
+            ("TlsThumbprints", "12"),
+        ] {
+            let error = settings(&[(name, value)]).unwrap_err();
+            assert!(error.contains(name), "{name}: {error}");
+        }
+        assert!(settings(&[("Address", "h:4000")]).unwrap_err().starts_with("set either members"));
+        assert!(
+            settings(&[("tls_certificates", "dir:d")]).unwrap_err().starts_with("tls_thumbprints is not set")
+        );
+    }
+}

@@ -1,0 +1,52 @@
+//! Addresses on loopback for the members of a test set.
+
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+
+use crate::runtime::random;
+
+/// One address with two ports for each member.
+#[derive(Debug)]
+pub(super) struct Addresses {
+    pub(super) members: Vec<SocketAddrV4>,
+    /// The port before them. It keeps other test sets away from the ports of a member that is stopped.
+    _claim: TcpListener,
+}
+
+/// The ports that are tried. No system gives them to outgoing connections by default.
+const PORTS: std::ops::Range<u16> = 10_000..30_000;
+/// A claim stands for so many ports, which is enough for the largest set.
+const BLOCK: u16 = 512;
+
+impl Addresses {
+    /// An address of its own keeps the set apart from all other programs. macOS has no other one than 127.0.0.1.
+    pub(super) fn find(count: u8) -> Addresses {
+        let [a, b, c, ..] = random().to_le_bytes();
+        [Ipv4Addr::new(127, a | 0x40, b, c | 1), Ipv4Addr::LOCALHOST]
+            .into_iter()
+            .find_map(|ip| Addresses::at(ip, count))
+            .expect("free ports on loopback")
+    }
+
+    pub(super) fn at(ip: Ipv4Addr, count: u8) -> Option<Addresses> {
+        PORTS.step_by(BLOCK.into()).find_map(|first| {
+            let claim = TcpListener::bind((ip, first)).ok()?;
+            let ports = first + 1..=first + 2 * u16::from(count);
+            ports.clone().all(|port| TcpListener::bind((ip, port)).is_ok()).then(|| Addresses {
+                members: ports.step_by(2).map(|port| SocketAddrV4::new(ip, port)).collect(),
+                _claim: claim,
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sets_at_one_address_share_no_port() {
+        let ip = *Addresses::find(1).members[0].ip();
+        let [one, other] = [254, 3].map(|count| Addresses::at(ip, count).unwrap());
+        assert!(one.members[253].port() + 1 < other.members[0].port() - 1, "{one:?} {other:?}");
+    }
+}

@@ -1,0 +1,172 @@
+//! Changes of the members, checkpoints and backups.
+
+use std::ffi::{c_char, c_void};
+use std::path::Path;
+
+use rsl_core::replicated::{Member, Until, restore_backup_until, restore_backup_with_token};
+use rsl_core::types::MemberId;
+
+use super::application::time_of;
+use super::caller::Outcome;
+use super::replica::{failed, named, wrong_setting};
+use super::rsl_replica;
+use super::types::*;
+use crate::codes::rsl_status;
+use crate::guard::{self, Fail};
+
+fn member_id(id: &str) -> Result<MemberId, Fail> {
+    id.trim().parse().map_err(|error| Fail::argument(format!("member {id:?}: {error}")))
+}
+
+/// Adds a member that was started with the setting address, and completes when it is up to date. Unless is_voting is 0, it gets its
+/// vote then. Only the leader can do this. Another call continues where one has ended.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_add_member(
+    replica: *const rsl_replica,
+    id: *const c_char,
+    address: *const c_char,
+    is_voting: i32,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), id = text(id), address = text(address)] {
+        let added = Member::new(id, address).map_err(|error| Fail::argument(error.to_string()))?;
+        let added = if is_voting == 0 { added.non_voting() } else { added };
+        replica.spawn((done, ctx), async |member| member.add_member(added).await)
+    })
+}
+
+/// Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_promote_member(
+    replica: *const rsl_replica,
+    id: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), id = text(id)] {
+        let id = member_id(id)?;
+        replica.spawn((done, ctx), async move |member| member.promote_member(id).await)
+    })
+}
+
+/// Removes another member. Only the leader can do this.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_remove_member(
+    replica: *const rsl_replica,
+    id: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), id = text(id)] {
+        let id = member_id(id)?;
+        replica.spawn((done, ctx), async move |member| member.remove_member(id).await)
+    })
+}
+
+/// With NULL, gives up the leadership of this member, if it leads and another one can take over. With an id, hands the leadership to
+/// that member; call it on the leader or on that member. It fails unless that member leads within ten seconds.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_transfer_leadership(
+    replica: *const rsl_replica,
+    id_or_null: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), id = text_or_null(id_or_null)] {
+        let id = id.map(member_id).transpose()?;
+        replica.spawn((done, ctx), async move |member| match id {
+            None => { member.transfer_leadership().await; Outcome::default() }
+            Some(id) if member.transfer_leadership_to(id).await => Outcome::default(),
+            Some(id) => Outcome::failure(RSL_OUTCOME_FAILED, format!("member {id} has not become the leader"), false),
+        })
+    })
+}
+
+/// Takes a checkpoint, and completes with its file as the text. Only the leader can do this.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_checkpoint(
+    replica: *const rsl_replica,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        replica.spawn((done, ctx), async |member| {
+            member.checkpoint().await.map(|file| Outcome { text: file.display().to_string(), ..Outcome::default() })
+        })
+    })
+}
+
+/// Writes a backup to a file. An earlier one there is replaced only when the new one is complete and durable. For a state in memory
+/// only the leader can do this.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_backup(
+    replica: *const rsl_replica,
+    file: *const c_char,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), file = path(file)] {
+        replica.spawn((done, ctx), async |member| member.backup(file).await)
+    })
+}
+
+/// Makes the directory of a member of a new set from a backup, and blocks meanwhile. The settings are those with which the member then
+/// starts. Every member is made from the same backup. With logs it sets cut to the first position that is left out, which has to be
+/// the same for all members.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_restore(
+    restore: *const rsl_restore,
+    settings: *const rsl_setting,
+    count: usize,
+    cut_or_null: *mut rsl_position,
+) -> rsl_status {
+    guard!(caught, [
+        restore = sized(restore),
+        backup = path(restore.backup),
+        token = text_or_null(restore.token),
+        logs = text_or_null(restore.logs),
+    ] {
+        // SAFETY: as the caller promises.
+        let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
+        let own = named.directory().and_then(|directory| Ok((directory, named.id()?, named.members()?)));
+        let ((directory, id, members), token) = (own.map_err(wrong_setting)?, token.unwrap_or_default().trim());
+        if members.is_empty() {
+            return Err(wrong_setting("members is not set: it lists the members of the new set".to_owned()));
+        }
+        let until = match (restore.until_position.decree, restore.until_time_us) {
+            (0, 0) => Until::End,
+            (_, 0) if logs.is_some() => Until::Position(restore.until_position.into()),
+            (0, time) if logs.is_some() => time_of(time).map_or(Until::End, Until::Time),
+            _ => return Err(Fail::argument("restore: a cut is either a position or a time, and needs logs")),
+        };
+        let Some(logs) = logs else {
+            return restore_backup_with_token(&backup, &directory, id, &members, token).map_err(failed);
+        };
+        let first = restore_backup_until(&backup, Path::new(logs), until, &directory, id, &members, token);
+        let first = first.map_err(failed)?;
+        cut.into_iter().for_each(|cut| cut.set(first.into()));
+        Ok(())
+    })
+}

@@ -1,0 +1,310 @@
+//! The application's table of callbacks as a state of `Replicated`.
+
+use std::ffi::c_void;
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::ptr::{null, null_mut};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use parking_lot::{Condvar, Mutex};
+use rsl_core::node::replicated::Store;
+use rsl_core::replicated::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest, StoreResult, bindings};
+
+use super::callback::{Inside, Opaque, checked, reading, writing, written};
+use super::{rsl_application, rsl_command, rsl_note};
+use crate::guard::Fail;
+use crate::paths::c_path;
+
+pub(super) fn microseconds(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH)
+        .map_or(0, |since| since.as_micros().try_into().unwrap_or(u64::MAX))
+}
+
+/// `None` for `UINT64_MAX`, and beyond the times of the system.
+pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH
+        .checked_add(Duration::from_micros(microseconds))
+        .filter(|_| microseconds != u64::MAX)
+}
+
+/// Tells that the last callback has returned.
+#[derive(Debug, Default)]
+pub(super) struct Released(Mutex<bool>, Condvar);
+
+impl Released {
+    pub(super) fn wait(&self) {
+        self.1.wait_while(&mut self.0.lock(), |is_released| !*is_released);
+    }
+}
+
+/// Everything that may still call the application holds it.
+pub(crate) struct Table {
+    pub(super) application: rsl_application,
+    pub(super) released: Arc<Released>,
+}
+
+// SAFETY: the header says that callbacks run on any thread.
+unsafe impl Send for Table {}
+// SAFETY: as above, and nothing changes the table.
+unsafe impl Sync for Table {}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        if let Some(release) = self.application.release {
+            // SAFETY: this is its one call, and no other callback follows.
+            Inside::Log.call(|| unsafe { release(self.application.ctx) });
+        }
+        *self.released.0.lock() = true;
+        self.released.1.notify_all();
+    }
+}
+
+impl Table {
+    /// Releases the application also if it is refused.
+    pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
+        let (table, has) = (Arc::new(Table { application, released: Arc::default() }), application);
+        let (is_on_disk, has_snapshots) = (table.is_on_disk(), has.snapshot.is_some());
+        let missing = [
+            ("create", has.create.is_none()),
+            ("destroy", has.destroy.is_none()),
+            ("apply", has.apply.is_none()),
+            ("load", has.load.is_none()),
+            ("snapshot", is_on_disk && !has_snapshots),
+            ("save", !has_snapshots && has.save.is_none()),
+            ("save_snapshot", has_snapshots && has.save_snapshot.is_none()),
+            ("destroy_snapshot", has_snapshots && has.destroy_snapshot.is_none()),
+            ("advance", has.alarm.is_some() && has.advance.is_none()),
+            ("commit", !is_on_disk && (has.begin.is_some() || has.sync.is_some() || has.note.is_some())),
+            ("begin", is_on_disk && has.begin.is_none()),
+            ("rollback", is_on_disk && has.rollback.is_none()),
+            ("sync", is_on_disk && has.sync.is_none()),
+            ("note", is_on_disk && has.note.is_none()),
+        ];
+        match missing.into_iter().find(|(_, is_missing)| *is_missing) {
+            Some((name, _)) => Err(Fail::argument(format!("application: the callback {name} is missing"))),
+            None => Ok(table),
+        }
+    }
+
+    pub(super) const fn is_on_disk(&self) -> bool {
+        self.application.commit.is_some()
+    }
+
+    /// `store` counts only for a state on disk.
+    pub(super) fn create(self: &Arc<Self>, store: &Path) -> Foreign {
+        let (store, mut state) = (self.is_on_disk().then(|| c_path(store)), null_mut());
+        let store = store.as_ref().map_or(null(), |store| store.as_ptr());
+        let create = self.application.create.expect("it was checked");
+        // SAFETY: the context lives with the table, and the other pointers during the call.
+        let created = checked("create", || unsafe { create(self.application.ctx, store, &raw mut state) });
+        let object =
+            created.map(|()| Arc::new(Object { state: Opaque::new(state), table: Arc::clone(self) }));
+        Foreign { table: Arc::clone(self), object: object.map_err(|error| error.to_string()) }
+    }
+}
+
+/// A state of the application.
+struct Object {
+    state: Opaque,
+    table: Arc<Table>,
+}
+
+impl Drop for Object {
+    fn drop(&mut self) {
+        let destroy = self.table.application.destroy.expect("it was checked");
+        // SAFETY: `create` has made it, and nothing uses it any more.
+        Inside::State.call(|| unsafe { destroy(self.state.get()) });
+    }
+}
+
+/// A snapshot of the application. It may refer to its state.
+struct Taken(Opaque, Arc<Object>);
+
+impl Taken {
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        let save = self.1.table.application.save_snapshot.expect("it was checked");
+        // SAFETY: `snapshot` has made it.
+        writing("save_snapshot", into, |into| unsafe { save(self.0.get(), into) })
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        let destroy = self.1.table.application.destroy_snapshot.expect("it was checked");
+        // SAFETY: `snapshot` has made it, and nothing uses it any more.
+        Inside::State.call(|| unsafe { destroy(self.0.get()) });
+    }
+}
+
+/// Rolls a transaction back unless it is forgotten, also when a test interrupts it with a panic.
+struct Transaction<'a>(&'a Foreign);
+
+impl Drop for Transaction<'_> {
+    fn drop(&mut self) {
+        if let (Some(rollback), Ok(state)) = (self.0.table.application.rollback, self.0.state()) {
+            // SAFETY: the state lives, and its transaction has begun.
+            Inside::State.call(|| unsafe { rollback(state) });
+        }
+    }
+}
+
+/// A command, with the version of the set that it needs.
+pub(super) struct Command {
+    pub(super) bytes: Vec<u8>,
+    pub(super) required_version: u32,
+}
+
+impl Codec for Command {
+    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(&self.bytes)
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Command> {
+        Ok(Command { bytes: bytes.to_vec(), required_version: 0 })
+    }
+
+    /// Only the wrapper can tell whether the bytes can be read.
+    fn seal_command(_: &[u8]) -> io::Result<&'static [u8]> {
+        Ok(&[])
+    }
+}
+
+/// A state, or the reason why there is none. The core cannot take a failure of `create` or of `use_version` after a load, so each later
+/// use reports it.
+pub(super) struct Foreign {
+    table: Arc<Table>,
+    object: Result<Arc<Object>, String>,
+}
+
+/// Calls an optional callback that takes the state first.
+macro_rules! call {
+    ($foreign:expr, $name:ident $(, $argument:expr)*) => {
+        $foreign.state().and_then(|state| {
+            let Some(callback) = $foreign.table.application.$name else { return Ok(()) };
+            // SAFETY: the state lives, the core's lock gives the access that the header promises, and the arguments are valid.
+            checked(stringify!($name), || unsafe { callback(state $(, $argument)*) })
+        })
+    };
+}
+
+impl Foreign {
+    fn object(&self) -> io::Result<&Arc<Object>> {
+        self.object.as_ref().map_err(|why| io::Error::other(why.clone()))
+    }
+
+    pub(super) fn state(&self) -> io::Result<*mut c_void> {
+        Ok(self.object()?.state.get())
+    }
+}
+
+/// Lends the notes to a callback.
+fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
+    let notes: Vec<_> = notes.into_iter().collect();
+    let lend =
+        |(key, value): &(u32, Vec<u8>)| rsl_note { key: *key, bytes: value.as_ptr(), len: value.len() };
+    call(&notes.iter().map(lend).collect::<Vec<_>>())
+}
+
+impl Replicable for Foreign {
+    type Command = Command;
+    type Answer = Vec<u8>;
+
+    fn keeps_time(&mut self) -> bool {
+        self.table.is_on_disk() || self.table.application.advance.is_some()
+    }
+
+    fn own_version(&self) -> u32 {
+        self.table.application.version
+    }
+
+    fn version_for(command: &Command) -> u32 {
+        command.required_version
+    }
+
+    fn tell_version(&mut self, version: u32) {
+        if let Err(error) = call!(self, use_version, version) {
+            self.object = Err(error.to_string());
+        }
+    }
+
+    fn as_digest(&self) -> Option<&dyn StateDigest> {
+        self.table.application.digest.map(|_| self as _)
+    }
+
+    fn run_batch(&mut self, batch: Batch<'_, Command, Vec<u8>>) -> io::Result<()> {
+        let (state, version, time_us) = (self.state()?, batch.version(), microseconds(batch.time()));
+        let apply = self.table.application.apply.expect("it was checked");
+        call!(self, begin)?;
+        let transaction = Transaction(self);
+        call!(self, use_version, version)?;
+        call!(self, advance, time_us)?;
+        let notes = bindings::run(batch, |bytes, position| {
+            let command =
+                rsl_command { bytes: bytes.as_ptr(), len: bytes.len(), position: position.into(), time_us };
+            // SAFETY: this batch has the state to itself, and the pointers live during the call.
+            written("apply", |answer| unsafe { apply(state, &raw const command, answer) })
+        })?;
+        with_notes(notes, |notes| call!(self, commit, notes.as_ptr(), notes.len()))?;
+        std::mem::forget(transaction);
+        Ok(())
+    }
+
+    fn next_alarm(&mut self) -> io::Result<Option<SystemTime>> {
+        let mut time = u64::MAX;
+        let into = &raw mut time;
+        call!(self, alarm, into).map(|()| time_of(time))
+    }
+
+    fn take_snapshot(&self) -> io::Result<Option<Snapshot>> {
+        if self.table.application.snapshot.is_none() {
+            return Ok(None);
+        }
+        let mut snapshot = null_mut();
+        let into = &raw mut snapshot;
+        call!(self, snapshot, into)?;
+        let taken = Taken(Opaque::new(snapshot), Arc::clone(self.object()?));
+        Ok(Some(Box::new(move |into| taken.save(into))))
+    }
+
+    fn write_state(&self, into: &mut dyn Write) -> io::Result<()> {
+        let state = self.state()?;
+        match self.table.application.save {
+            // SAFETY: the state lives, and nothing changes it meanwhile.
+            Some(save) => writing("save", into, |into| unsafe { save(state, into) }),
+            None => self.take_snapshot()?.expect("it was checked")(into),
+        }
+    }
+
+    fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        let (state, load) = (self.state()?, self.table.application.load.expect("it was checked"));
+        // SAFETY: the load has the state to itself.
+        reading("load", from, |from| unsafe { load(state, from) })
+    }
+
+    fn as_store(&mut self) -> Option<&mut dyn Store> {
+        self.table.is_on_disk().then_some(self)
+    }
+}
+
+impl StateDigest for Foreign {
+    fn digest(&self) -> StoreResult<u64> {
+        let mut digest = 0;
+        let into = &raw mut digest;
+        call!(self, digest, into)?;
+        Ok(digest)
+    }
+}
+
+impl Store for Foreign {
+    fn sync(&mut self, notes: Notes) -> io::Result<()> {
+        with_notes(notes, |notes| call!(self, sync, notes.as_ptr(), notes.len()))
+    }
+
+    fn note(&self, key: u32) -> io::Result<Option<Vec<u8>>> {
+        let (state, note) = (self.state()?, self.table.application.note.expect("it was checked"));
+        // SAFETY: the state lives, and nothing changes it meanwhile.
+        let value = written("note", |into| unsafe { note(state, key, into) })?;
+        Ok(Some(value).filter(|value| !value.is_empty()))
+    }
+}

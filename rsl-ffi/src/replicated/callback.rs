@@ -1,0 +1,196 @@
+//! How a callback of the application is called, and how it reads, writes and fails.
+
+use std::cell::Cell;
+use std::ffi::{c_char, c_void};
+use std::io::{self, Read, Write};
+
+use crate::codes::{RSL_E_CALLBACK, RSL_E_IO, RSL_E_REENTRANT, rsl_status};
+use crate::guard::Fail;
+
+/// What the calling thread is in. The later ones allow less.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Inside {
+    Nothing,
+    /// The completion of a call. Later ones wait for it.
+    Completion,
+    /// A callback that has a state locked.
+    State,
+    /// A log entry. Any lock of a replica may be held.
+    Log,
+}
+
+thread_local! {
+    static INSIDE: Cell<Inside> = const { Cell::new(Inside::Nothing) };
+    static FAILURE: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+impl Inside {
+    pub(super) fn now() -> Inside {
+        INSIDE.get()
+    }
+
+    /// `callback` is foreign code, which does not unwind.
+    pub(super) fn call<T>(self, callback: impl FnOnce() -> T) -> T {
+        let outer = INSIDE.replace(self.max(Inside::now()));
+        let result = callback();
+        INSIDE.set(outer);
+        result
+    }
+
+    /// Refuses a call that could wait for the callback that makes it.
+    pub(super) fn at_most(self) -> Result<(), Fail> {
+        if Inside::now() <= self {
+            return Ok(());
+        }
+        Err(Fail::new(
+            RSL_E_REENTRANT,
+            "this call must not be made from this callback, because it would wait for it",
+        ))
+    }
+}
+
+/// A pointer of the application, which the library only gives back.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Opaque(*mut c_void);
+
+// SAFETY: the header says that callbacks run on any thread, and which ones run beside each other.
+unsafe impl Send for Opaque {}
+// SAFETY: as above.
+unsafe impl Sync for Opaque {}
+
+impl Opaque {
+    pub(super) const fn new(pointer: *mut c_void) -> Opaque {
+        Opaque(pointer)
+    }
+
+    pub(super) const fn get(self) -> *mut c_void {
+        self.0
+    }
+}
+
+/// Calls a callback that can fail.
+pub(super) fn checked(name: &str, callback: impl FnOnce() -> i32) -> io::Result<()> {
+    match Inside::State.call(callback) {
+        0 => Ok(()),
+        code => {
+            let why = FAILURE.try_with(Cell::take).ok().flatten();
+            Err(io::Error::other(why.unwrap_or_else(|| format!("the callback {name} has returned {code}"))))
+        }
+    }
+}
+
+/// Notes why the callback fails that runs on this thread. Returns what that callback should return.
+///
+/// # Safety
+/// `why` is NULL or a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
+    guard!(caught, [why = any_text_or_null(why)] {
+        // The thread may be ending.
+        let _ = FAILURE.try_with(|failure| failure.set(why.map(Into::into)));
+        Ok(())
+    });
+    RSL_E_CALLBACK
+}
+
+/// Takes the bytes that a callback writes. It is valid until that returns, for one thread at a time.
+pub struct rsl_output {
+    into: *mut dyn Write,
+    failure: Option<io::Error>,
+}
+
+/// Has the bytes that a callback reads. It is valid until that returns, for one thread at a time.
+pub struct rsl_input {
+    from: *mut dyn Read,
+    failure: Option<io::Error>,
+}
+
+/// Calls a callback that writes. A failed write counts, whatever the callback makes of it.
+pub(super) fn writing(
+    name: &str,
+    into: &mut dyn Write,
+    callback: impl FnOnce(*mut rsl_output) -> i32,
+) -> io::Result<()> {
+    // SAFETY: only the lifetime changes, and the output ends with this call.
+    let into = unsafe { std::mem::transmute::<*mut (dyn Write + '_), *mut (dyn Write + 'static)>(into) };
+    let mut output = rsl_output { into, failure: None };
+    let result = checked(name, || callback(&raw mut output));
+    output.failure.map_or(result, Err)
+}
+
+/// The bytes that a callback writes.
+pub(super) fn written(name: &str, callback: impl FnOnce(*mut rsl_output) -> i32) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    writing(name, &mut bytes, callback).map(|()| bytes)
+}
+
+/// Calls a callback that reads. A failed read counts, so that it is never taken for the end of the state.
+pub(super) fn reading(
+    name: &str,
+    from: &mut dyn Read,
+    callback: impl FnOnce(*mut rsl_input) -> i32,
+) -> io::Result<()> {
+    // SAFETY: only the lifetime changes, and the input ends with this call.
+    let from = unsafe { std::mem::transmute::<*mut (dyn Read + '_), *mut (dyn Read + 'static)>(from) };
+    let mut input = rsl_input { from, failure: None };
+    let result = checked(name, || callback(&raw mut input));
+    input.failure.map_or(result, Err)
+}
+
+/// Runs a step unless an earlier one has failed, and keeps its failure, also a panic.
+fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>) -> Result<T, Fail> {
+    let result = match failure.replace(io::ErrorKind::Other.into()) {
+        Some(earlier) => Err(earlier),
+        None => step(),
+    };
+    *failure = None;
+    result.map_err(|error| Fail::new(RSL_E_IO, failure.insert(error).to_string()))
+}
+
+/// Writes all of these bytes. After RSL_E_IO the callback should give up: it has failed in any case.
+///
+/// # Safety
+/// `output` is NULL or that of a running callback, `bytes` valid for `len` bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_output_write(
+    output: *mut rsl_output,
+    bytes: *const c_void,
+    len: usize,
+) -> rsl_status {
+    guard!(caught, [output = borrow_mut(output), bytes = bytes(bytes, len)] {
+        // SAFETY: `writing` still borrows the writer.
+        let into = unsafe { &mut *output.into };
+        step(&mut output.failure, || into.write_all(bytes))
+    })
+}
+
+/// Reads up to cap bytes, and sets count. Fewer bytes mean the end. After RSL_E_IO the callback should give up: it has failed in any
+/// case.
+///
+/// # Safety
+/// `input` is NULL or that of a running callback, `buffer` valid for `cap` bytes, `count` for writing.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_input_read(
+    input: *mut rsl_input,
+    buffer: *mut c_void,
+    cap: usize,
+    count: *mut usize,
+) -> rsl_status {
+    guard!(caught, [input = borrow_mut(input), buffer = buffer(buffer.cast::<u8>(), cap), count = out(count)] {
+        // SAFETY: `reading` still borrows the reader.
+        let (from, mut filled) = (unsafe { &mut *input.from }, 0);
+        step(&mut input.failure, || {
+            while filled < cap {
+                match from.read(&mut buffer[filled..]) {
+                    Ok(0) => break,
+                    Ok(more) => filled += more,
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        })?;
+        count.set(filled);
+        Ok(())
+    })
+}

@@ -1,0 +1,205 @@
+//! The thread that completes the calls of a replica, and their outcomes.
+
+use std::ffi::{CString, c_void};
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use rsl_core::replicated::{Applied, ChangeError, Leader, Position, ReadError, StreamError, WriteError};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use super::application::{Command, Table, microseconds};
+use super::callback::{Inside, Opaque};
+use super::types::*;
+use crate::fatal::c_text;
+use crate::guard::{Fail, panic_text};
+
+/// The thread ends after the last clone, and each call in flight has one.
+#[derive(Clone)]
+pub(super) struct Caller(Arc<(Handle, oneshot::Sender<()>)>);
+
+/// The completion of one call.
+pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Opaque);
+
+impl Done {
+    pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
+        Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
+    }
+
+    pub(super) fn complete(self, outcome: &Outcome) {
+        let owned = |text: &str| Some(text).filter(|text| !text.is_empty()).map(c_text);
+        let lent = |text: &Option<CString>| text.as_deref().unwrap_or(c"").as_ptr();
+        let (text, leader) = (owned(&outcome.text), outcome.leader.as_ref());
+        let id = leader.and_then(|leader| owned(&leader.id.to_string()));
+        let address = leader.and_then(|leader| owned(&leader.client_address));
+        let lend = |applied: &Applied<Command>| rsl_command {
+            bytes: applied.command.as_ref().map_or(std::ptr::null(), |command| command.bytes.as_ptr()),
+            len: applied.command.as_ref().map_or(0, |command| command.bytes.len()),
+            position: applied.position.into(),
+            time_us: microseconds(applied.time),
+        };
+        let commands: Vec<_> = outcome.commands.iter().map(lend).collect();
+        let outcome = rsl_outcome {
+            code: outcome.code,
+            is_not_executed: outcome.is_not_executed.into(),
+            text: lent(&text),
+            answer: outcome.answer.as_ptr(),
+            answer_len: outcome.answer.len(),
+            commands: commands.as_ptr(),
+            command_count: commands.len(),
+            position: outcome.position,
+            number: outcome.number,
+            leader: lent(&id),
+            leader_address: lent(&address),
+        };
+        // SAFETY: the application has given both for this one call, and what the outcome refers to lives until it returns.
+        Inside::Completion.call(|| unsafe { (self.0)(self.1.get(), &raw const outcome) });
+    }
+}
+
+/// Even a call that panics is completed.
+fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_>) -> Poll<Outcome> {
+    catch_unwind(AssertUnwindSafe(|| call.poll(context))).unwrap_or_else(|payload| {
+        Poll::Ready(Outcome::failure(RSL_OUTCOME_UNKNOWN, panic_text(&*payload), false))
+    })
+}
+
+impl Caller {
+    /// The application is not released before the thread has completed every call.
+    pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
+        let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
+        let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
+        let (alive, ended) = oneshot::channel();
+        let (caller, table) = (Caller(Arc::new((runtime.handle().clone(), alive))), Arc::clone(table));
+        let run = move || {
+            drop(runtime.block_on(ended));
+            drop(runtime);
+            drop(table);
+        };
+        std::thread::Builder::new().name("rsl calls".to_owned()).spawn(run).map_err(failed)?;
+        Ok(caller)
+    }
+
+    pub(super) fn runtime(&self) -> &Handle {
+        &self.0.0
+    }
+
+    /// Runs a call on the thread.
+    pub(super) fn spawn(self, call: impl Future<Output = Outcome> + Send + 'static, done: Done) {
+        self.runtime().clone().spawn(async move {
+            let outcome = {
+                let mut call = std::pin::pin!(call);
+                poll_fn(|context| poll(call.as_mut(), context)).await
+            };
+            done.complete(&outcome);
+            drop(self);
+        });
+    }
+
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback. It begins here, so it need not wait for the thread to wake.
+    pub(super) fn begin(self, call: impl Future<Output = Outcome> + Send + 'static, done: Done) {
+        let mut call = Box::pin(call);
+        match poll(call.as_mut(), &mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(outcome) => self.spawn(std::future::ready(outcome), done),
+            Poll::Pending => self.spawn(call, done),
+        }
+    }
+}
+
+/// See [`rsl_outcome`].
+#[derive(Default)]
+pub(super) struct Outcome {
+    pub(super) code: i32,
+    pub(super) is_not_executed: bool,
+    pub(super) text: String,
+    pub(super) answer: Vec<u8>,
+    pub(super) commands: Vec<Applied<Command>>,
+    pub(super) position: rsl_position,
+    pub(super) number: u64,
+    pub(super) leader: Option<Leader>,
+}
+
+impl Outcome {
+    pub(super) fn failure(code: i32, why: impl ToString, is_not_executed: bool) -> Outcome {
+        Outcome { code, is_not_executed, text: why.to_string(), ..Outcome::default() }
+    }
+}
+
+impl From<()> for Outcome {
+    fn from((): ()) -> Outcome {
+        Outcome::default()
+    }
+}
+
+impl From<Vec<u8>> for Outcome {
+    fn from(answer: Vec<u8>) -> Outcome {
+        Outcome { answer, ..Outcome::default() }
+    }
+}
+
+impl From<Position> for Outcome {
+    fn from(position: Position) -> Outcome {
+        Outcome { position: position.into(), ..Outcome::default() }
+    }
+}
+
+impl<T: Into<Outcome>, E: Into<Outcome>> From<Result<T, E>> for Outcome {
+    fn from(result: Result<T, E>) -> Outcome {
+        result.map_or_else(Into::into, Into::into)
+    }
+}
+
+impl From<WriteError> for Outcome {
+    fn from(error: WriteError) -> Outcome {
+        let code = match error {
+            WriteError::NotLeader(_) => RSL_OUTCOME_NOT_LEADER,
+            WriteError::NotTaken => RSL_OUTCOME_NOT_TAKEN,
+            WriteError::Busy => RSL_OUTCOME_BUSY,
+            WriteError::Invalid(_) => RSL_OUTCOME_INVALID,
+            WriteError::TooEarly { .. } => RSL_OUTCOME_TOO_EARLY,
+            WriteError::Stopped => RSL_OUTCOME_STOPPED,
+            WriteError::Unknown(_) => RSL_OUTCOME_UNKNOWN,
+            WriteError::Outdated => RSL_OUTCOME_OUTDATED,
+            WriteError::AnswerLost => RSL_OUTCOME_ANSWER_LOST,
+            WriteError::Forgotten { .. } => RSL_OUTCOME_FORGOTTEN,
+            _ => RSL_OUTCOME_FAILED,
+        };
+        let number = if let WriteError::Forgotten { up_to, .. } = error { up_to } else { 0 };
+        Outcome {
+            number,
+            leader: error.leader().cloned(),
+            ..Outcome::failure(code, &error, error.is_not_executed())
+        }
+    }
+}
+
+impl From<ReadError> for Outcome {
+    fn from(error: ReadError) -> Outcome {
+        let code = if error == ReadError::TimedOut { RSL_OUTCOME_TIMED_OUT } else { RSL_OUTCOME_STOPPED };
+        Outcome::failure(code, error, true)
+    }
+}
+
+impl From<StreamError> for Outcome {
+    fn from(error: StreamError) -> Outcome {
+        match error {
+            StreamError::FellBehind { oldest } => {
+                Outcome { position: oldest.into(), ..Outcome::failure(RSL_OUTCOME_FELL_BEHIND, error, true) }
+            }
+            _ => Outcome::failure(RSL_OUTCOME_STOPPED, error, true),
+        }
+    }
+}
+
+impl From<ChangeError> for Outcome {
+    fn from(error: ChangeError) -> Outcome {
+        match error {
+            ChangeError::Write(error) => error.into(),
+            // A member that does not answer may have been added without a vote.
+            error => Outcome::failure(RSL_OUTCOME_FAILED, error, false),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The log of each replica. The span of a replica carries the number of its log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::RwLock;
+use tracing::Level;
+use tracing::level_filters::LevelFilter;
+
+use super::application::Table;
+use super::callback::Inside;
+use super::{RSL_ENTRY_ALERT, RSL_ENTRY_DEBUG, RSL_ENTRY_ERROR, RSL_ENTRY_INFO, RSL_ENTRY_WARNING};
+use crate::fatal::c_text;
+use crate::log::{LEVEL_DEBUG, LEVEL_ERROR, LEVEL_INFO, LEVEL_WARNING};
+
+static LOGS: RwLock<BTreeMap<u32, (Level, Weak<Table>)>> = RwLock::new(BTreeMap::new());
+static NEXT: AtomicU32 = AtomicU32::new(0);
+
+/// Gives the application a log for as long as it lives. Returns its number.
+pub(super) fn open(table: &Arc<Table>) -> u32 {
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    {
+        let mut logs = LOGS.write();
+        logs.retain(|_, (_, table)| table.strong_count() > 0);
+        logs.insert(number, (table.level(), Arc::downgrade(table)));
+    }
+    crate::log::subscribe();
+    tracing::callsite::rebuild_interest_cache();
+    number
+}
+
+/// The most detailed level that a log takes.
+pub(crate) fn wanted_level() -> LevelFilter {
+    LOGS.read().values().map(|(level, _)| LevelFilter::from_level(*level)).max().unwrap_or(LevelFilter::OFF)
+}
+
+/// The log with this number. Without a number, the oldest one.
+pub(crate) fn find(number: Option<u32>) -> Option<Arc<Table>> {
+    let logs = LOGS.read();
+    match number {
+        Some(number) => logs.get(&number)?.1.upgrade(),
+        None => logs.values().find_map(|(_, table)| table.upgrade()),
+    }
+}
+
+impl Table {
+    pub(crate) const fn level(&self) -> Level {
+        match self.application.log_level {
+            RSL_ENTRY_DEBUG => Level::DEBUG,
+            RSL_ENTRY_INFO => Level::INFO,
+            RSL_ENTRY_ERROR.. => Level::ERROR,
+            _ => Level::WARN,
+        }
+    }
+
+    /// Takes an entry with a level of the process's log. Returns false if the application has no callback for it.
+    pub(crate) fn write(&self, level: i32, title: &str, fields: &str) -> bool {
+        let Some(log) = self.application.log else { return false };
+        let level = match level {
+            LEVEL_DEBUG => RSL_ENTRY_DEBUG,
+            LEVEL_INFO => RSL_ENTRY_INFO,
+            LEVEL_WARNING => RSL_ENTRY_WARNING,
+            LEVEL_ERROR => RSL_ENTRY_ERROR,
+            _ => RSL_ENTRY_ALERT,
+        };
+        if Inside::now() < Inside::Log {
+            let text = c_text(format!("{title} {fields}").trim_end());
+            // SAFETY: the context lives until `release`, which the end of this table calls.
+            Inside::Log.call(|| unsafe { log(self.application.ctx, level, text.as_ptr()) });
+        }
+        true
+    }
+}

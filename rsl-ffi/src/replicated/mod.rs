@@ -1,0 +1,32 @@
+//! `Replicated` over bytes. `include/rsl_replicated_c.h` is generated from this module, and begins with its rules.
+//!
+//! | file | job |
+//! |---|---|
+//! | `types.rs` | the structs and codes that cross the boundary |
+//! | `callback.rs` | how a callback is called, and how it reads, writes and fails |
+//! | `application.rs` | the application's table as a state |
+//! | `caller.rs` | the thread that completes calls, and their outcomes |
+//! | `replica.rs` | a replica: its start, its end, and what it is asked |
+//! | `calls.rs` | writes, reads and the stream |
+//! | `administration.rs` | changes of the members, checkpoints and backups |
+//! | `test_set.rs` | a whole set inside one test |
+//! | `logs.rs` | the log of each replica |
+
+mod administration;
+mod application;
+mod callback;
+mod caller;
+mod calls;
+pub(crate) mod logs;
+mod replica;
+mod test_set;
+#[cfg(test)]
+mod tests;
+mod types;
+
+pub use administration::*;
+pub use callback::*;
+pub use calls::*;
+pub use replica::*;
+pub use test_set::*;
+pub use types::*;

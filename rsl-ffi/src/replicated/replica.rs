@@ -1,0 +1,242 @@
+//! A replica: its start, its end, and what it is asked.
+
+use std::ffi::c_void;
+use std::path::PathBuf;
+use std::sync::{Arc, mpsc};
+
+use parking_lot::RwLock;
+use rsl_core::replicated::bindings::{self, Named};
+use rsl_core::replicated::{Replicated, StartFailure};
+
+use super::application::{Foreign, Released, Table};
+use super::callback::Inside;
+use super::caller::Caller;
+use super::types::*;
+use crate::codes::{RSL_E_CONFIG, RSL_E_STATE, rsl_status};
+use crate::fatal::c_text;
+use crate::guard::{self, Fail};
+
+/// A member that runs, with the thread of its calls.
+pub(super) type Running = (Replicated<Foreign>, Caller);
+/// Empty while the member is stopped.
+pub(super) type Slot = Arc<RwLock<Option<Running>>>;
+
+/// One member of a set.
+pub struct rsl_replica {
+    pub(super) slot: Slot,
+    /// `None` for a member of a test set, which that set stops.
+    pub(super) released: Option<Arc<Released>>,
+}
+
+pub(super) fn wrong_setting(why: String) -> Fail {
+    Fail::new(RSL_E_CONFIG, why)
+}
+
+pub(super) fn failed(why: impl ToString) -> Fail {
+    Fail::new(RSL_E_FAILED, why.to_string())
+}
+
+/// # Safety
+/// `settings` is NULL or has `count` entries, whose texts are NULL or strings.
+pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result<Named, Fail> {
+    let pair = |setting: &rsl_setting| {
+        // SAFETY: as the caller promises.
+        let (name, value) = unsafe { (guard::text(setting.name), guard::text(setting.value)) };
+        let name = name.map_err(|fail| fail.about("the name of a setting"))?;
+        Ok((name.to_owned(), value.map_err(|fail| wrong_setting(fail.about(name).text))?.to_owned()))
+    };
+    // SAFETY: as the caller promises.
+    let settings = unsafe { guard::items(settings, count) }.map_err(|fail| fail.about("settings"))?;
+    Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
+}
+
+/// Runs a start. If that fails, the application has been released when this returns.
+pub(super) fn starting<T>(
+    application: rsl_application,
+    start: impl FnOnce(Arc<Table>, Arc<Released>) -> Result<T, Fail>,
+) -> Result<T, Fail> {
+    let table = Table::new(application)?;
+    let released = Arc::clone(&table.released);
+    let start = std::panic::AssertUnwindSafe(|| start(table, Arc::clone(&released)));
+    let started =
+        std::panic::catch_unwind(start).unwrap_or_else(|payload| Err(failed(guard::panic_text(&*payload))));
+    started.inspect_err(|_| released.wait())
+}
+
+fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
+    let log = super::logs::open(table);
+    let settings = bindings::with_log(named.settings().map_err(wrong_setting)?, log);
+    let mut store = PathBuf::new();
+    if table.is_on_disk() {
+        store = named.store().map_err(wrong_setting)?;
+        std::fs::create_dir_all(&store).map_err(|error| failed(format!("{}: {error}", store.display())))?;
+    }
+    let (caller, first, again) = (Caller::start(table)?, table.create(&store), Arc::clone(table));
+    first.state().map_err(failed)?;
+    let create = (!table.is_on_disk()).then(|| Arc::new(move || again.create(&store)) as _);
+    // This thread may be that of another replica's calls, where no runtime can be entered.
+    let (sender, started) = mpsc::channel();
+    caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
+    let member =
+        started.recv().map_err(|_| failed("the start has panicked"))?.map_err(|error| match error {
+            StartFailure::Config(error) => wrong_setting(error.to_string()),
+            error => failed(error),
+        })?;
+    member.read_local(|loaded| loaded.state().map_err(failed))?;
+    Ok((member, caller))
+}
+
+/// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does not
+/// wait for other members. docs/SERVICES.md lists the settings beyond those of docs/SETTINGS.md; the environment overrides the latter.
+///
+/// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_start(
+    application: *const rsl_application,
+    settings: *const rsl_setting,
+    count: usize,
+    replica: *mut *mut rsl_replica,
+) -> rsl_status {
+    guard!(caught, [application = sized(application)] {
+        starting(application, |table, released| {
+            Inside::State.at_most()?;
+            // SAFETY: as the caller promises.
+            let (named, replica) = unsafe { (named(settings, count)?, guard::out(replica)) };
+            let replica = replica.map_err(|fail| fail.about("replica"))?;
+            let slot = Arc::new(RwLock::new(Some(start(&named, &table)?)));
+            replica.set(Box::into_raw(Box::new(rsl_replica { slot, released: Some(released) })));
+            Ok(())
+        })
+    })
+}
+
+impl rsl_replica {
+    /// `inside` is the strictest kind of callback that may make the call.
+    pub(super) fn running(&self, inside: Inside) -> Result<Running, Fail> {
+        inside.at_most()?;
+        self.slot.read().clone().ok_or_else(|| Fail::new(RSL_E_STATE, "the replica has been stopped"))
+    }
+
+    fn stop(&self) {
+        let Some(released) = &self.released else { return };
+        let running = self.slot.write().take();
+        if let Some((member, caller)) = running {
+            caller.runtime().clone().spawn(async move {
+                member.shutdown().await;
+                drop((member, caller));
+            });
+        }
+        if Inside::now() == Inside::Nothing {
+            released.wait();
+        }
+    }
+}
+
+/// Ends the replica in order: writes that are under way get their answers, and a leader hands over. Every later call gives
+/// RSL_E_STATE. It returns when each call is completed, each state is destroyed and the application is released. Inside a callback it
+/// returns at once, and all of that follows. Any thread may call it at any time, and more than once. For a member of a test set it
+/// does nothing.
+///
+/// # Safety
+/// `replica` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        replica.stop();
+        Ok(())
+    })
+}
+
+/// Stops the replica, and frees its handle. No other thread may use the handle any more, and no callback. NULL is ignored.
+///
+/// # Safety
+/// `replica` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_free(replica: *mut rsl_replica) {
+    if !replica.is_null() {
+        // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
+        unsafe {
+            rsl_replica_stop(replica);
+            drop(Box::from_raw(replica));
+        }
+    }
+}
+
+/// Fills in what the replica does, without waiting.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_get_progress(
+    replica: *const rsl_replica,
+    progress: *mut rsl_replica_progress,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica), progress = out_sized(progress)] {
+        let (member, _) = replica.running(Inside::State)?;
+        let now = *member.watch().borrow();
+        progress.set(&rsl_replica_progress {
+            struct_size: 0,
+            version: member.version(),
+            is_leader: member.is_leader().into(),
+            has_ended: now.has_ended.into(),
+            applied: now.applied.0,
+            run: now.run,
+        });
+        Ok(())
+    })
+}
+
+/// Calls take for each member of the set, before it returns.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_get_members(
+    replica: *const rsl_replica,
+    take: rsl_member_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
+        let (members, leader) = replica.running(Inside::State).map(|(own, _)| (own.members(), own.leader()))?;
+        for member in members {
+            let (id, address) = (c_text(&member.id().to_string()), c_text(member.client_address()));
+            let member = rsl_replica_member {
+                id: id.as_ptr(),
+                client_address: address.as_ptr(),
+                is_voting: member.is_voting().into(),
+                is_leader: leader.as_ref().is_some_and(|leader| leader.id == member.id()).into(),
+            };
+            // SAFETY: the member and its texts live during the call.
+            unsafe { take(ctx, &raw const member) };
+        }
+        Ok(())
+    })
+}
+
+/// Calls take with the health of the replica, before it returns. It waits a second at most.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_replica_get_health(
+    replica: *const rsl_replica,
+    take: rsl_health_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [replica = borrow(replica)] {
+        let take = take.ok_or_else(|| Fail::argument("take: is NULL"))?;
+        let health = bindings::health(&replica.running(Inside::State)?.0);
+        let (code, why) = match (health.faults.first(), health.not_ready.first()) {
+            (Some(why), _) => (RSL_HEALTH_FAILS, c_text(why)),
+            (None, Some(why)) => (RSL_HEALTH_WAITS, c_text(why)),
+            (None, None) => (RSL_HEALTH_READY, c_text("")),
+        };
+        // SAFETY: the text lives during the call.
+        unsafe { take(ctx, code, why.as_ptr()) };
+        Ok(())
+    })
+}

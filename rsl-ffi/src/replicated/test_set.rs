@@ -1,0 +1,298 @@
+//! A whole set inside one test.
+
+use std::ffi::c_void;
+use std::io;
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::{RwLock, RwLockReadGuard};
+use rsl_core::node::replicated::Store;
+use rsl_core::replicated::bindings;
+use rsl_core::testing::TestSet;
+
+use super::application::{Command, Foreign, Released};
+use super::callback::{Inside, written};
+use super::caller::Caller;
+use super::replica::{Slot, failed, named, starting, wrong_setting};
+use super::rsl_replica;
+use super::types::*;
+use crate::codes::rsl_status;
+use crate::guard::{self, Fail};
+
+/// Members in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are their ids. Its
+/// functions block, for a minute at most in each step, and no callback may call them. RSL_E_FAILED means that the test has failed.
+pub struct rsl_test_set {
+    set: RwLock<TestSet<Foreign>>,
+    /// What the handles of the members refer to.
+    slots: Vec<Slot>,
+    caller: Caller,
+    released: Arc<Released>,
+}
+
+/// Fills the slots again when it is dropped, also after a failed step.
+struct Emptied<'a>(&'a rsl_test_set);
+
+impl Drop for Emptied<'_> {
+    fn drop(&mut self) {
+        let set = self.0.set.read();
+        for (member, slot) in self.0.slots.iter().enumerate() {
+            *slot.write() = set.running(member).map(|member| (member.clone(), self.0.caller.clone()));
+        }
+    }
+}
+
+impl rsl_test_set {
+    fn index(&self, member: u32) -> Result<usize, Fail> {
+        let (member, count) = (member as usize, self.slots.len());
+        (member < count).then_some(member).ok_or_else(|| {
+            Fail::argument(format!("there is no member {member}: the set has {count}, from 0 on"))
+        })
+    }
+
+    fn shared(&self) -> Result<RwLockReadGuard<'_, TestSet<Foreign>>, Fail> {
+        Inside::Nothing.at_most().map(|()| self.set.read())
+    }
+
+    fn run<T>(&self, step: impl Future<Output = T>) -> T {
+        self.caller.runtime().block_on(step)
+    }
+
+    /// Runs a step that stops one member, or any. A stop waits until nothing refers to the member.
+    fn change<T>(
+        &self,
+        member: Option<usize>,
+        step: impl AsyncFnOnce(&mut TestSet<Foreign>) -> T,
+    ) -> Result<T, Fail> {
+        Inside::Nothing.at_most()?;
+        let _emptied = Emptied(self);
+        let mut set = self.set.write();
+        member
+            .map_or(&self.slots[..], |member| &self.slots[member..=member])
+            .iter()
+            .for_each(|slot| *slot.write() = None);
+        Ok(self.run(step(&mut set)))
+    }
+}
+
+/// Leaves the step of a test after a callback has failed.
+fn or_fail<T>(result: io::Result<T>) -> T {
+    result.unwrap_or_else(|error| resume_unwind(Box::new(error.to_string())))
+}
+
+fn viewer(view: rsl_view_fn, ctx: *mut c_void) -> Result<impl Fn(&Foreign) -> String, Fail> {
+    let view = view.ok_or_else(|| Fail::argument("view: is NULL"))?;
+    Ok(move |foreign: &Foreign| {
+        // SAFETY: the application has given both for this call, and the state is locked for reading.
+        let text =
+            foreign.state().and_then(|state| written("view", |into| unsafe { view(ctx, state, into) }));
+        // Other bytes than UTF-8 must not look alike.
+        String::from_utf8(or_fail(text)).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string())
+    })
+}
+
+/// Starts 1 to 254 members, and waits until all vote and one leads. The set chooses directories, ids and addresses itself, and ignores
+/// the environment.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_start(
+    application: *const rsl_application,
+    members: u32,
+    settings: *const rsl_setting,
+    count: usize,
+    set: *mut *mut rsl_test_set,
+) -> rsl_status {
+    guard!(caught, [application = sized(application)] {
+        starting(application, |table, released| {
+            Inside::Nothing.at_most()?;
+            // SAFETY: as the caller promises.
+            let (named, out) = unsafe { (named(settings, count)?, guard::out(set)) };
+            let (out, adjust) = (out.map_err(|fail| fail.about("set"))?, named.for_test_set().map_err(wrong_setting)?);
+            let members = u8::try_from(members).ok().filter(|members| (1..255).contains(members));
+            let members = members.ok_or_else(|| Fail::argument("a test set has 1 to 254 members"))?;
+            let (caller, log) = (Caller::start(&table)?, super::logs::open(&table));
+            let note = table.is_on_disk().then_some(Store::note as _);
+            let open = move |store: &Path| {
+                let created = table.create(store);
+                or_fail(created.state());
+                created
+            };
+            let start = TestSet::start_any(members, open, note, move |settings| bindings::with_log(adjust(settings), log));
+            let set = RwLock::new(caller.runtime().block_on(start));
+            let set = rsl_test_set { set, slots: (0..members).map(|_| Slot::default()).collect(), caller, released };
+            drop(Emptied(&set));
+            out.set(Box::into_raw(Box::new(set)));
+            Ok(())
+        })
+    })
+}
+
+/// Ends the members and removes their files. It returns as rsl_replica_stop does. No other thread may use the set any more, but the
+/// handles of its members stay valid. NULL is ignored.
+///
+/// # Safety
+/// `set` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
+    guard!(caught, [set = borrow_mut(set)] {
+        // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
+        let rsl_test_set { set, slots, caller, released } = *unsafe { Box::from_raw(set) };
+        slots.iter().for_each(|slot| *slot.write() = None);
+        let end = move || drop((set, caller));
+        if Inside::now() > Inside::Nothing {
+            return std::thread::Builder::new().name("rsl end".to_owned()).spawn(end).map(drop).map_err(failed);
+        }
+        end();
+        released.wait();
+        Ok(())
+    });
+}
+
+/// Sets replica to a new handle of a member, which rsl_replica_free releases. It follows the member through restarts, and gives
+/// RSL_E_STATE while that is stopped. Callbacks may call this.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_member(
+    set: *const rsl_test_set,
+    member: u32,
+    replica: *mut *mut rsl_replica,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), replica = out(replica)] {
+        let slot = Arc::clone(&set.slots[set.index(member)?]);
+        replica.set(Box::into_raw(Box::new(rsl_replica { slot, released: None })));
+        Ok(())
+    })
+}
+
+/// Waits until a member leads that is not cut off from the majority, and sets member.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_leader(set: *const rsl_test_set, member: *mut u32) -> rsl_status {
+    guard!(caught, [set = borrow(set), member = out(member)] {
+        member.set(set.run(set.shared()?.leader()).try_into().map_err(failed)?);
+        Ok(())
+    })
+}
+
+/// Applies a command exactly once, through any election. It calls done with the answer before it returns RSL_OK. Of the write, only
+/// the bytes and the required version count.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_write(
+    set: *const rsl_test_set,
+    write: *const rsl_write,
+    done: rsl_done_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), write = sized(write), bytes = items(write.bytes, write.len)] {
+        let command = Command { bytes: bytes.to_vec(), required_version: write.required_version };
+        let done = super::caller::Done::new(done, ctx)?;
+        let answer = set.run(set.shared()?.write(&command));
+        done.complete(&answer.into());
+        Ok(())
+    })
+}
+
+/// Ends a member without a handover, if it runs.
+///
+/// # Safety
+/// `set` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_stop(set: *const rsl_test_set, member: u32) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        let member = set.index(member)?;
+        set.change(Some(member), async |set| set.stop(member).await)
+    })
+}
+
+/// Stops a member, and starts it on its files.
+///
+/// # Safety
+/// `set` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_restart(set: *const rsl_test_set, member: u32) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        let member = set.index(member)?;
+        set.change(Some(member), async |set| set.try_restart(member).await)?.map_err(failed)
+    })
+}
+
+/// Restarts a member without any of its files.
+///
+/// # Safety
+/// `set` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_wipe(set: *const rsl_test_set, member: u32) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        let member = set.index(member)?;
+        set.change(Some(member), async |set| set.wipe(member).await)
+    })
+}
+
+/// Separates these members from all others, in place of an earlier partition. Without members it ends the partition.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_partition(
+    set: *const rsl_test_set,
+    members: *const u32,
+    count: usize,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set), members = items(members, count)] {
+        let side = members.iter().map(|member| set.index(*member)).collect::<Result<Vec<_>, _>>()?;
+        set.shared()?.partition(&side);
+        Ok(())
+    })
+}
+
+/// Waits until the members are up to date that run and are not cut off, and fails unless view writes the same for all. It calls view
+/// on this thread.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_same_state(
+    set: *const rsl_test_set,
+    view: rsl_view_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        set.run(set.shared()?.same_state(viewer(view, ctx)?));
+        Ok(())
+    })
+}
+
+/// Checks each clause of the application's contract, and then runs the set through so many random faults. RSL_E_FAILED names the first
+/// broken clause. It needs three members, whose handles give RSL_E_STATE meanwhile. It calls draw and view on this thread.
+///
+/// # Safety
+/// Pointers as the rules of the header say.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_shake(
+    set: *const rsl_test_set,
+    seed: u64,
+    faults: u32,
+    draw: rsl_draw_fn,
+    view: rsl_view_fn,
+    ctx: *mut c_void,
+) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        let (draw, view) = (draw.ok_or_else(|| Fail::argument("draw: is NULL"))?, viewer(view, ctx)?);
+        let command = |random| {
+            let mut required_version = 0;
+            // SAFETY: the application has given both for this call, and the pointers live during it.
+            let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
+            Command { bytes: or_fail(bytes), required_version }
+        };
+        set.change(None, async |set| set.shake(seed, faults, command, view).await)?.map_err(failed)
+    })
+}

@@ -1,0 +1,1 @@
+//! The rules of the header, as a C program meets them.

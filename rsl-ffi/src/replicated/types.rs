@@ -1,0 +1,315 @@
+//! The structs and codes that cross the boundary.
+
+use std::ffi::{c_char, c_void};
+
+use rsl_core::replicated::Position;
+use rsl_core::types::Decree;
+
+use super::{rsl_input, rsl_output};
+use crate::codes::rsl_status;
+use crate::sized::Sized32;
+
+/// A start, a restore or a step of a test has failed.
+pub const RSL_E_FAILED: rsl_status = -14;
+
+/// The call has succeeded.
+pub const RSL_OUTCOME_OK: i32 = 0;
+/// This member does not lead. The outcome names the leader, if one is known.
+pub const RSL_OUTCOME_NOT_LEADER: i32 = 1;
+/// No leader has taken the command in time, or this member has no state yet.
+pub const RSL_OUTCOME_NOT_TAKEN: i32 = 2;
+/// Too many requests wait.
+pub const RSL_OUTCOME_BUSY: i32 = 3;
+/// The command is too large, or an operator has had it skipped.
+pub const RSL_OUTCOME_INVALID: i32 = 4;
+/// The command needs a version that not all members have yet.
+pub const RSL_OUTCOME_TOO_EARLY: i32 = 5;
+/// The replica has ended, or is being stopped.
+pub const RSL_OUTCOME_STOPPED: i32 = 6;
+/// The command may have been applied, or may still be.
+pub const RSL_OUTCOME_UNKNOWN: i32 = 7;
+/// A later request of the same client was applied, and the answer to this one is forgotten.
+pub const RSL_OUTCOME_OUTDATED: i32 = 8;
+/// The request was applied before, and its answer cannot be repeated.
+pub const RSL_OUTCOME_ANSWER_LOST: i32 = 9;
+/// The set has forgotten the client. Its next request needs a higher number than that of the outcome.
+pub const RSL_OUTCOME_FORGOTTEN: i32 = 10;
+/// The state could not be brought up to date in time.
+pub const RSL_OUTCOME_TIMED_OUT: i32 = 11;
+/// The member has the commands of a stream only from the position of the outcome on.
+pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
+/// Any other failure. The text gives the reason.
+pub const RSL_OUTCOME_FAILED: i32 = 13;
+
+/// Flag of a write: the client and the number count, and the command is applied once however often it is repeated.
+pub const RSL_WRITE_ONCE: u32 = 1;
+/// Flag of a write: only a leader takes it, and it has no time limit.
+pub const RSL_WRITE_AT_LEADER: u32 = 2;
+
+/// Level of a log entry: details.
+pub const RSL_ENTRY_DEBUG: i32 = 1;
+/// Level of a log entry: the usual course.
+pub const RSL_ENTRY_INFO: i32 = 2;
+/// Level of a log entry: a warning.
+pub const RSL_ENTRY_WARNING: i32 = 3;
+/// Level of a log entry: an error.
+pub const RSL_ENTRY_ERROR: i32 = 4;
+/// Level of a log entry: an error that needs an operator.
+pub const RSL_ENTRY_ALERT: i32 = 5;
+
+/// The set can count on the replica.
+pub const RSL_HEALTH_READY: i32 = 0;
+/// The replica waits for something, and a restart would not help.
+pub const RSL_HEALTH_WAITS: i32 = 1;
+/// The replica has ended or is stuck, and needs a restart.
+pub const RSL_HEALTH_FAILS: i32 = 2;
+
+/// The place of a command in the history of a set. It is written DECREE.INDEX.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct rsl_position {
+    /// The log entry.
+    pub decree: u64,
+    /// The place in that entry, from 0.
+    pub index: u32,
+}
+
+impl From<Position> for rsl_position {
+    fn from(position: Position) -> rsl_position {
+        rsl_position { decree: position.decree.0, index: position.index }
+    }
+}
+
+impl From<rsl_position> for Position {
+    fn from(position: rsl_position) -> Position {
+        Position { decree: Decree(position.decree), index: position.index }
+    }
+}
+
+/// A command that is applied, or was.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_command {
+    /// Its bytes. In a stream, NULL means that the application got only the time.
+    pub bytes: *const u8,
+    /// Their number.
+    pub len: usize,
+    /// Its place in the history.
+    pub position: rsl_position,
+    /// The time of its batch, in microseconds since 1970. It is 0 for an application that keeps no time.
+    pub time_us: u64,
+}
+
+/// A value that a state on disk keeps for the library.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_note {
+    /// It replaces an earlier note with this key.
+    pub key: u32,
+    /// The value.
+    pub bytes: *const u8,
+    /// Its length.
+    pub len: usize,
+}
+
+/// A setting. Letter case, - and _ in its name do not count. docs/SETTINGS.md lists the names.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_setting {
+    /// Such as "election_delay".
+    pub name: *const c_char,
+    /// Such as "3 s".
+    pub value: *const c_char,
+}
+
+/// An application. A state in memory needs create, destroy, apply, load, and save or snapshot. A state on disk has commit, and also
+/// needs begin, rollback, sync, note and snapshot. Every other callback may be NULL.
+///
+/// A callback that returns a number returns 0, or the result of rsl_callback_failed. A failure of create, use_version, advance, alarm,
+/// apply, begin, commit, sync or note ends this member. Those that take a const state may run beside each other and beside reads;
+/// all others have the state to themselves.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_application {
+    /// sizeof(rsl_application).
+    pub struct_size: u32,
+    /// The version of this build of the service. The version of the set rises when all members have a higher one.
+    pub version: u32,
+    /// Passed to create, log and release.
+    pub ctx: *mut c_void,
+    /// The last callback. It is called once for each start that got this struct, also for one that fails, unless it gives RSL_E_ABI.
+    pub release: Option<unsafe extern "C" fn(ctx: *mut c_void)>,
+    /// Takes a log entry, on any thread, and must return soon. It may not call a replica. If NULL, entries go to standard error.
+    pub log: Option<unsafe extern "C" fn(ctx: *mut c_void, level: i32, text: *const c_char)>,
+    /// The lowest RSL_ENTRY level that is logged. 0 means warnings.
+    pub log_level: i32,
+    /// Makes an empty state in memory, which happens before each load; store is NULL then. Or opens the state on disk that is in the
+    /// directory store, which exists.
+    pub create:
+        Option<unsafe extern "C" fn(ctx: *mut c_void, store: *const c_char, state: *mut *mut c_void) -> i32>,
+    /// Frees a state, after all its snapshots. It may run on any thread.
+    pub destroy: Option<unsafe extern "C" fn(state: *mut c_void)>,
+    /// Applies a command, and writes its answer. The state and the command alone must decide both. An invalid command needs an answer
+    /// that says so, because a failure ends every member.
+    pub apply: Option<
+        unsafe extern "C" fn(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32,
+    >,
+    /// Writes the state. No command is applied meanwhile. After a failure the replica tries again later.
+    pub save: Option<unsafe extern "C" fn(state: *const c_void, into: *mut rsl_output) -> i32>,
+    /// Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone.
+    pub load: Option<unsafe extern "C" fn(state: *mut c_void, from: *mut rsl_input) -> i32>,
+    /// Hands out the present state, to be written on another thread while commands are applied.
+    pub snapshot: Option<unsafe extern "C" fn(state: *const c_void, snapshot: *mut *mut c_void) -> i32>,
+    /// Writes a snapshot as save would have, once at most.
+    pub save_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void, into: *mut rsl_output) -> i32>,
+    /// Frees a snapshot, on any thread.
+    pub destroy_snapshot: Option<unsafe extern "C" fn(snapshot: *mut c_void)>,
+    /// Tells the version of the set: after a load, and before each batch of commands.
+    pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
+    /// Tells the time of the commands that follow, of which there may be none. A state in memory keeps time only if it has this.
+    pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
+    /// Sets when advance should be called next at the latest, or leaves UINT64_MAX. It is asked after each batch.
+    pub alarm: Option<unsafe extern "C" fn(state: *mut c_void, time_us: *mut u64) -> i32>,
+    /// Sets a hash of the state, which the members compare. A failure leaves this digest out.
+    pub digest: Option<unsafe extern "C" fn(state: *const c_void, digest: *mut u64) -> i32>,
+    /// Begins the transaction of a batch. use_version, advance, apply and commit follow on the same thread.
+    pub begin: Option<unsafe extern "C" fn(state: *mut c_void) -> i32>,
+    /// Stores these notes in the transaction, and ends it. It need not be durable, but a crash keeps or loses it as a whole.
+    pub commit: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
+    /// Gives up the transaction, after a failure in it or of commit.
+    pub rollback: Option<unsafe extern "C" fn(state: *mut c_void)>,
+    /// Stores these notes, of which there may be none, and makes everything durable.
+    pub sync: Option<unsafe extern "C" fn(state: *mut c_void, notes: *const rsl_note, count: usize) -> i32>,
+    /// Writes the note with this key, or nothing if there is none. No note is empty.
+    pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
+}
+
+/// A write.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_write {
+    /// sizeof(rsl_write).
+    pub struct_size: u32,
+    /// RSL_WRITE flags.
+    pub flags: u32,
+    /// The bytes of the command.
+    pub bytes: *const u8,
+    /// Their number.
+    pub len: usize,
+    /// With RSL_WRITE_ONCE: the client, which has one request at a time.
+    pub client: u64,
+    /// With RSL_WRITE_ONCE: higher for each new request of the client.
+    pub number: u64,
+    /// How long it waits for a leader and its answer. 0 means 30 s.
+    pub timeout_ms: u32,
+    /// The version of the set that the command needs.
+    pub required_version: u32,
+}
+
+/// How a call has ended. No text is NULL.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_outcome {
+    /// An RSL_OUTCOME code.
+    pub code: i32,
+    /// 1 if the call has failed and certainly had no effect, so that a repeat is harmless.
+    pub is_not_executed: i32,
+    /// Why it has failed. For a checkpoint, its file.
+    pub text: *const c_char,
+    /// The answer to a write.
+    pub answer: *const u8,
+    /// Its length.
+    pub answer_len: usize,
+    /// The commands of a stream.
+    pub commands: *const rsl_command,
+    /// Their number.
+    pub command_count: usize,
+    /// Of a read or a stream: the position from which a stream continues.
+    pub position: rsl_position,
+    /// With RSL_OUTCOME_FORGOTTEN: the number to exceed.
+    pub number: u64,
+    /// After a failed write: the member that leads, or an empty text.
+    pub leader: *const c_char,
+    /// Where clients reach that member, or an empty text.
+    pub leader_address: *const c_char,
+}
+
+/// What a replica does.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_replica_progress {
+    /// sizeof(rsl_replica_progress).
+    pub struct_size: u32,
+    /// The version of the set, as far as this member has applied the log.
+    pub version: u32,
+    /// 1 if it leads the set.
+    pub is_leader: i32,
+    /// 1 if it has ended.
+    pub has_ended: i32,
+    /// The last applied decree.
+    pub applied: u64,
+    /// How often a state was loaded.
+    pub run: u64,
+}
+
+/// A member of the set.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_replica_member {
+    /// Its id.
+    pub id: *const c_char,
+    /// Where clients reach it, or an empty text.
+    pub client_address: *const c_char,
+    /// 1 if it has a vote.
+    pub is_voting: i32,
+    /// 1 if it leads, as far as this member knows.
+    pub is_leader: i32,
+}
+
+/// What is restored.
+#[repr(C)]
+#[derive(Clone, Copy, Debug)]
+pub struct rsl_restore {
+    /// sizeof(rsl_restore).
+    pub struct_size: u32,
+    /// The file of the backup.
+    pub backup: *const c_char,
+    /// NULL, or any text that tells this set from an earlier one of the same backup. It is the same for all members.
+    pub token: *const c_char,
+    /// NULL, or the data directory of an old member. Its commands after the backup are restored, too.
+    pub logs: *const c_char,
+    /// With logs: the first command that is left out, unless its decree is 0.
+    pub until_position: rsl_position,
+    /// With logs: the first time that is left out, in microseconds since 1970, unless it is 0.
+    pub until_time_us: u64,
+}
+
+/// Completes a call.
+pub type rsl_done_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, outcome: *const rsl_outcome)>;
+/// Reads a state, and must not change it. No command is applied meanwhile.
+pub type rsl_read_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void)>;
+/// Takes one member.
+pub type rsl_member_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, member: *const rsl_replica_member)>;
+/// Takes an RSL_HEALTH code, and the reason unless the replica is ready.
+pub type rsl_health_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, health: i32, why: *const c_char)>;
+/// Writes a text that shows all of a state, in a fixed order.
+pub type rsl_view_fn =
+    Option<unsafe extern "C" fn(ctx: *mut c_void, state: *const c_void, into: *mut rsl_output) -> i32>;
+/// Writes a command for a random number, and may set the version that it needs.
+pub type rsl_draw_fn = Option<
+    unsafe extern "C" fn(
+        ctx: *mut c_void,
+        random: u64,
+        into: *mut rsl_output,
+        required_version: *mut u32,
+    ) -> i32,
+>;
+
+// SAFETY: see the declarations; numbers, pointers and nullable functions only.
+unsafe impl Sized32 for rsl_application {}
+// SAFETY: as above.
+unsafe impl Sized32 for rsl_write {}
+// SAFETY: as above.
+unsafe impl Sized32 for rsl_replica_progress {}
+// SAFETY: as above.
+unsafe impl Sized32 for rsl_restore {}
