@@ -194,3 +194,36 @@ pub unsafe extern "C" fn rsl_input_read(
         Ok(())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A load that takes the failure for the end would continue with a part of its state.
+    #[test]
+    fn a_failed_read_or_write_counts_although_the_callback_ignores_it() {
+        struct Broken;
+        impl Read for Broken {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::Error::other("damaged"))
+            }
+        }
+        let (mut bytes, mut count) = ([0_u8; 4], 0);
+        let loaded = reading("load", &mut b"ab".chain(Broken), |input| {
+            // SAFETY: the pointers are valid.
+            assert_eq!(
+                unsafe { rsl_input_read(input, bytes.as_mut_ptr().cast(), 4, &raw mut count) },
+                RSL_E_IO
+            );
+            0
+        });
+        assert_eq!(loaded.unwrap_err().to_string(), "damaged");
+        let saved = writing("save", &mut &mut [0_u8; 2][..], |output| {
+            // SAFETY: the pointers are valid.
+            let statuses = [4, 0].map(|len| unsafe { rsl_output_write(output, bytes.as_ptr().cast(), len) });
+            assert_eq!(statuses, [RSL_E_IO; 2]);
+            0
+        });
+        saved.unwrap_err();
+    }
+}

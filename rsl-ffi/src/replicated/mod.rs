@@ -20,8 +20,6 @@ mod calls;
 pub(crate) mod logs;
 mod replica;
 mod test_set;
-#[cfg(test)]
-mod tests;
 mod types;
 
 pub use administration::*;

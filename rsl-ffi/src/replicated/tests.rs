@@ -1,1 +1,0 @@
-//! The rules of the header, as a C program meets them.

@@ -1,0 +1,232 @@
+//! The rules of `rsl_replicated_c.h`, as a C program meets them. The tests of the C++ and C# interfaces cover the features.
+
+use std::ffi::{CStr, CString, c_char, c_void};
+use std::ptr::{null, null_mut};
+use std::sync::atomic::{AtomicI32, AtomicPtr, Ordering};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rsl::*;
+
+fn last_error() -> String {
+    let mut text = [0; 500];
+    // SAFETY: the buffer has that size, and the library ends the text with a NUL.
+    unsafe {
+        rsl_last_error(text.as_mut_ptr(), text.len());
+        CStr::from_ptr(text.as_ptr()).to_string_lossy().into()
+    }
+}
+
+/// What the callbacks have seen. It is also each state.
+#[derive(Default)]
+struct Seen {
+    states: AtomicI32,
+    releases: AtomicI32,
+    log: Mutex<String>,
+    replica: AtomicPtr<rsl_replica>,
+}
+
+fn seen<'a>(ctx: *const c_void) -> &'a Seen {
+    // SAFETY: each test keeps its `Seen` until it is released.
+    unsafe { &*ctx.cast() }
+}
+
+unsafe extern "C" fn create(ctx: *mut c_void, _: *const c_char, state: *mut *mut c_void) -> i32 {
+    seen(ctx).states.fetch_add(1, Ordering::SeqCst);
+    // SAFETY: the library passes a valid pointer.
+    unsafe { state.write(ctx) };
+    0
+}
+
+unsafe extern "C" fn destroy(state: *mut c_void) {
+    seen(state).states.fetch_sub(1, Ordering::SeqCst);
+}
+
+unsafe extern "C" fn release(ctx: *mut c_void) {
+    seen(ctx).releases.fetch_add(1, Ordering::SeqCst);
+}
+
+unsafe extern "C" fn log(ctx: *mut c_void, _: i32, text: *const c_char) {
+    // SAFETY: the library passes a string.
+    seen(ctx).log.lock().push_str(&unsafe { CStr::from_ptr(text) }.to_string_lossy());
+}
+
+unsafe extern "C" fn read(_: *mut c_void, _: *const c_void) {}
+
+/// Fails at "fail". Answers all else with the status of a local read.
+unsafe extern "C" fn apply(state: *mut c_void, command: *const rsl_command, answer: *mut rsl_output) -> i32 {
+    // SAFETY: the library passes valid pointers, and the handle lives while commands are applied.
+    unsafe {
+        if std::slice::from_raw_parts((*command).bytes, (*command).len) == b"fail" {
+            return rsl_callback_failed(c"as it was told".as_ptr());
+        }
+        let status =
+            rsl_replica_read_local(seen(state).replica.load(Ordering::SeqCst), Some(read), null_mut());
+        rsl_output_write(answer, (&raw const status).cast(), 4)
+    }
+}
+
+unsafe extern "C" fn save(_: *const c_void, _: *mut rsl_output) -> i32 {
+    0
+}
+
+unsafe extern "C" fn load(_: *mut c_void, _: *mut rsl_input) -> i32 {
+    0
+}
+
+fn application(seen: &Seen) -> rsl_application {
+    rsl_application {
+        struct_size: size_of::<rsl_application>().try_into().unwrap(),
+        ctx: std::ptr::from_ref(seen).cast_mut().cast(),
+        release: Some(release),
+        log: Some(log),
+        log_level: RSL_ENTRY_INFO,
+        create: Some(create),
+        destroy: Some(destroy),
+        apply: Some(apply),
+        save: Some(save),
+        load: Some(load),
+        // SAFETY: zeroes are a table without callbacks.
+        ..unsafe { std::mem::zeroed() }
+    }
+}
+
+/// The code, the answer and the text of an outcome.
+type Ended = (i32, Vec<u8>, String);
+type Completion = Box<dyn FnOnce(Ended) + Send>;
+
+unsafe extern "C" fn done(ctx: *mut c_void, outcome: *const rsl_outcome) {
+    // SAFETY: `begin` has made the context for this one call, and the library passes a valid outcome.
+    unsafe {
+        let rsl_outcome { code, answer, answer_len, text, .. } = *outcome;
+        let (answer, text) =
+            (std::slice::from_raw_parts(answer, answer_len), CStr::from_ptr(text).to_string_lossy());
+        Box::from_raw(ctx.cast::<Completion>())((code, answer.to_vec(), text.into()));
+    }
+}
+
+/// Begins a call. `first` runs in its completion.
+fn begin(
+    first: impl FnOnce() + Send + 'static,
+    call: impl FnOnce(*mut c_void) -> i32,
+) -> mpsc::Receiver<Ended> {
+    let (sender, ended) = mpsc::channel();
+    let completion: Completion = Box::new(move |outcome| {
+        first();
+        sender.send(outcome).unwrap();
+    });
+    assert_eq!(call(Box::into_raw(Box::new(completion)).cast()), RSL_OK, "{}", last_error());
+    ended
+}
+
+fn write(replica: *const rsl_replica, bytes: &[u8], ctx: *mut c_void) -> i32 {
+    let struct_size = size_of::<rsl_write>().try_into().unwrap();
+    // SAFETY: zeroes are a write, and the pointers are valid.
+    unsafe {
+        let write = rsl_write { struct_size, bytes: bytes.as_ptr(), len: bytes.len(), ..std::mem::zeroed() };
+        rsl_replica_write(replica, &raw const write, Some(done), ctx)
+    }
+}
+
+fn outcome(ended: &mpsc::Receiver<Ended>) -> Ended {
+    ended.recv_timeout(Duration::from_secs(60)).unwrap()
+}
+
+/// Starts a sole member at an address of its own.
+fn start(
+    application: &rsl_application,
+    directory: &tempfile::TempDir,
+    more: (&str, &str),
+) -> Result<*mut rsl_replica, i32> {
+    static LAST: AtomicI32 = AtomicI32::new(1);
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let members = format!("1@127.{high}.{low}.{}:21700", LAST.fetch_add(1, Ordering::SeqCst) + 1);
+    let pairs = [("directory", directory.path().to_str().unwrap()), ("id", "1"), ("members", &members), more];
+    let texts = pairs.map(|(name, value)| [name, value].map(|text| CString::new(text).unwrap()));
+    let settings =
+        texts.each_ref().map(|[name, value]| rsl_setting { name: name.as_ptr(), value: value.as_ptr() });
+    let mut replica = null_mut();
+    // SAFETY: the pointers are valid.
+    let status =
+        unsafe { rsl_replica_start(application, settings.as_ptr(), settings.len(), &raw mut replica) };
+    seen(application.ctx).replica.store(replica, Ordering::SeqCst);
+    if status == RSL_OK { Ok(replica) } else { Err(status) }
+}
+
+const USUAL: (&str, &str) = ("zeroed_log", "off");
+
+fn counts(seen: &Seen) -> [i32; 2] {
+    [&seen.states, &seen.releases].map(|count| count.load(Ordering::SeqCst))
+}
+
+#[test]
+fn a_failed_start_names_its_reason_and_releases_the_application() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let whole = application(&seen);
+    let running = start(&whole, &directory, USUAL).unwrap();
+    for (releases, (application, more, status, text)) in (1..).zip([
+        (rsl_application { load: None, ..whole }, USUAL, RSL_E_ARGUMENT, "the callback load is missing"),
+        (whole, ("Election-Delay", "soon"), RSL_E_CONFIG, "Election-Delay"),
+        (whole, USUAL, RSL_E_FAILED, "the directory is in use"),
+    ]) {
+        assert_eq!(start(&application, &directory, more), Err(status));
+        assert!(last_error().contains(text), "{}", last_error());
+        assert_eq!(counts(&seen), [1, releases]);
+    }
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(running) };
+    assert_eq!(counts(&seen), [0, 4]);
+}
+
+#[test]
+fn a_call_that_would_wait_for_its_callback_is_refused() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    assert_eq!(outcome(&begin(|| (), |ctx| write(replica, b"", ctx))).1, RSL_E_REENTRANT.to_ne_bytes());
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+}
+
+#[test]
+fn a_stop_in_a_completion_ends_all_calls_and_refuses_later_ones() {
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, USUAL).unwrap();
+    let (handle, late) = (AtomicPtr::new(replica), rsl_position { decree: 1000, index: 0 });
+    // SAFETY: the handle lives until the end of the test, and the other pointers are valid.
+    unsafe {
+        let ended = begin(|| (), |ctx| rsl_replica_ended(replica, Some(done), ctx));
+        let next = begin(|| (), |ctx| rsl_replica_next(replica, &raw const late, u32::MAX, Some(done), ctx));
+        let stop = move || assert_eq!(rsl_replica_stop(handle.into_inner()), RSL_OK);
+        assert_eq!(outcome(&begin(stop, |ctx| write(replica, b"a", ctx))).0, RSL_OUTCOME_OK);
+        assert_eq!(write(replica, b"b", null_mut()), RSL_E_STATE);
+        assert_eq!(write(null(), b"b", null_mut()), RSL_E_ARGUMENT);
+        rsl_replica_free(replica);
+        assert_eq!(
+            [ended, next].map(|call| call.try_recv().unwrap().0),
+            [RSL_OUTCOME_OK, RSL_OUTCOME_STOPPED]
+        );
+    }
+    assert_eq!(counts(&seen), [0, 1]);
+}
+
+#[test]
+fn a_failure_ends_its_member_and_reaches_its_log_alone() {
+    let (seen, directories) =
+        ([Seen::default(), Seen::default()], [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let [other, failing] = [0, 1].map(|at| start(&application(&seen[at]), &directories[at], USUAL).unwrap());
+    assert_eq!(outcome(&begin(|| (), |ctx| write(failing, b"fail", ctx))).0, RSL_OUTCOME_UNKNOWN);
+    assert_eq!(outcome(&begin(|| (), |ctx| write(other, b"a", ctx))).0, RSL_OUTCOME_OK);
+    // SAFETY: they are handles.
+    let (code, _, why) = unsafe {
+        let ended = outcome(&begin(|| (), |ctx| rsl_replica_ended(failing, Some(done), ctx)));
+        [other, failing].into_iter().for_each(|replica| rsl_replica_free(replica));
+        ended
+    };
+    assert!(
+        code == RSL_OUTCOME_FAILED && why.contains("as it was told, in the command at position "),
+        "{why}"
+    );
+    assert_eq!(seen.each_ref().map(|seen| seen.log.lock().contains("as it was told")), [false, true]);
+    assert!(seen[0].log.lock().contains("Primary"));
+}
