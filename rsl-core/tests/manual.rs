@@ -88,7 +88,8 @@ impl DiskApplication for Stored {
         file.write_all(&serde_json::to_vec(&(self.0, &self.1))?)?;
         file.sync_all()?;
         fs::rename(self.2.join("new"), self.2.join("sum"))?;
-        Ok(fs::File::open(&self.2)?.sync_all()?)
+        // Windows opens no directory. There the new name becomes durable with its file.
+        Ok(if cfg!(windows) { file } else { fs::File::open(&self.2)? }.sync_all()?)
     }
 
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
