@@ -1,5 +1,6 @@
 //! Simulated clusters: a few seeds in every test run, and that a seed always goes the same way.
 
+use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Counts, Profile, simulate};
 
 /// [PROTO-5] [PROTO-6] [PROTO-7] [PROTO-11] [PROTO-12] [PROTO-13] [PROTO-14] [PROTO-15] [PROTO-16] [PROTO-17] [PROTO-18]
@@ -62,13 +63,17 @@ fn a_majority_makes_progress_alone() {
     assert!(absent > 4, "{absent} members stayed down");
 }
 
-/// [HARD-395] [HARD-398] [V7-12] [V7-18] Any faults together, also beyond the fault model, and new sets from what is left.
+/// [HARD-395] [HARD-398] [V7-12] [V7-18] [V7-50] Any faults together, also beyond the fault model, the mistakes of a service, and
+/// new sets from what is left.
 #[test]
 fn any_faults_leave_one_history() {
+    use RareBranch::{SkipAgreed, StateTaken, StoppedForDifference, VersionRaised};
+    let mut repairs = vec![StoppedForDifference, StateTaken, SkipAgreed, VersionRaised];
     let mut reached = Counts::default();
     for seed in 0..48 {
         let outcome = simulate(seed, Profile::Swarm, None);
         assert_eq!(outcome.violation, None, "replay: rsl-sim --seed {seed} --profile swarm --log full");
+        repairs.retain(|branch| outcome.rare[*branch as usize] == 0);
         reached.lost += outcome.counts.lost;
         reached.refused += outcome.counts.refused;
         reached.repaired += outcome.counts.repaired;
@@ -79,7 +84,7 @@ fn any_faults_leave_one_history() {
     }
     assert!(reached.lost > 10 && reached.repaired > 0 && reached.reconfigured > 10, "{reached:?}");
     assert!(reached.new_sets > 0 && reached.refused > 0 && reached.consistent > 1000, "{reached:?}");
-    assert!(reached.cuts > 0, "{reached:?}");
+    assert!(reached.cuts > 0 && repairs.is_empty(), "{reached:?}, and never {repairs:?}");
 }
 
 /// The same seed gives the same run, event for event and line for line; another seed another one.
