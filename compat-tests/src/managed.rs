@@ -4,7 +4,7 @@
 //! Roslyn into `target/dotnet/netstandard2.0`. The native library lies beside both, the assembly without a strong name in
 //! `unsigned` below.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,8 +17,10 @@ mod sdk;
 
 /// The command that gets mono and its compiler.
 pub const GET_MONO: &str = "apt-get install -y --no-install-recommends mono-mcs mono-devel";
-/// The command that gets .NET Core, .NET and an SDK.
-pub const GET_DOTNET: &str = "compat-tests/toolchain/dotnet.sh";
+/// What to do for an SDK.
+pub const GET_DOTNET: &str = "install the .NET 10 SDK, or micromamba, with which `cargo xtask dotnet --build` gets it from conda-forge";
+/// The command that gets .NET Core 3.1 for Linux and Windows.
+pub const GET_CORE: &str = "compat-tests/toolchain/dotnet.sh";
 
 /// A program over the bindings.
 struct Program {
@@ -44,8 +46,8 @@ const PROGRAMS: [Program; 6] = [
     Program { is_signed: true, is_legacy: true, ..program("Services.Legacy", "Services") },
 ];
 
-/// What the programs need of a runtime; a later one does as well.
-const RUNTIME_CONFIG: &str = r#"{ "runtimeOptions": { "tfm": "netcoreapp3.1", "rollForward": "Major",
+/// What the programs need of a runtime. A `dotnet` that has several takes its newest.
+pub(crate) const RUNTIME_CONFIG: &str = r#"{ "runtimeOptions": { "tfm": "netcoreapp3.1", "rollForward": "LatestMajor",
   "framework": { "name": "Microsoft.NETCore.App", "version": "3.1.0" },
   "configProperties": { "System.Globalization.Invariant": true } } }
 "#;
@@ -95,35 +97,38 @@ impl Runtime {
             program: "mono".into(),
             standard,
         };
-        let core = |name, directory: &str| {
-            let program = cache().join(directory).join("dotnet");
-            let is_here = sdk.is_some() && program.is_file();
-            Runtime { name, install: GET_DOTNET, is_here, program: program.into(), standard: true }
+        let core = Runtime {
+            name: ".NET Core 3.1",
+            install: if sdk.is_some() { GET_CORE } else { GET_DOTNET },
+            is_here: sdk.is_some() && core_dotnet().is_file(),
+            program: core_dotnet().into(),
+            standard: true,
         };
         vec![
             on_mono("mono, .NET Framework 4.0", false),
             on_mono("mono, .NET Standard 2.0", true),
-            core(".NET Core 3.1", "core31"),
-            core(".NET 9", "net9"),
+            core,
+            Runtime::of(sdk.as_ref()),
         ]
+    }
+
+    /// The one that comes with an SDK.
+    #[must_use]
+    pub fn of(sdk: Option<&Sdk>) -> Runtime {
+        let program = sdk.map_or_else(|| "dotnet".into(), |sdk| sdk.program().into());
+        Runtime {
+            name: ".NET 10 or later",
+            install: GET_DOTNET,
+            is_here: sdk.is_some(),
+            program,
+            standard: true,
+        }
     }
 
     /// The one that every machine of ours has.
     #[must_use]
     pub fn mono() -> Runtime {
         Self::all().swap_remove(0)
-    }
-
-    /// Whether it is .NET Core or a later .NET.
-    #[must_use]
-    pub fn is_core(&self) -> bool {
-        self.program != "mono"
-    }
-
-    /// What runs assemblies.
-    #[must_use]
-    pub fn program(&self) -> &OsStr {
-        &self.program
     }
 
     /// A program on this runtime.
@@ -137,17 +142,11 @@ impl Runtime {
     /// How the C# host is started, for `rsl conformance` and `rsl demo`.
     #[must_use]
     pub fn host_template(&self) -> String {
-        self.host_template_of(&self.assembly("RSLHost"))
-    }
-
-    /// The same for a host that lies elsewhere.
-    #[must_use]
-    pub fn host_template_of(&self, assembly: &Path) -> String {
         format!(
             "'{}' '{}' --id {{id}} --dir {{dir}} --version {{version}} --members {{members}} --self {{self}} \
              --control {{control}} --events {{events}} --execlog {{execlog}}",
             self.program.display(),
-            assembly.display()
+            self.assembly("RSLHost").display()
         )
     }
 
@@ -160,13 +159,19 @@ impl Runtime {
     }
 }
 
-/// Where `toolchain/dotnet.sh` puts what it gets.
+/// Where the SDK from conda-forge and the runtimes of `toolchain/dotnet.sh` are kept.
 fn cache() -> PathBuf {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     variable("RSL_DOTNET_DIR").unwrap_or_else(|| {
         let home = || variable("HOME").unwrap_or_else(std::env::temp_dir);
         variable("XDG_CACHE_HOME").unwrap_or_else(|| home().join(".cache")).join("rsl-dotnet")
     })
+}
+
+/// .NET Core 3.1 for Linux, where `toolchain/dotnet.sh` puts it.
+#[must_use]
+pub fn core_dotnet() -> PathBuf {
+    cache().join("core31/dotnet")
 }
 
 /// .NET Core 3.1 for Windows, where `toolchain/dotnet.sh` puts it.
@@ -186,7 +191,7 @@ pub fn build_framework(release: bool) -> Result<()> {
         mcs.args(["-sdk:4.0-api", "-langversion:7.2", "-warnaserror", "-unsafe", "-optimize", "-debug"]);
         mcs.args(["-define:NET40", "-r:System.dll", "-r:System.Core.dll", "-r:System.Xml.dll"]);
         mcs.arg("-r:System.Runtime.Serialization.dll");
-        Ok(mcs)
+        mcs
     };
     build(&output(), "exe", release, mcs)
 }
@@ -205,7 +210,7 @@ pub fn build_standard(sdk: &Sdk, release: bool) -> Result<()> {
 }
 
 /// Compiles all assemblies and puts the native library beside them.
-fn build(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Result<Command>) -> Result<()> {
+fn build(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Command) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| out.display().to_string())?;
     let stage = tempfile::Builder::new().prefix("build-").tempdir_in(out)?;
     compile(stage.path(), extension, release, compiler)?;
@@ -228,24 +233,24 @@ fn move_into(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn compile(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Result<Command>) -> Result<()> {
+fn compile(out: &Path, extension: &str, release: bool, compiler: impl Fn() -> Command) -> Result<()> {
     std::fs::create_dir_all(out.join("spec"))?;
     let library = native::library(release)?.join(library_name());
     std::fs::copy(&library, out.join(library_name())).with_context(|| library.display().to_string())?;
-    let surface = surface(out, compiler()?)?;
+    let surface = surface(out, compiler())?;
     std::fs::write(out.join("Services.Legacy.exe.config"), app_config()?)?;
     stand_ins(out)?;
     let bindings = out.join("ManagedRSLib.dll");
     std::fs::create_dir_all(out.join("unsigned"))?;
     for (assembly, is_signed) in [(&bindings, true), (&out.join("unsigned/ManagedRSLib.dll"), false)] {
-        let mut library = compiler()?;
+        let mut library = compiler();
         library.arg("-target:library").arg(option("-doc:", &assembly.with_extension("xml")));
         library.arg(option("-resource:", &kept_by_trimming()));
         library.args(is_signed.then(strong_name));
         native::run(library.arg(sources("ManagedRSLib")).arg(option("-out:", assembly)))?;
     }
     for program in PROGRAMS {
-        let mut command = compiler()?;
+        let mut command = compiler();
         command.arg(option("-r:", if program.is_legacy { &surface } else { &bindings }));
         command.args(program.is_signed.then(strong_name)).arg(sources(program.directory));
         native::run(command.arg(option("-out:", &out.join(format!("{}.{extension}", program.name)))))?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use compat_tests::managed::{GET_DOTNET, Runtime, Sdk, build_standard, standard_output, windows_dotnet};
+use compat_tests::managed::{GET_CORE, Runtime, Sdk, build_standard, standard_output, windows_dotnet};
 use compat_tests::native::{self, Language, debug_library, root, run};
 use compat_tests::windows::{
     built, compiler, exports_and_imports, host_template, program, static_program, wine,
@@ -368,8 +368,8 @@ fn windows_hosts_conform() {
 #[ignore = "needs the Windows build"]
 fn windows_managed_bindings() {
     let dotnet = windows_dotnet();
-    assert!(dotnet.is_file(), "{} is missing: {GET_DOTNET}", dotnet.display());
-    build_standard(&Sdk::find().expect(GET_DOTNET), false).unwrap();
+    assert!(dotnet.is_file(), "{} is missing: {GET_CORE}", dotnet.display());
+    build_standard(&Sdk::get().unwrap(), false).unwrap();
     let dir = tempfile::tempdir().unwrap();
     for entry in std::fs::read_dir(standard_output()).unwrap() {
         let path = entry.unwrap().path();

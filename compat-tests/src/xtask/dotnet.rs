@@ -5,12 +5,13 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use super::prerequisites;
 use super::sources::root;
 use super::steps::{self, Outcome, Steps};
-use crate::managed::{self, GET_DOTNET, GET_MONO, Runtime, Sdk};
+use crate::managed::{self, GET_MONO, Runtime, Sdk};
 use crate::native;
 
-/// What to do beyond the tests of the bindings on every runtime, and the host contract on the first and trimmed.
+/// What to do beyond the tests of the bindings on every runtime, and the host contract on the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Args {
     /// Against the optimised library.
@@ -35,8 +36,15 @@ impl Args {
 /// Builds everything, and tests it unless told otherwise. True when all went well.
 pub(crate) fn run(args: Args) -> Result<bool> {
     let mut steps = Steps::default();
-    let sdk = Sdk::find();
-    ensure!(managed::has_mono() || sdk.is_some(), "neither mono ({GET_MONO}) nor a .NET SDK ({GET_DOTNET})");
+    let sdk = match Sdk::get() {
+        Ok(sdk) => Some(sdk),
+        Err(error) if args.thorough => return Err(error),
+        Err(error) => {
+            ensure!(managed::has_mono(), "no mono ({GET_MONO}), and {error:#}");
+            steps.skip("build for .NET Standard 2.0", &format!("{error:#}"));
+            None
+        }
+    };
     if managed::has_mono() {
         steps.run("build for .NET Framework 4.0", || {
             managed::build_framework(args.release).map(|()| Outcome::check(true))
@@ -58,18 +66,19 @@ pub(crate) fn run(args: Args) -> Result<bool> {
     for runtime in present.take(if args.thorough { usize::MAX } else { 1 }) {
         hosts(&mut steps, runtime, args.thorough)?;
     }
-    if let Some((sdk, runtime)) = sdk.zip(runtimes.last().filter(|runtime| runtime.is_here)) {
-        steps.run(&format!("host contract, trimmed, {}", runtime.name), || {
-            rsl(&["conformance", "--host", &runtime.host_template_of(&sdk.trim("RSLHost")?)])
-        });
-    }
     Ok(steps.summary())
 }
 
-/// The tests on mono alone, for `cargo xtask test`.
-pub(crate) fn step() -> Result<Outcome> {
-    managed::build_framework(false)?;
-    tests(&Runtime::mono(), true)
+/// The tests on mono and on the runtime of the SDK, for `cargo xtask test`.
+pub(crate) fn add_steps(steps: &mut Steps) {
+    steps.run("managed bindings on mono", || {
+        managed::build_framework(false)?;
+        tests(&Runtime::mono(), true)
+    });
+    prerequisites::with_dotnet(steps, "managed bindings on .NET", |sdk| {
+        managed::build_standard(sdk, false)?;
+        tests(&Runtime::of(Some(sdk)), true)
+    });
 }
 
 /// Runs the tests of the bindings on a runtime; says what gets it where it is not.

@@ -87,8 +87,10 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     Ok(steps.summary())
 }
 
+/// The SDK, and .NET Core 3.1.
 fn get_dotnet() -> Result<Outcome> {
-    steps::command(&mut Command::new(root().join(managed::GET_DOTNET)))
+    managed::Sdk::get()?;
+    steps::command(&mut Command::new(root().join(managed::GET_CORE)))
 }
 
 /// The ignored tests, except those that have a step of their own.

@@ -10,7 +10,7 @@ use super::linux::{self, Processor};
 use super::sources::root;
 use super::tools::tool;
 use super::windows_arm;
-use crate::managed::{self, GET_DOTNET, GET_MONO, Runtime, Sdk};
+use crate::managed::{self, GET_CORE, GET_MONO, Sdk};
 use crate::native;
 
 /// What every package holds, and below `runtimes` the native libraries.
@@ -41,8 +41,8 @@ const UNSIGNED: &str = "PublicKeyToken=null";
 const PROJECT: &str = r#"<Project Sdk="Microsoft.NET.Sdk">
   <PropertyGroup>
     <OutputType>Exe</OutputType>
-    <TargetFramework>netcoreapp3.1</TargetFramework>
-    <RollForward>Major</RollForward>
+    <!-- The only one that the SDK can build for without a registry. -->
+    <TargetFramework>net$(BundledNETCoreAppTargetFrameworkVersion)</TargetFramework>
     <UseAppHost>false</UseAppHost>
     <InvariantGlobalization>true</InvariantGlobalization>
     <Nullable>enable</Nullable>
@@ -60,7 +60,7 @@ const WINDOWS: &str = "win-x64/native/rsl.dll";
 /// Makes and checks the package; true when all is well. A native library that was not built is missing in it, and with
 /// `complete` a failure.
 pub(crate) fn run(complete: bool) -> Result<bool> {
-    let sdk = Sdk::find().with_context(|| format!("no .NET SDK: {GET_DOTNET}"))?;
+    let sdk = Sdk::get()?;
     ensure!(managed::has_mono(), "the reference assemblies of .NET Framework are missing: {GET_MONO}");
     let natives = natives(complete)?;
     let package = pack(&sdk, &natives)?;
@@ -71,9 +71,9 @@ pub(crate) fn run(complete: bool) -> Result<bool> {
     let usual =
         format!("<PackageReference Include=\"ManagedRSLib\" Version=\"{}\" />", env!("CARGO_PKG_VERSION"));
     for (references, name) in [(usual, SIGNED), (unsigned_references()?, UNSIGNED)] {
-        use_with_sdk(&sdk, &package, &references, name, with_windows)?;
+        use_with_sdk(&sdk, &references, name, complete, with_windows)?;
     }
-    println!("ok: the entries are there; used from projects for .NET Framework and .NET Core");
+    println!("ok: the entries are there; used from projects for .NET Framework and .NET");
     Ok(true)
 }
 
@@ -109,6 +109,11 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
     let package = out.join(format!("package/ManagedRSLib.{version}.nupkg"));
     if package.exists() {
         fs::remove_file(&package)?;
+    }
+    // An older package of this version may lie in the cache.
+    let cached = out.join("obj/packages/managedrslib");
+    if cached.exists() {
+        fs::remove_dir_all(cached)?;
     }
     let runtimes = fresh("runtimes")?;
     for (place, built) in natives {
@@ -183,35 +188,47 @@ fn unsigned_references() -> Result<String> {
     Ok(example.0.to_owned())
 }
 
-/// Builds a project that refers to the package, and runs it on every .NET Core that is here; on that for Windows under Wine
-/// when the package has something for it.
-fn use_with_sdk(sdk: &Sdk, package: &Path, references: &str, name: &str, with_windows: bool) -> Result<()> {
+/// Makes a project that refers to the package, and says where it is.
+fn project(references: &str) -> Result<PathBuf> {
     let place = fresh("project")?;
     fs::write(place.join("Program.cs"), PROGRAM)?;
     fs::write(place.join("Program.csproj"), PROJECT.replace("REFERENCES", references))?;
-    let source = package.parent().context("the package has a directory")?;
-    // An older package of this version may lie in the cache.
-    let cached = managed::output().join("obj/packages/managedrslib");
-    if cached.exists() {
-        fs::remove_dir_all(cached)?;
-    }
-    let mut build = sdk.dotnet();
-    build.current_dir(&place).args(["build", "-nologo", "-v:q", "-c", "Release", "-o", "out"]);
-    build.arg(format!("-p:RestoreSources={}", source.display()));
-    build.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
-    native::run(&mut build)?;
-    let mut used = 0;
-    for runtime in Runtime::all().iter().filter(|runtime| runtime.is_here && runtime.is_core()) {
-        let mut command = Command::new(runtime.program());
-        answers(command.arg(place.join("out/Program.dll")), name).with_context(|| runtime.name)?;
-        used += 1;
-    }
-    ensure!(used > 0, "no .NET Core to run it on");
-    if with_windows {
-        let dotnet = managed::windows_dotnet();
-        ensure!(dotnet.is_file(), "{} is missing: {GET_DOTNET}", dotnet.display());
-        answers(crate::windows::wine(&dotnet).arg(place.join("out/Program.dll")), name)
-            .context(".NET Core for Windows")?;
+    Ok(place)
+}
+
+/// `dotnet build` or `dotnet publish` of a project, with nothing but the package to choose from.
+fn sdk_command(sdk: &Sdk, verb: &str, project: &Path) -> Command {
+    let mut command = sdk.dotnet();
+    command.current_dir(project).args([verb, "-nologo", "-v:q", "-c", "Release"]);
+    command.arg(format!("-p:RestoreSources={}", managed::output().join("package").display()));
+    command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
+    command
+}
+
+/// Builds a project that refers to the package and runs it, also on .NET Core 3.1; on that for Windows under Wine when the
+/// package has something for it. With `complete`, a missing .NET Core is a failure.
+fn use_with_sdk(sdk: &Sdk, references: &str, name: &str, complete: bool, with_windows: bool) -> Result<()> {
+    let place = project(references)?;
+    native::run(sdk_command(sdk, "build", &place).args(["-o", "out"]))?;
+    let program = place.join("out/Program.dll");
+    answers(sdk.dotnet().arg(&program), name)?;
+
+    // The SDK has no reference assemblies of .NET Core 3.1. The files of the package stay as the build has laid them out,
+    // and only the program is compiled again, for .NET Standard.
+    let mut compiler = sdk.compiler();
+    compiler.current_dir(&place).args(["-r:out/ManagedRSLib.dll", "-out:out/Program.dll", "Program.cs"]);
+    native::run(&mut compiler)?;
+    fs::write(program.with_extension("runtimeconfig.json"), managed::RUNTIME_CONFIG)?;
+    let (linux, windows) = (managed::core_dotnet(), managed::windows_dotnet());
+    for (dotnet, mut command, is_wanted) in
+        [(&linux, Command::new(&linux), true), (&windows, crate::windows::wine(&windows), with_windows)]
+    {
+        if is_wanted && dotnet.is_file() {
+            answers(command.arg(&program), name)?;
+        } else if is_wanted {
+            ensure!(!complete, "{} is missing: {GET_CORE}", dotnet.display());
+            println!("skipped: {} is missing: {GET_CORE}", dotnet.display());
+        }
     }
     Ok(())
 }

@@ -2,11 +2,14 @@
 
 use std::ffi::OsStr;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::sources::root;
+use super::steps::{Outcome, Steps};
 use super::test::cargo;
+use crate::managed::Sdk;
 
 /// A program, and the packages of Debian and Ubuntu that bring it.
 pub(super) type Need = (&'static str, &'static str);
@@ -39,6 +42,18 @@ const FOR_TESTS: &[Need] = &[
 pub(super) fn for_tests() -> Result<()> {
     install(FOR_TESTS)?;
     rust_components()
+}
+
+/// Runs a step of `cargo xtask test` that needs the .NET SDK, which is installed for the first such step. Where none can be
+/// had the step is skipped, and the summary says what to install.
+pub(super) fn with_dotnet(steps: &mut Steps, name: &str, step: impl FnOnce(&Sdk) -> Result<Outcome>) {
+    static SDK: LazyLock<Result<Sdk>> = LazyLock::new(Sdk::get);
+    if steps.includes(name) {
+        match &*SDK {
+            Ok(sdk) => steps.run(name, || step(sdk)),
+            Err(error) => steps.skip(name, &format!("{error:#}")),
+        }
+    }
 }
 
 /// Installs the programs that are missing. Where it may not or cannot, the error names the line to type.

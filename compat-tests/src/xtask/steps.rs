@@ -78,10 +78,15 @@ impl Steps {
     fn skips(&mut self, name: &str) -> bool {
         let is_late = self.end.is_some_and(|end| end <= Instant::now());
         if is_late {
-            let Outcome { ok, counts } = Outcome::skipped();
-            self.done.push(Step { name: format!("{name} (no time left)"), ok, counts, took: Duration::ZERO });
+            self.skip(name, "no time left");
         }
         is_late
+    }
+
+    /// Notes a step that cannot run, with the reason for the summary.
+    pub(crate) fn skip(&mut self, name: &str, why: &str) {
+        let Outcome { ok, counts } = Outcome::skipped();
+        self.done.push(Step { name: format!("{name} ({why})"), ok, counts, took: Duration::ZERO });
     }
 
     /// Whether the step of this name runs.
@@ -162,7 +167,11 @@ impl Steps {
         println!("\n== summary");
         let mut total = Counts::default();
         for step in &self.done {
-            let verdict = if step.ok { "ok" } else { "FAILED" };
+            let verdict = match step.counts {
+                _ if !step.ok => "FAILED",
+                Counts { passed: 0, skipped: 1.., .. } => "SKIPPED",
+                Counts { .. } => "ok",
+            };
             println!("{verdict:<7} {:<34} {:>6.1} s   {}", step.name, step.took.as_secs_f64(), step.counts);
             total.add(step.counts);
         }

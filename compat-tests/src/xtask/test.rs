@@ -91,7 +91,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps.run("simulator, with any faults together", || simulate("0..2000", "swarm"));
     });
     steps.run("headers for Windows", windows_headers::check_usual);
-    steps.run("managed bindings", dotnet::step);
+    dotnet::add_steps(&mut steps);
     install::check(&mut steps);
     readme::add_steps(&mut steps);
     super::upgrades::usual(&mut steps, &rsl);
