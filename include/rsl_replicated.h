@@ -1,0 +1,1499 @@
+// Replicated for C++17 and later: a plain class becomes a replicated service. It is header-only over rsl_replicated_c.h.
+//
+// Begin at class Replicated, near the end. docs/SERVICES.md is the guide, and docs/FFI.md lists the members that a state may have.
+// Long file: a service includes one header, and templates cannot live in the library.
+#ifndef RSL_REPLICATED_H_
+#define RSL_REPLICATED_H_
+
+#if __cplusplus < 201703L && !(defined(_MSVC_LANG) && _MSVC_LANG >= 201703L)
+#error "rsl_replicated.h needs C++17 or later"
+#endif
+#if !defined(__cpp_exceptions) && !defined(_CPPUNWIND)
+#error "rsl_replicated.h needs exceptions"
+#endif
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <condition_variable>
+#include <cstddef>
+#include <cstdint>
+#include <cstdio>
+#include <exception>
+#include <filesystem>
+#include <functional>
+#include <future>
+#include <initializer_list>
+#include <istream>
+#include <locale>
+#include <memory>
+#include <mutex>
+#include <optional>
+#include <ostream>
+#include <stdexcept>
+#include <streambuf>
+#include <string>
+#include <string_view>
+#include <type_traits>
+#include <utility>
+#include <variant>
+#include <vector>
+#ifdef __cpp_impl_coroutine
+#include <coroutine>
+#endif
+
+#include "rsl_replicated_c.h"
+
+namespace rsl {
+
+// ---- Values
+
+// The time of a set. It counts microseconds on every platform, so that members on different ones save the same numbers.
+using Time = std::chrono::time_point<std::chrono::system_clock, std::chrono::microseconds>;
+
+// What a state on disk keeps for the library: keys with their values. A note replaces an earlier one with the same key.
+using Notes = std::vector<std::pair<std::uint32_t, std::string>>;
+
+// The place of a command in the history of a set. It is written DECREE.INDEX.
+struct Position {
+    std::uint64_t decree = 0;  // The log entry.
+    std::uint32_t index = 0;   // The place in that entry, from 0.
+
+    // The position from which a stream continues after this command.
+    Position next() const { return {decree, index + 1}; }
+    friend bool operator==(Position a, Position b) { return a.decree == b.decree && a.index == b.index; }
+    friend bool operator!=(Position a, Position b) { return !(a == b); }
+    friend bool operator<(Position a, Position b) { return a.decree != b.decree ? a.decree < b.decree : a.index < b.index; }
+    friend std::ostream& operator<<(std::ostream& out, Position at) { return out << at.decree << '.' << at.index; }
+};
+
+// Names a request that is applied once, however often it is repeated.
+struct RequestId {
+    std::uint64_t client = 0;  // It has one request at a time.
+    std::uint64_t number = 0;  // It is higher for each new request of the client.
+};
+
+// A command that was applied.
+template <class Command> struct Applied {
+    Position position;
+    Time time;                       // That of its batch, or the beginning of 1970 for a state that keeps no time.
+    std::optional<Command> command;  // It is empty if the state got only the time.
+};
+
+// A part of the stream of applied commands.
+template <class Command> struct Portion {
+    std::vector<Applied<Command>> commands;
+    Position next;  // The stream continues here.
+};
+
+// What was read from a state, and the position from which the stream continues that state.
+template <class T> struct Followed {
+    T value;
+    Position next;
+};
+
+// What a replica does.
+struct Progress {
+    bool is_leader = false;
+    bool has_ended = false;
+    std::uint32_t version = 0;  // The version of the set, as far as this member has applied the log.
+    std::uint64_t applied = 0;  // The last applied decree.
+    std::uint64_t run = 0;      // How often a state was loaded.
+};
+
+// A member of the set.
+struct Member {
+    std::string id;
+    std::string client_address;  // Where clients reach it, or an empty text.
+    bool is_voting = false;
+    bool is_leader = false;  // As far as the member knows that was asked.
+};
+
+// Whether the set can count on a replica.
+struct Health {
+    bool is_ready = false;
+    bool needs_restart = false;  // It has ended or is stuck. With neither flag it waits, and a restart would not help.
+    std::string why;             // It is empty if the replica is ready.
+};
+
+// ---- Errors
+
+// Why a call has failed. Up to Failed these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
+enum class Code {
+    NotLeader = RSL_OUTCOME_NOT_LEADER,
+    NotTaken = RSL_OUTCOME_NOT_TAKEN,
+    Busy = RSL_OUTCOME_BUSY,
+    Invalid = RSL_OUTCOME_INVALID,
+    TooEarly = RSL_OUTCOME_TOO_EARLY,
+    Stopped = RSL_OUTCOME_STOPPED,
+    Unknown = RSL_OUTCOME_UNKNOWN,
+    Outdated = RSL_OUTCOME_OUTDATED,
+    AnswerLost = RSL_OUTCOME_ANSWER_LOST,
+    Forgotten = RSL_OUTCOME_FORGOTTEN,
+    TimedOut = RSL_OUTCOME_TIMED_OUT,
+    FellBehind = RSL_OUTCOME_FELL_BEHIND,
+    Failed = RSL_OUTCOME_FAILED,
+    WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
+    Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
+    Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.
+};
+
+// A failure. what() gives the reason.
+class Error : public std::runtime_error {
+public:
+    Error(Code kind, const std::string& why, bool had_no_effect, std::exception_ptr thrown = nullptr)
+        : std::runtime_error(why), code_(kind), is_not_executed_(had_no_effect), cause_(std::move(thrown)) {}
+    explicit Error(const rsl_outcome& outcome)
+        : std::runtime_error(outcome.text), code_(static_cast<Code>(outcome.code)), is_not_executed_(outcome.is_not_executed != 0),
+          leader_(outcome.leader), leader_address_(outcome.leader_address), number_(outcome.number),
+          oldest_{outcome.position.decree, outcome.position.index} {}
+
+    Code code() const noexcept { return code_; }
+    // Whether the call certainly had no effect, so that a repeat is harmless.
+    bool is_not_executed() const noexcept { return is_not_executed_; }
+    // After a failed write: the member that leads, or an empty text.
+    const std::string& leader() const noexcept { return leader_; }
+    // Where clients reach that member, or an empty text.
+    const std::string& leader_address() const noexcept { return leader_address_; }
+    // With Forgotten: the number that the client's next request has to exceed.
+    std::uint64_t number() const noexcept { return number_; }
+    // With FellBehind: the first position that the member has.
+    Position oldest() const noexcept { return oldest_; }
+    // With Exception: what was thrown.
+    std::exception_ptr cause() const noexcept { return cause_; }
+    // Throws the cause if there is one, and otherwise this error.
+    [[noreturn]] void rethrow() const {
+        if (cause_) std::rethrow_exception(cause_);
+        throw *this;
+    }
+
+private:
+    Code code_;
+    bool is_not_executed_;
+    std::exception_ptr cause_;
+    std::string leader_, leader_address_;
+    std::uint64_t number_ = 0;
+    Position oldest_;
+};
+
+// A value, or the reason why there is none. T may be void.
+template <class T> class [[nodiscard]] Result {
+    using Value = std::conditional_t<std::is_void_v<T>, std::monostate, T>;
+
+public:
+    Result(Value held) : either_(std::in_place_index<0>, std::move(held)) {}
+    Result(Error failure) : either_(std::in_place_index<1>, std::move(failure)) {}
+
+    bool ok() const noexcept { return either_.index() == 0; }
+    explicit operator bool() const noexcept { return ok(); }
+    // The reason. It throws std::bad_variant_access if there is a value.
+    const Error& error() const { return std::get<1>(either_); }
+    // The value. Without one it throws, as Error::rethrow does; so do * and ->.
+    std::add_lvalue_reference_t<T> value() & { return static_cast<std::add_lvalue_reference_t<T>>(checked(*this)); }
+    decltype(auto) value() const& { return static_cast<std::add_lvalue_reference_t<const T>>(checked(*this)); }
+    T value() && { return static_cast<T>(std::move(checked(*this))); }
+    Value& operator*() & { return checked(*this); }
+    const Value& operator*() const& { return checked(*this); }
+    Value operator*() && { return std::move(checked(*this)); }
+    Value* operator->() { return std::addressof(checked(*this)); }
+    const Value* operator->() const { return std::addressof(checked(*this)); }
+
+private:
+    template <class Self> static auto& checked(Self& self) {
+        if (!self.ok()) self.error().rethrow();
+        return std::get<0>(self.either_);
+    }
+
+    std::variant<Value, Error> either_;
+};
+
+// ---- Formats
+
+// How commands and answers become bytes. The formats of this header are those of Rust. For a type of your own, write:
+//
+//     template <> struct rsl::Codec<Transfer> {
+//         static void encode(const Transfer& value, std::string& into);  // Appends the bytes.
+//         static Transfer decode(std::string_view bytes);                // Throws unless exactly these bytes are a value.
+//     };
+//
+// decode must throw rather than ignore a part, because this member would continue with another state than a newer one.
+template <class T, class Enable = void> struct Codec {};
+
+namespace detail {
+
+template <class T> inline constexpr bool is_bytes = std::is_same_v<T, std::string> || std::is_same_v<T, std::vector<char>> ||
+    std::is_same_v<T, std::vector<unsigned char>> || std::is_same_v<T, std::vector<std::byte>>;
+
+template <class T, bool = std::is_integral_v<T>> inline constexpr bool is_integer64 = false;
+template <class T> inline constexpr bool is_integer64<T, true> = sizeof(T) == 8;
+
+template <class T> std::string_view view_of(const T& bytes) { return {reinterpret_cast<const char*>(bytes.data()), bytes.size()}; }
+
+}  // namespace detail
+
+// Strings and vectors of bytes are written as they are.
+template <class T> struct Codec<T, std::enable_if_t<detail::is_bytes<T>>> {
+    static void encode(const T& value, std::string& into) { into += detail::view_of(value); }
+    static T decode(std::string_view bytes) {
+        auto first = reinterpret_cast<const typename T::value_type*>(bytes.data());
+        return T(first, first + bytes.size());
+    }
+};
+
+// An integer of 64 bits has 8 bytes, the lowest one first.
+template <class T> struct Codec<T, std::enable_if_t<detail::is_integer64<T>>> {
+    static void encode(T value, std::string& into) {
+        for (int shift = 0; shift < 64; shift += 8) into += static_cast<char>(static_cast<std::uint64_t>(value) >> shift);
+    }
+    static T decode(std::string_view bytes) {
+        if (bytes.size() != 8) throw std::invalid_argument("an integer has 8 bytes, not " + std::to_string(bytes.size()));
+        std::uint64_t value = 0;
+        for (std::size_t at = 0; at < 8; ++at) value |= std::uint64_t{static_cast<unsigned char>(bytes[at])} << (8 * at);
+        return static_cast<T>(value);
+    }
+};
+
+// An optional is the byte 0, or the byte 1 and its value.
+template <class T> struct Codec<std::optional<T>> {
+    static void encode(const std::optional<T>& value, std::string& into) {
+        into += value ? '\1' : '\0';
+        if (value) Codec<T>::encode(*value, into);
+    }
+    static std::optional<T> decode(std::string_view bytes) {
+        if (bytes.size() == 1 && bytes[0] == '\0') return std::nullopt;
+        if (bytes.empty() || bytes[0] != '\1') throw std::invalid_argument("an optional is 0, or 1 and a value");
+        return std::optional<T>(std::in_place, Codec<T>::decode(bytes.substr(1)));
+    }
+};
+
+// Like () in Rust, it has no bytes.
+template <> struct Codec<std::monostate> {
+    static void encode(std::monostate, std::string&) {}
+    static std::monostate decode(std::string_view) { return {}; }
+};
+
+// ---- Settings
+
+// How much a log entry matters. An alert needs an operator.
+enum class Level { Debug = RSL_ENTRY_DEBUG, Info, Warning, Error, Alert };
+
+// Settings by name, such as {{"id", "1"}, {"election_delay", "3 s"}}. docs/FFI.md and docs/SETTINGS.md list the names.
+struct Settings {
+    using Pair = std::pair<std::string, std::string>;
+
+    Settings() = default;
+    Settings(std::initializer_list<Pair> first) : values(first) {}
+    // Of two values with the same name, the later one counts.
+    Settings& set(std::string name, std::string value) {
+        values.emplace_back(std::move(name), std::move(value));
+        return *this;
+    }
+
+    std::vector<Pair> values;
+    // Takes the log entries in place of standard error. It runs on several threads at once, must return soon, and may not call a replica.
+    std::function<void(Level, std::string_view)> log;
+    Level log_level = Level::Warning;  // The lowest level that is logged.
+};
+
+// ---- The way into the library and out of it
+
+namespace detail {
+
+// The text of the exception that is being handled. It is valid until that handler ends.
+inline const char* thrown_text() noexcept {
+    try {
+        throw;
+    } catch (const std::exception& thrown) {
+        return thrown.what();
+    } catch (...) {
+        return "an exception that is no std::exception";
+    }
+}
+
+inline Error thrown_error() { return Error(Code::Exception, thrown_text(), true, std::current_exception()); }
+
+// The error of a function of the C ABI that has just failed on this thread.
+inline Error refusal(rsl_status status) {
+    std::string text(rsl_last_error(nullptr, 0), '\0');
+    rsl_last_error(text.data(), text.size() + 1);
+    switch (status) {
+    case RSL_E_ARGUMENT: return Error(Code::Invalid, text, true);
+    case RSL_E_STATE: return Error(Code::Stopped, text, true);
+    case RSL_E_CONFIG: return Error(Code::WrongSetting, text, true);
+    case RSL_E_REENTRANT: return Error(Code::Reentrant, text, true);
+    default: return Error(Code::Failed, text, false);
+    }
+}
+
+inline void check(rsl_status status) {
+    if (status != RSL_OK) throw refusal(status);
+}
+
+inline Error moved_from() { return Error(Code::Stopped, "this object has been moved from", true); }
+
+// Runs steps that throw an Error, for a function that returns it.
+template <class T, class Steps> Result<T> attempt(Steps steps) {
+    try {
+        return steps();
+    } catch (const Error& error) {
+        return error;
+    }
+}
+
+// The C ABI would take a NUL for the end, and act on another name than was meant.
+inline const char* c_text(const std::string& text, Code code = Code::Invalid, const char* name = "an argument") {
+    if (text.find('\0') != std::string::npos) throw Error(code, std::string(name) + ": contains a NUL", true);
+    return text.c_str();
+}
+
+inline std::string text_of(const std::filesystem::path& path) { return std::string(view_of(path.u8string())); }
+
+inline std::filesystem::path path_of(std::string_view text) {
+#ifdef __cpp_lib_char8_t
+    return std::u8string(text.begin(), text.end());
+#else
+    return std::filesystem::u8path(text);
+#endif
+}
+
+inline std::vector<rsl_setting> lend(const Settings& settings) {
+    std::vector<rsl_setting> lent;
+    for (const auto& [name, value] : settings.values) {
+        lent.push_back({c_text(name, Code::WrongSetting, name.c_str()), c_text(value, Code::WrongSetting, name.c_str())});
+    }
+    return lent;
+}
+
+// An older library lacks the functions, and the loader may notice that only at their first call, by ending the process.
+inline void check_abi() {
+    const std::uint32_t abi = rsl_abi_version();
+    if (abi >> 16 != RSL_ABI_MAJOR || (abi & 0xffff) < RSL_ABI_MINOR) {
+        throw Error(Code::Failed, "the library does not have the ABI of the header that this program was compiled with", true);
+    }
+}
+
+inline std::string_view view_of(const std::uint8_t* bytes, std::size_t len) { return {reinterpret_cast<const char*>(bytes), len}; }
+inline Position position_of(rsl_position at) { return {at.decree, at.index}; }
+inline Time time_of(std::uint64_t us) { return Time(Time::duration(static_cast<Time::rep>(std::min<std::uint64_t>(us, INT64_MAX)))); }
+inline std::uint64_t microseconds(Time time) { return static_cast<std::uint64_t>(std::max<Time::rep>(time.time_since_epoch().count(), 0)); }
+
+// At least 1, because 0 means the default to the C ABI.
+inline std::uint32_t limit_of(std::chrono::milliseconds time) {
+    return static_cast<std::uint32_t>(std::clamp<std::int64_t>(time.count(), 1, UINT32_MAX));
+}
+
+// Marks a thread that the library has called, where waiting for a call could wait for that very thread.
+struct Inside {
+    static int& depth() noexcept {
+        static thread_local int count = 0;
+        return count;
+    }
+    Inside() noexcept { ++depth(); }
+    Inside(const Inside&) = delete;
+    ~Inside() { --depth(); }
+};
+
+// Runs a callback of the library, which no exception may leave.
+template <class Body> std::int32_t guarded(Body body) noexcept {
+    const Inside inside;
+    try {
+        body();
+        return 0;
+    } catch (...) {
+        return rsl_callback_failed(thrown_text());
+    }
+}
+
+using Log = std::function<void(Level, std::string_view)>;
+
+// Logs the exception that is being handled, which has no caller to go to.
+inline void report(const std::weak_ptr<const Log>& to) noexcept {
+    const char* text = thrown_text();
+    try {
+        const std::string entry = std::string("an exception has left the completion of a call: ") + text;
+        if (const auto log = to.lock(); log && *log) return (*log)(Level::Error, entry);
+        std::fprintf(stderr, "%s\n", entry.c_str());
+    } catch (...) {
+        // The log itself has failed, so there is nobody to tell.
+    }
+}
+
+inline constexpr std::size_t buffer_size = 64 << 10;
+
+class OutputBuffer final : public std::streambuf {
+public:
+    explicit OutputBuffer(rsl_output* into) : into_(into), space_(new char[buffer_size]) { setp(space_.get(), space_.get() + buffer_size); }
+
+private:
+    int sync() override {
+        check(rsl_output_write(into_, pbase(), static_cast<std::size_t>(pptr() - pbase())));
+        setp(pbase(), epptr());
+        return 0;
+    }
+    int_type overflow(int_type next) override {
+        sync();
+        return next == traits_type::eof() ? traits_type::not_eof(next) : sputc(traits_type::to_char_type(next));
+    }
+
+    rsl_output* into_;
+    std::unique_ptr<char[]> space_;
+};
+
+class InputBuffer final : public std::streambuf {
+public:
+    explicit InputBuffer(rsl_input* from) : from_(from), space_(new char[1 + buffer_size]) {}
+
+private:
+    int_type underflow() override {
+        // The last byte stays in front of the new ones, so that unget works at every place.
+        char* first = space_.get() + 1;
+        const bool has_last = gptr() != eback();
+        if (has_last) first[-1] = gptr()[-1];
+        std::size_t count = 0;
+        check(rsl_input_read(from_, first, buffer_size, &count));
+        setg(has_last ? first - 1 : first, first, first + count);
+        return count == 0 ? traits_type::eof() : traits_type::to_int_type(*first);
+    }
+
+    rsl_input* from_;
+    std::unique_ptr<char[]> space_;
+};
+
+// Streams have the classic locale, because that of the process may differ between members.
+template <class Write> void write_stream(rsl_output* into, Write&& write) {
+    OutputBuffer buffer(into);
+    std::ostream out(&buffer);
+    out.imbue(std::locale::classic());
+    out.exceptions(std::ios::badbit | std::ios::failbit);
+    write(out);
+    if (out.fail()) throw std::runtime_error("the stream has failed while the state was written");
+    buffer.pubsync();
+}
+
+template <class Read> void read_stream(rsl_input* from, Read&& read) {
+    InputBuffer buffer(from);
+    std::istream in(&buffer);
+    in.imbue(std::locale::classic());
+    in.exceptions(std::ios::badbit);
+    read(in);
+    // A loop that reads up to the end also leaves failbit, but together with eofbit.
+    if (in.bad() || (in.fail() && !in.eof())) throw std::runtime_error("load has left its stream failed before the end");
+}
+
+// The bytes of a value. They are in the value itself, or else in the space.
+template <class T> std::string_view encoded(const T& value, [[maybe_unused]] std::string& space) {
+    if constexpr (is_bytes<T>) {
+        return view_of(value);
+    } else {
+        Codec<T>::encode(value, space);
+        return space;
+    }
+}
+
+inline void put(rsl_output* into, std::string_view bytes) { check(rsl_output_write(into, bytes.data(), bytes.size())); }
+
+// Runs a function that may return void.
+template <class T, class Function> Result<T> result_of(Function&& function) {
+    if constexpr (std::is_void_v<T>) {
+        function();
+        return std::monostate();
+    } else {
+        return Result<T>(T(function()));
+    }
+}
+
+// ---- Calls in flight
+
+struct Waiter {
+    virtual void wake() = 0;
+
+protected:
+    ~Waiter() = default;
+};
+
+// A call in flight. The library and the Call each have a share in it, and whichever gives its share up last deletes it. One
+// atomic says who that is, so a call takes no lock.
+template <class T> class Pending {
+public:
+    virtual ~Pending() = default;
+
+    // Returns false if the call is complete. Otherwise another thread may wake the waiter even before this returns.
+    bool wake_later(Waiter* waiter) noexcept {
+        waiter_ = waiter;
+        Stage expected = running;
+        return stage_.compare_exchange_strong(expected, awaited, std::memory_order_acq_rel);
+    }
+    bool is_done() const noexcept { return stage_.load(std::memory_order_acquire) == done; }
+    void abandon() noexcept {
+        if (stage_.exchange(abandoned, std::memory_order_acq_rel) == done) delete this;
+    }
+    void complete() noexcept {
+        const Stage before = stage_.exchange(done, std::memory_order_acq_rel);
+        if (before == abandoned) delete this;
+        if (before != awaited) return;
+        // The waiter may delete this call, and even the replica.
+        const auto own_log = std::move(log);
+        try {
+            waiter_->wake();
+        } catch (...) {
+            report(own_log);
+        }
+    }
+
+    static void RSL_CALL on_done(void* ctx, const rsl_outcome* outcome) noexcept {
+        const Inside inside;
+        auto* self = static_cast<Pending*>(ctx);
+        try {
+            self->settle(*outcome);
+        } catch (...) {
+            // There was no memory for the error. The call is completed without a result, which its caller gets as bad_alloc.
+        }
+        self->complete();
+    }
+
+    std::optional<Result<T>> result;
+    std::weak_ptr<const Log> log;
+
+private:
+    // Sets the result of a call that has succeeded.
+    virtual void succeed(const rsl_outcome& outcome) = 0;
+
+    void settle(const rsl_outcome& outcome) {
+        if (outcome.code != RSL_OUTCOME_OK) {
+            result.emplace(Error(outcome));
+            return;
+        }
+        try {
+            succeed(outcome);
+        } catch (...) {
+            result.emplace(thrown_error());
+        }
+    }
+
+    enum Stage { running, awaited, abandoned, done };
+    std::atomic<Stage> stage_{running};
+    Waiter* waiter_ = nullptr;
+};
+
+// A call whose result is made from its outcome alone.
+template <class T, Result<T> (*convert)(const rsl_outcome&)> class Converted final : public Pending<T> {
+    void succeed(const rsl_outcome& outcome) override { this->result.emplace(convert(outcome)); }
+};
+
+inline Result<void> nothing(const rsl_outcome&) { return std::monostate(); }
+inline Result<std::filesystem::path> file_of(const rsl_outcome& outcome) { return path_of(outcome.text); }
+
+template <class Answer> Result<Answer> answer_of([[maybe_unused]] const rsl_outcome& outcome) {
+    if constexpr (std::is_void_v<Answer>) {
+        return std::monostate();
+    } else {
+        try {
+            return Codec<Answer>::decode(view_of(outcome.answer, outcome.answer_len));
+        } catch (...) {
+            return Error(Code::AnswerLost, std::string("the command was applied, and its answer cannot be read: ") + thrown_text(), false);
+        }
+    }
+}
+
+template <class Command> Result<Portion<Command>> portion_of(const rsl_outcome& outcome) {
+    Portion<Command> portion{{}, position_of(outcome.position)};
+    portion.commands.reserve(outcome.command_count);
+    for (std::size_t at = 0; at < outcome.command_count; ++at) {
+        const rsl_command& one = outcome.commands[at];
+        portion.commands.push_back({position_of(one.position), time_of(one.time_us), std::nullopt});
+        if (one.bytes) portion.commands.back().command.emplace(Codec<Command>::decode(view_of(one.bytes, one.len)));
+    }
+    return Result<Portion<Command>>(std::move(portion));
+}
+
+// A reference would outlive the lock on the state, so a read returns a copy.
+template <class State, class Read> using ReadResult = std::decay_t<std::invoke_result_t<Read&, const State&>>;
+
+// A read. T is what the function returns, or that with a position.
+template <class State, class Read, class T = ReadResult<State, Read>> class Reading final : public Pending<T> {
+    using Value = ReadResult<State, Read>;
+
+public:
+    explicit Reading(Read read) : read_(std::move(read)) {}
+
+    static void RSL_CALL on_read(void* ctx, const void* state) noexcept {
+        const Inside inside;
+        auto* self = static_cast<Reading*>(static_cast<Pending<T>*>(ctx));
+        try {
+            self->value_.emplace(result_of<Value>([&]() -> decltype(auto) { return std::invoke(self->read_, *static_cast<const State*>(state)); }));
+        } catch (...) {
+            self->thrown_ = std::current_exception();
+        }
+    }
+
+private:
+    void succeed([[maybe_unused]] const rsl_outcome& outcome) override {
+        if (thrown_) std::rethrow_exception(thrown_);
+        if constexpr (std::is_same_v<T, Value>) {
+            this->result.emplace(std::move(value_).value());
+        } else {
+            this->result.emplace(T{std::move(value_).value().value(), position_of(outcome.position)});
+        }
+    }
+
+    Read read_;
+    std::optional<Result<Value>> value_;
+    std::exception_ptr thrown_;
+};
+
+template <class T> class Awaiter;
+
+}  // namespace detail
+
+// A call that has begun. Take its result once: with get, result, future, then or co_await. Dropping it does not take the call back.
+//
+// A callback and a coroutine continue on the replica's one thread for completions, or at once if the call is complete. They must
+// not block, because every other call of the replica waits for them.
+template <class T> class [[nodiscard]] Call {
+public:
+    // Waits, and returns the value or throws, as Result::value does.
+    T get() { return result().value(); }
+
+    // Waits, and returns the value or the error. A callback that would have to wait gets Reentrant, and the call continues.
+    Result<T> result() {
+        struct Sleeper final : detail::Waiter {
+            // The sleeper is gone as soon as it can take the lock, so it is notified before that.
+            void wake() override {
+                const std::lock_guard<std::mutex> lock(mutex);
+                is_woken = true;
+                woken.notify_one();
+            }
+            std::mutex mutex;
+            std::condition_variable woken;
+            bool is_woken = false;
+        };
+        if (is_done()) return take();
+        if (detail::Inside::depth() > 0) return Error(Code::Reentrant, "a callback must not wait for a call: use then or co_await", false);
+        Sleeper sleeper;
+        if (pending_->wake_later(&sleeper)) {
+            std::unique_lock<std::mutex> lock(sleeper.mutex);
+            sleeper.woken.wait(lock, [&] { return sleeper.is_woken; });
+        }
+        return take();
+    }
+
+    // Calls the callback exactly once, with a Result<T>. An exception that leaves it is logged.
+    template <class Callback> void then(Callback callback) {
+        static_assert(std::is_invocable_v<Callback&, Result<T>>, "rsl: the callback of then takes an rsl::Result of the call's value");
+        struct Continuation final : detail::Waiter {
+            Continuation(Call&& from, Callback&& to) : function(std::move(to)), call(std::move(from)) {}
+            void wake() override {
+                const std::unique_ptr<Continuation> self(this);
+                function(call.take());
+            }
+            Callback function;
+            Call call;
+        };
+        detail::Pending<T>* pending = pending_.get();
+        auto* continuation = new Continuation(std::move(*this), std::move(callback));
+        if (pending && pending->wake_later(continuation)) return;
+        // The same rules hold as if the call had been slower.
+        const detail::Inside inside;
+        const auto log = pending ? pending->log : std::weak_ptr<const detail::Log>();
+        try {
+            continuation->wake();
+        } catch (...) {
+            detail::report(log);
+        }
+    }
+
+    // A future with the value, or with the exception that get would throw.
+    std::future<T> future() {
+        std::promise<T> promise;
+        std::future<T> promised = promise.get_future();
+        then([kept = std::move(promise)](Result<T> outcome) mutable {
+            try {
+                if constexpr (std::is_void_v<T>) {
+                    outcome.value();
+                    kept.set_value();
+                } else {
+                    kept.set_value(std::move(outcome).value());
+                }
+            } catch (...) {
+                kept.set_exception(std::current_exception());
+            }
+        });
+        return promised;
+    }
+
+    // Whether the result can be taken without waiting.
+    bool is_done() const noexcept { return !pending_ || pending_->is_done(); }
+
+private:
+    template <class> friend class Replicated;
+    friend class detail::Awaiter<T>;
+
+    struct Abandon {
+        void operator()(detail::Pending<T>* pending) const noexcept { pending->abandon(); }
+    };
+
+    explicit Call(detail::Pending<T>* pending) noexcept : pending_(pending) {}
+
+    Result<T> take() {
+        const auto pending = std::move(pending_);
+        if (!pending) return Error(Code::Invalid, "the result of this call has been taken", false);
+        if (!pending->result) throw std::bad_alloc();
+        return std::move(*pending->result);
+    }
+
+    std::unique_ptr<detail::Pending<T>, Abandon> pending_;
+};
+
+#ifdef __cpp_impl_coroutine
+
+namespace detail {
+
+template <class T> class Awaiter : Waiter {
+public:
+    explicit Awaiter(Call<T>&& call) noexcept : call_(std::move(call)) {}
+    Awaiter(Awaiter&&) = default;
+    virtual ~Awaiter() = default;
+
+    bool await_ready() const noexcept { return call_.is_done(); }
+    // Once the waiter is known, the coroutine may run on another thread and destroy this object, so nothing may follow that.
+    bool await_suspend(std::coroutine_handle<> coroutine) noexcept {
+        coroutine_ = coroutine;
+        return call_.pending_->wake_later(this);
+    }
+    Result<T> await_resume() { return call_.take(); }
+
+private:
+    void wake() override { std::coroutine_handle<>(coroutine_).resume(); }
+
+    Call<T> call_;
+    std::coroutine_handle<> coroutine_;
+};
+
+template <class T> struct ValueAwaiter final : Awaiter<T> {
+    using Awaiter<T>::Awaiter;
+    T await_resume() { return Awaiter<T>::await_resume().value(); }
+};
+
+}  // namespace detail
+
+// co_await gives the value of a call or throws, as get does.
+template <class T> auto operator co_await(Call<T>&& call) noexcept { return detail::ValueAwaiter<T>(std::move(call)); }
+template <class T> auto operator co_await(Call<T>& call) noexcept { return detail::ValueAwaiter<T>(std::move(call)); }
+
+// co_await as_result(call) gives a Result instead.
+template <class T> auto as_result(Call<T> call) noexcept { return detail::Awaiter<T>(std::move(call)); }
+
+#endif
+
+// ---- A class as an application of the C ABI
+
+namespace detail {
+
+template <class, template <class...> class Expression, class... Types> inline constexpr bool compiles = false;
+template <template <class...> class Expression, class... Types>
+inline constexpr bool compiles<std::void_t<Expression<Types...>>, Expression, Types...> = true;
+
+template <class Expected, class Found> using Is = std::enable_if_t<std::is_same_v<Expected, Found>>;
+template <class Found> using IsVoid = Is<void, Found>;
+template <class Found> using IsHash = std::enable_if_t<is_integer64<Found> && std::is_unsigned_v<Found>>;
+template <class Found, class Expected> using Becomes = std::enable_if_t<std::is_convertible_v<Found, Expected>>;
+template <class T> T& lvalue();
+
+template <class T> using Encodes = IsVoid<decltype(Codec<T>::encode(lvalue<const T>(), lvalue<std::string>()))>;
+template <class T> using Decodes = Is<T, decltype(Codec<T>::decode(std::string_view()))>;
+template <class T> inline constexpr bool has_codec = compiles<void, Encodes, T> && compiles<void, Decodes, T>;
+
+template <class S> using AppliesAt = Becomes<decltype(lvalue<S>().apply(std::declval<typename S::Command>(), Position())), typename S::Answer>;
+template <class S> using Applies = Becomes<decltype(lvalue<S>().apply(std::declval<typename S::Command>())), typename S::Answer>;
+
+// has_NAME tells whether a class has any member of that name, even a private or overloaded one: the name is then ambiguous in a
+// class that also inherits it from elsewhere. fits_NAME tells whether the member can be used as the last argument says.
+#define RSL_MEMBER_(name, ...)                                                                    \
+    struct With_##name {                                                                          \
+        int name;                                                                                 \
+    };                                                                                            \
+    template <class S> using Lacks_##name = decltype(&Both<S, With_##name>::name);                \
+    template <class S> using Fits_##name = __VA_ARGS__;                                           \
+    template <class S> inline constexpr bool has_##name = !compiles<void, Lacks_##name, S>;       \
+    template <class S> inline constexpr bool fits_##name = compiles<void, Fits_##name, S>;        \
+    template <class S> inline constexpr bool lacks_or_fits_##name = !has_##name<S> || fits_##name<S>
+
+struct Nothing {};
+template <class S, class Other> struct Both : std::conditional_t<std::is_final_v<S>, Nothing, S>, Other {};
+
+// The braces around a number refuse a parameter that is too narrow for it.
+RSL_MEMBER_(save, IsVoid<decltype(lvalue<const S>().save(lvalue<std::ostream>()))>);
+RSL_MEMBER_(load, IsVoid<decltype(lvalue<S>().load(lvalue<std::istream>()))>);
+RSL_MEMBER_(snapshot, IsVoid<decltype(lvalue<std::decay_t<decltype(lvalue<const S>().snapshot())>>()(lvalue<std::ostream>()))>);
+RSL_MEMBER_(advance, IsVoid<decltype(lvalue<S>().advance(Time()))>);
+RSL_MEMBER_(alarm, Is<std::optional<Time>, std::decay_t<decltype(lvalue<const S>().alarm())>>);
+RSL_MEMBER_(digest, IsHash<decltype(lvalue<const S>().digest())>);
+RSL_MEMBER_(service_version, Is<std::uint32_t, decltype(S::service_version())>);
+RSL_MEMBER_(required_version, Is<std::uint32_t, decltype(S::required_version(lvalue<const typename S::Command>()))>);
+RSL_MEMBER_(use_set_version, IsVoid<decltype(lvalue<S>().use_set_version({lvalue<std::uint32_t>()}))>);
+RSL_MEMBER_(begin, IsVoid<decltype(lvalue<S>().begin())>);
+RSL_MEMBER_(commit, IsVoid<decltype(lvalue<S>().commit(Notes()))>);
+RSL_MEMBER_(rollback, IsVoid<decltype(lvalue<S>().rollback())>);
+RSL_MEMBER_(sync, IsVoid<decltype(lvalue<S>().sync(Notes()))>);
+RSL_MEMBER_(note, Is<std::optional<std::string>, decltype(lvalue<const S>().note({lvalue<std::uint32_t>()}))>);
+#undef RSL_MEMBER_
+
+// begin does not count, because containers have it too.
+template <class S> inline constexpr bool is_on_disk = has_commit<S> || has_sync<S> || has_note<S>;
+
+template <class S> constexpr bool check_members() {
+    static_assert(!std::is_final_v<S>, "rsl: a state must not be final, because its members could not be checked then");
+    static_assert(has_codec<typename S::Command>, "rsl: Command needs an rsl::Codec with encode and decode");
+    static_assert(std::disjunction_v<std::is_void<typename S::Answer>, std::bool_constant<has_codec<typename S::Answer>>>,
+                  "rsl: Answer needs an rsl::Codec with encode and decode, or has to be void");
+    static_assert(compiles<void, Applies, S> || compiles<void, AppliesAt, S>,
+                  "rsl: a state needs the public member: Answer apply(Command), or Answer apply(Command, rsl::Position)");
+    static_assert(fits_load<S>, "rsl: a state needs the public member: void load(std::istream&)");
+    static_assert(has_save<S> || has_snapshot<S>, "rsl: a state needs save or snapshot");
+    static_assert(lacks_or_fits_save<S>, "rsl: save has to be public: void save(std::ostream&) const");
+    static_assert(lacks_or_fits_snapshot<S>, "rsl: snapshot has to be public and const, and return a function: void(std::ostream&)");
+    static_assert(lacks_or_fits_advance<S>, "rsl: advance has to be public: void advance(rsl::Time)");
+    static_assert(lacks_or_fits_alarm<S>, "rsl: alarm has to be public: std::optional<rsl::Time> alarm() const");
+    static_assert(!has_alarm<S> || has_advance<S>, "rsl: a state with an alarm needs: void advance(rsl::Time)");
+    static_assert(lacks_or_fits_digest<S>, "rsl: digest has to be public: std::uint64_t digest() const");
+    static_assert(lacks_or_fits_service_version<S>, "rsl: service_version has to be public: static std::uint32_t service_version()");
+    static_assert(lacks_or_fits_required_version<S>,
+                  "rsl: required_version has to be public: static std::uint32_t required_version(const Command&)");
+    static_assert(lacks_or_fits_use_set_version<S>, "rsl: use_set_version has to be public: void use_set_version(std::uint32_t)");
+    if constexpr (is_on_disk<S>) {
+#define RSL_ON_DISK_ "rsl: a state with commit, sync or note is on disk, and needs the public member: "
+        static_assert(fits_begin<S>, RSL_ON_DISK_ "void begin()");
+        static_assert(fits_commit<S>, RSL_ON_DISK_ "void commit(const rsl::Notes&)");
+        static_assert(fits_rollback<S>, RSL_ON_DISK_ "void rollback()");
+        static_assert(fits_sync<S>, RSL_ON_DISK_ "void sync(const rsl::Notes&)");
+        static_assert(fits_note<S>, RSL_ON_DISK_ "std::optional<std::string> note(std::uint32_t) const");
+        static_assert(has_snapshot<S>, RSL_ON_DISK_ "snapshot() const");
+#undef RSL_ON_DISK_
+    }
+    return true;
+}
+
+// Makes a state with its constructor.
+template <class S> struct Construct {
+    S operator()() const {
+        static_assert(std::is_default_constructible_v<S>, "rsl: a state needs a default constructor, or start a function that makes it");
+        return S();
+    }
+    S operator()(const std::filesystem::path& store) const {
+        static_assert(std::is_constructible_v<S, const std::filesystem::path&>,
+                      "rsl: a state on disk needs a constructor from a std::filesystem::path, or start a function that opens it");
+        return S(store);
+    }
+};
+
+// What the library holds for an application, until it releases that.
+template <class Make> struct Context {
+    Make make;
+    std::shared_ptr<const Log> log;
+};
+
+template <class S, class Make> struct Application {
+    using Command = typename S::Command;
+    using Answer = typename S::Answer;
+
+    // The table owns a new context, which any start releases.
+    static rsl_application table(Make make, const std::shared_ptr<const Log>& entries, Level level) {
+        rsl_application all{};
+        all.struct_size = sizeof all;
+        all.release = release;
+        all.log = *entries ? log : nullptr;
+        all.log_level = static_cast<std::int32_t>(level);
+        all.create = create;
+        all.destroy = destroy<S>;
+        all.apply = apply;
+        all.load = load;
+        if constexpr (fits_service_version<S>) all.version = S::service_version();
+        if constexpr (fits_save<S>) all.save = save;
+        if constexpr (fits_use_set_version<S>) all.use_version = use_version;
+        if constexpr (fits_advance<S>) all.advance = advance;
+        if constexpr (fits_alarm<S>) all.alarm = alarm;
+        if constexpr (fits_digest<S>) all.digest = digest;
+        if constexpr (fits_snapshot<S>) {
+            using Snapshot = std::decay_t<decltype(lvalue<const S>().snapshot())>;
+            all.snapshot = snapshot<Snapshot>;
+            all.save_snapshot = save_snapshot<Snapshot>;
+            all.destroy_snapshot = destroy<Snapshot>;
+        }
+        if constexpr (is_on_disk<S>) {
+            all.begin = begin;
+            all.commit = commit;
+            all.rollback = rollback;
+            all.sync = sync;
+            all.note = note;
+        }
+        all.ctx = new Context<Make>{std::move(make), entries};
+        return all;
+    }
+
+    static S& own(void* state) { return *static_cast<S*>(state); }
+    static const S& own(const void* state) { return *static_cast<const S*>(state); }
+    static Notes notes_of(const rsl_note* notes, std::size_t count) {
+        Notes all;
+        all.reserve(count);
+        for (std::size_t at = 0; at < count; ++at) all.emplace_back(notes[at].key, view_of(notes[at].bytes, notes[at].len));
+        return all;
+    }
+    static Command decode(const rsl_command& command) {
+        try {
+            return Codec<Command>::decode(view_of(command.bytes, command.len));
+        } catch (...) {
+            throw std::runtime_error(std::string("a command that another version of the service has written cannot be read: ") + thrown_text());
+        }
+    }
+    static Answer run(S& state, const rsl_command& command) {
+        if constexpr (compiles<void, AppliesAt, S>) {
+            return state.apply(decode(command), position_of(command.position));
+        } else {
+            return state.apply(decode(command));
+        }
+    }
+
+    // The object is exactly a T, so its destructor need not be virtual.
+#ifdef __GNUC__
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdelete-non-virtual-dtor"
+#endif
+    template <class T> static void RSL_CALL destroy(void* object) noexcept {
+        guarded([&] { delete static_cast<T*>(object); });
+    }
+#ifdef __GNUC__
+#pragma GCC diagnostic pop
+#endif
+    static void RSL_CALL release(void* ctx) noexcept { destroy<Context<Make>>(ctx); }
+    static void RSL_CALL log(void* ctx, std::int32_t level, const char* text) noexcept {
+        const Inside inside;
+        try {
+            (*static_cast<Context<Make>*>(ctx)->log)(static_cast<Level>(level), text);
+        } catch (...) {
+            // The log itself has failed, so there is nobody to tell.
+        }
+    }
+    static std::int32_t RSL_CALL create(void* ctx, [[maybe_unused]] const char* store, void** state) noexcept {
+        return guarded([&] {
+            const Make& make = static_cast<Context<Make>*>(ctx)->make;
+            if constexpr (is_on_disk<S>) {
+                *state = new S(make(path_of(store)));
+            } else {
+                *state = new S(make());
+            }
+        });
+    }
+    static std::int32_t RSL_CALL apply(void* state, const rsl_command* command, [[maybe_unused]] rsl_output* answer) noexcept {
+        return guarded([&] {
+            if constexpr (std::is_void_v<Answer>) {
+                run(own(state), *command);
+            } else {
+                std::string space;
+                put(answer, encoded(run(own(state), *command), space));
+            }
+        });
+    }
+    static std::int32_t RSL_CALL save(const void* state, rsl_output* into) noexcept {
+        return guarded([&] { write_stream(into, [&](std::ostream& out) { own(state).save(out); }); });
+    }
+    static std::int32_t RSL_CALL load(void* state, rsl_input* from) noexcept {
+        return guarded([&] { read_stream(from, [&](std::istream& in) { own(state).load(in); }); });
+    }
+    template <class Snapshot> static std::int32_t RSL_CALL snapshot(const void* state, void** taken) noexcept {
+        return guarded([&] { *taken = new Snapshot(own(state).snapshot()); });
+    }
+    template <class Snapshot> static std::int32_t RSL_CALL save_snapshot(void* taken, rsl_output* into) noexcept {
+        return guarded([&] { write_stream(into, *static_cast<Snapshot*>(taken)); });
+    }
+    static std::int32_t RSL_CALL use_version(void* state, std::uint32_t version) noexcept {
+        return guarded([&] { own(state).use_set_version(version); });
+    }
+    static std::int32_t RSL_CALL advance(void* state, std::uint64_t time_us) noexcept {
+        return guarded([&] { own(state).advance(time_of(time_us)); });
+    }
+    static std::int32_t RSL_CALL alarm(void* state, std::uint64_t* time_us) noexcept {
+        return guarded([&] {
+            if (const std::optional<Time> time = std::as_const(own(state)).alarm()) *time_us = microseconds(*time);
+        });
+    }
+    static std::int32_t RSL_CALL digest(const void* state, std::uint64_t* hash) noexcept {
+        return guarded([&] { *hash = own(state).digest(); });
+    }
+    static std::int32_t RSL_CALL begin(void* state) noexcept {
+        return guarded([&] { own(state).begin(); });
+    }
+    static std::int32_t RSL_CALL commit(void* state, const rsl_note* notes, std::size_t count) noexcept {
+        return guarded([&] { own(state).commit(notes_of(notes, count)); });
+    }
+    static void RSL_CALL rollback(void* state) noexcept {
+        guarded([&] { own(state).rollback(); });
+    }
+    static std::int32_t RSL_CALL sync(void* state, const rsl_note* notes, std::size_t count) noexcept {
+        return guarded([&] { own(state).sync(notes_of(notes, count)); });
+    }
+    static std::int32_t RSL_CALL note(const void* state, std::uint32_t key, rsl_output* into) noexcept {
+        return guarded([&] {
+            if (const auto value = own(state).note(key)) put(into, *value);
+        });
+    }
+};
+
+// Runs a start of the C ABI. Returns the log, which lives for as long as the application does.
+template <class S, class Make, class Start> std::weak_ptr<const Log> launch(const Settings& settings, Make make, Start start) {
+    static_assert(check_members<S>());
+    static_assert(is_on_disk<S> ? std::is_invocable_v<const Make&, std::filesystem::path> : std::is_invocable_v<const Make&>,
+                  "rsl: the function that makes a state is const, and takes nothing, or for a state on disk a std::filesystem::path");
+    check_abi();
+    const std::vector<rsl_setting> lent = lend(settings);
+    const auto log = std::make_shared<const Log>(settings.log);
+    const rsl_application table = Application<S, Make>::table(std::move(make), log, settings.log_level);
+    const rsl_status status = start(&table, lent.data(), lent.size());
+    if (status == RSL_E_ABI) table.release(table.ctx);
+    check(status);
+    return log;
+}
+
+// A write of this command, whose bytes are in the command or in the space. One that cannot be read again would end every member.
+template <class S> rsl_write write_of(const typename S::Command& command, std::string& space) {
+    using Command = typename S::Command;
+    try {
+        const std::string_view bytes = encoded(command, space);
+        if constexpr (!is_bytes<Command> && !is_integer64<Command>) static_cast<void>(Codec<Command>::decode(bytes));
+        rsl_write write{};
+        write.struct_size = sizeof write;
+        write.bytes = reinterpret_cast<const std::uint8_t*>(bytes.data());
+        write.len = bytes.size();
+        if constexpr (fits_required_version<S>) write.required_version = S::required_version(command);
+        return write;
+    } catch (...) {
+        throw Error(Code::Invalid, std::string("the command cannot be replicated: ") + thrown_text(), true);
+    }
+}
+
+// Lends a function to the C ABI for the time of one call, and keeps an exception for the caller.
+template <class Argument, class Function> struct Lent {
+    static void RSL_CALL call(void* ctx, Argument argument) noexcept {
+        auto* self = static_cast<Lent*>(ctx);
+        const Inside inside;
+        try {
+            self->function(argument);
+        } catch (...) {
+            self->thrown = std::current_exception();
+        }
+    }
+
+    Function function;
+    std::exception_ptr thrown;
+};
+
+template <class Argument, class Function, class Use> void with_callback(Function function, Use use) {
+    Lent<Argument, Function> lent{std::move(function), nullptr};
+    check(use(&lent.call, &lent));
+    try {
+        if (lent.thrown) std::rethrow_exception(lent.thrown);
+    } catch (...) {
+        throw thrown_error();
+    }
+}
+
+}  // namespace detail
+
+// ---- A replica
+
+// One member of a set that replicates a State:
+//
+//     struct Sum {
+//         using Command = std::uint64_t;
+//         using Answer = std::uint64_t;
+//         Answer apply(Command more) { return total += more; }
+//         void save(std::ostream& out) const { out << total; }
+//         void load(std::istream& in) { in >> total; }
+//         std::uint64_t total = 0;
+//     };
+//
+// The state and the command alone must decide each answer and the next state. An exception in apply ends the member, and so every
+// member that applies the same command: an invalid command needs an answer that says so.
+//
+// Any thread may call a const function beside any other. After stop, and on an object that was moved from, calls give Stopped.
+template <class State> class Replicated {
+public:
+    using Command = typename State::Command;
+    using Answer = typename State::Answer;
+    using Timeout = std::chrono::milliseconds;
+
+    // Restores the state from the directory, and joins the set. It does not wait for other members. make returns an empty state, on
+    // any thread and before each load. For a state on disk it gets the directory of the store, and opens that.
+    template <class Make = detail::Construct<State>> static Result<Replicated> start(const Settings& settings, Make make = Make()) {
+        return detail::attempt<Replicated>([&] {
+            rsl_replica* replica = nullptr;
+            auto log = detail::launch<State>(settings, std::move(make), [&](auto table, auto values, std::size_t count) {
+                return rsl_replica_start(table, values, count, &replica);
+            });
+            return Replicated(replica, std::move(log));
+        });
+    }
+
+    Replicated(Replicated&& other) noexcept : replica_(std::exchange(other.replica_, nullptr)), log_(std::move(other.log_)) {}
+    Replicated& operator=(Replicated&& other) noexcept {
+        if (this == &other) return *this;
+        // The last completions may still use this object, so it changes only after them.
+        stop();
+        rsl_replica_free(std::exchange(replica_, std::exchange(other.replica_, nullptr)));
+        log_ = std::move(other.log_);
+        return *this;
+    }
+    // Stops the replica.
+    ~Replicated() {
+        stop();
+        rsl_replica_free(replica_);
+    }
+
+    // Ends the replica in order: writes that are under way get their answers, and a leader hands over. It returns when every call is
+    // completed and the state is destroyed. In a callback, or a coroutine that a call has resumed, it returns at once, and all of that
+    // follows. For a member of a test set it does nothing.
+    void stop() const noexcept {
+        if (replica_) rsl_replica_stop(replica_);
+    }
+
+    // Replicates a command, and completes with its answer when this member has applied it. It works at any member, waits through
+    // elections, and is applied once at most. After a failure, Error::is_not_executed says whether a repeat is harmless.
+    Call<Answer> write(const Command& command, Timeout timeout = std::chrono::seconds(30)) const { return submit(command, 0, {}, timeout); }
+    // Like write, and repeats the request while its outcome is unknown. A later call with the same id gets the first answer.
+    Call<Answer> write_once(RequestId id, const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
+        return submit(command, RSL_WRITE_ONCE, id, timeout);
+    }
+    // Like write, but another member than the leader gives NotLeader, and there is no time limit.
+    Call<Answer> write_at_leader(const Command& command) const { return submit(command, RSL_WRITE_AT_LEADER, {}, {}); }
+    // Like write_at_leader. A later call with the same id gets the first answer.
+    Call<Answer> write_once_at_leader(RequestId id, const Command& command) const {
+        return submit(command, RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER, id, {});
+    }
+
+    // Calls a function with a const State& that has every write which was answered before, at any member. It completes with a copy of
+    // what the function returns, or with what that throws. The function runs on the thread of the completions.
+    template <class Read> Call<detail::ReadResult<State, Read>> read(Read function) const {
+        return read_as<detail::ReadResult<State, Read>>(std::move(function));
+    }
+    // Calls the function on this thread with the state of this member, which may be old. It blocks while a batch is applied.
+    template <class Read> Result<detail::ReadResult<State, Read>> read_local(Read function) const {
+        using T = detail::ReadResult<State, Read>;
+        return detail::attempt<T>([&] {
+            std::optional<Result<T>> value;
+            auto run = [&](const void* state) {
+                value.emplace(detail::result_of<T>([&]() -> decltype(auto) { return std::invoke(function, *static_cast<const State*>(state)); }));
+            };
+            detail::with_callback<const void*>(run, [&](auto call, void* ctx) { return rsl_replica_read_local(handle(), call, ctx); });
+            return std::move(value).value();
+        });
+    }
+    // Like read, and also gives the position from which stream continues the state that was read.
+    template <class Read> Call<Followed<detail::ReadResult<State, Read>>> follow(Read function) const {
+        static_assert(!std::is_void_v<detail::ReadResult<State, Read>>, "rsl: the function of follow has to return a value");
+        return read_as<Followed<detail::ReadResult<State, Read>>>(std::move(function));
+    }
+    // Completes with the next applied commands from a position on, or with none after the timeout. Any member can continue a stream. A
+    // reader that trails by more than the setting stream_memory gets FellBehind, and begins again with follow.
+    Call<Portion<Command>> stream(Position from, Timeout timeout = std::chrono::seconds(30)) const {
+        const rsl_position at{from.decree, from.index};
+        return begin<Portion<Command>, detail::portion_of<Command>>(
+            [&](auto done, void* ctx) { return rsl_replica_next(handle(), &at, detail::limit_of(timeout), done, ctx); });
+    }
+
+    // Completes when the set works and this member is up to date.
+    Call<void> ready() const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_ready(handle(), done, ctx); });
+    }
+    // Completes when the replica has ended: without an error after stop, and with Failed and the reason if it cannot continue. A service
+    // should then exit with an error, so that it is started again.
+    Call<void> ended() const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_ended(handle(), done, ctx); });
+    }
+    // The role and the position of this member, and the version of the set.
+    Result<Progress> progress() const {
+        return detail::attempt<Progress>([&] {
+            rsl_replica_progress now{};
+            now.struct_size = sizeof now;
+            detail::check(rsl_replica_get_progress(handle(), &now));
+            return Progress{now.is_leader != 0, now.has_ended != 0, now.version, now.applied, now.run};
+        });
+    }
+    // The present members.
+    Result<std::vector<Member>> members() const {
+        return detail::attempt<std::vector<Member>>([&] {
+            std::vector<Member> all;
+            detail::with_callback<const rsl_replica_member*>(
+                [&](const rsl_replica_member* one) { all.push_back({one->id, one->client_address, one->is_voting != 0, one->is_leader != 0}); },
+                [&](auto call, void* ctx) { return rsl_replica_get_members(handle(), call, ctx); });
+            return all;
+        });
+    }
+    // The health of this member. It waits a second at most.
+    Result<Health> health() const {
+        return detail::attempt<Health>([&] {
+            Health now;
+            detail::check(rsl_replica_get_health(handle(), take_health, &now));
+            return now;
+        });
+    }
+
+    // Adds a member that was started with the setting address, and completes when it is up to date. Only the leader can do this.
+    Call<void> add_member(const std::string& id, const std::string& address, bool is_voting = true) const {
+        return begin([&](auto done, void* ctx) {
+            return rsl_replica_add_member(handle(), detail::c_text(id), detail::c_text(address), is_voting, done, ctx);
+        });
+    }
+    // Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.
+    Call<void> promote_member(const std::string& id) const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_promote_member(handle(), detail::c_text(id), done, ctx); });
+    }
+    // Removes another member. Only the leader can do this.
+    Call<void> remove_member(const std::string& id) const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_remove_member(handle(), detail::c_text(id), done, ctx); });
+    }
+    // Gives up the leadership of this member, if it leads and another one can take over.
+    Call<void> transfer_leadership() const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_transfer_leadership(handle(), nullptr, done, ctx); });
+    }
+    // Hands the leadership to a member. Call it on the leader or on that member.
+    Call<void> transfer_leadership_to(const std::string& id) const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_transfer_leadership(handle(), detail::c_text(id), done, ctx); });
+    }
+    // Takes a checkpoint, and completes with its file. Only the leader can do this.
+    Call<std::filesystem::path> checkpoint() const {
+        return begin<std::filesystem::path, detail::file_of>([&](auto done, void* ctx) { return rsl_replica_checkpoint(handle(), done, ctx); });
+    }
+    // Writes a backup to a file, in place of an earlier one. For a state in memory only the leader can do this.
+    Call<void> backup(const std::filesystem::path& file) const {
+        return begin([&](auto done, void* ctx) { return rsl_replica_backup(handle(), detail::c_text(detail::text_of(file)), done, ctx); });
+    }
+
+private:
+    template <class> friend class TestSet;
+
+    Replicated(rsl_replica* replica, std::weak_ptr<const detail::Log> log) noexcept : replica_(replica), log_(std::move(log)) {}
+
+    const rsl_replica* handle() const {
+        if (!replica_) throw detail::moved_from();
+        return replica_;
+    }
+
+    static void RSL_CALL take_health(void* ctx, std::int32_t code, const char* why) noexcept {
+        auto* now = static_cast<Health*>(ctx);
+        now->is_ready = code == RSL_HEALTH_READY;
+        now->needs_restart = code == RSL_HEALTH_FAILS;
+        detail::guarded([&] { now->why = why; });
+    }
+
+    // A call that the library refuses is completed here, so that every failure takes the same way to the caller.
+    template <class T, class Send> Call<T> send(std::unique_ptr<detail::Pending<T>> pending, Send to_library) const {
+        pending->log = log_;
+        try {
+            detail::check(to_library(&detail::Pending<T>::on_done, pending.get()));
+        } catch (const Error& error) {
+            pending->result.emplace(error);
+            pending->complete();
+        }
+        return Call<T>(pending.release());
+    }
+    template <class T = void, Result<T> (*convert)(const rsl_outcome&) = detail::nothing, class Send> Call<T> begin(Send to_library) const {
+        return send<T>(std::make_unique<detail::Converted<T, convert>>(), to_library);
+    }
+    template <class T, class Read> Call<T> read_as(Read function) const {
+        using Reading = detail::Reading<State, Read, T>;
+        return send<T>(std::make_unique<Reading>(std::move(function)),
+                       [&](auto done, void* ctx) { return rsl_replica_read(handle(), Reading::on_read, done, ctx); });
+    }
+    Call<Answer> submit(const Command& command, std::uint32_t flags, RequestId id, Timeout timeout) const {
+        return begin<Answer, detail::answer_of<Answer>>([&](auto done, void* ctx) {
+            std::string space;
+            rsl_write request = detail::write_of<State>(command, space);
+            request.flags = flags;
+            request.client = id.client;
+            request.number = id.number;
+            request.timeout_ms = detail::limit_of(timeout);
+            return rsl_replica_write(handle(), &request, done, ctx);
+        });
+    }
+
+    rsl_replica* replica_;
+    std::weak_ptr<const detail::Log> log_;
+};
+
+// ---- Backups and monitoring
+
+// The first command that a restore leaves out, by its position or its time. With neither, it takes the whole log.
+using Until = std::variant<std::monostate, Position, Time>;
+
+namespace detail {
+
+inline Position restore(const std::filesystem::path& backup, const std::filesystem::path* logs, const Until& until,
+                        const Settings& settings, const std::string& token) {
+    check_abi();
+    const std::string file = text_of(backup), directory = logs ? text_of(*logs) : "";
+    rsl_restore what{};
+    what.struct_size = sizeof what;
+    what.backup = c_text(file);
+    what.token = c_text(token);
+    what.logs = logs ? c_text(directory) : nullptr;
+    if (const auto* at = std::get_if<Position>(&until)) what.until_position = {at->decree, at->index};
+    if (const auto* time = std::get_if<Time>(&until)) what.until_time_us = microseconds(*time);
+    // The C ABI takes 0 for the end of the log, which is the opposite of what was asked.
+    if (until.index() != 0 && what.until_position.decree == 0 && what.until_time_us == 0) {
+        throw Error(Code::Invalid, "the cut is before every backup", true);
+    }
+    const std::vector<rsl_setting> lent = lend(settings);
+    rsl_position cut{};
+    check(rsl_replica_restore(&what, lent.data(), lent.size(), &cut));
+    return position_of(cut);
+}
+
+}  // namespace detail
+
+// Makes the directory of a member of a new set from a backup. The settings are those with which the member then starts. The token tells
+// this set from an earlier one of the same backup. All members are made from the same backup and token.
+inline Result<void> restore_backup(const std::filesystem::path& backup, const Settings& settings, const std::string& token = "") {
+    return detail::attempt<void>([&] {
+        detail::restore(backup, nullptr, {}, settings, token);
+        return std::monostate();
+    });
+}
+
+// Like restore_backup, and adds the commands after the backup from the data directory of an old member. Returns the first position that
+// is left out, which has to be the same for all members.
+inline Result<Position> restore_backup_until(const std::filesystem::path& backup, const std::filesystem::path& logs, const Until& until,
+                                             const Settings& settings, const std::string& token = "") {
+    return detail::attempt<Position>([&] { return detail::restore(backup, &logs, until, settings, token); });
+}
+
+// Serves /metrics, /healthz and /readyz for all replicas of the process, at an address such as 127.0.0.1:9464 and in place of an earlier
+// one. Returns the port. There is no authentication.
+inline Result<std::uint16_t> serve_metrics(const std::string& address) {
+    return detail::attempt<std::uint16_t>([&] {
+        std::uint16_t port = 0;
+        detail::check(rsl_metrics_listen(detail::c_text(address), &port));
+        return port;
+    });
+}
+
+// ---- Tests
+
+// A whole set inside one test, on loopback and in a temporary directory. Its members are numbered from 0, and those numbers are their ids.
+// Its functions block, for a minute at most in each step, and throw an Error where the test has failed. No callback may call them.
+template <class State> class TestSet {
+public:
+    using Command = typename State::Command;
+    using Answer = typename State::Answer;
+
+    // Starts 1 to 254 members, and waits until all vote and one leads. make is as for Replicated::start.
+    template <class Make = detail::Construct<State>>
+    explicit TestSet(std::uint32_t count, const Settings& settings = {}, Make make = Make()) {
+        rsl_test_set* started = nullptr;
+        const auto log = detail::launch<State>(settings, std::move(make), [&](auto table, auto values, std::size_t length) {
+            return rsl_test_set_start(table, count, values, length, &started);
+        });
+        set_.reset(started);
+        members_.reserve(count);
+        for (std::uint32_t number = 0; number < count; ++number) {
+            rsl_replica* replica = nullptr;
+            detail::check(rsl_test_set_member(started, number, &replica));
+            members_.push_back(Replicated<State>(replica, log));
+        }
+    }
+    TestSet(TestSet&&) noexcept = default;
+    TestSet& operator=(TestSet&& other) noexcept {
+        if (this == &other) return *this;
+        set_ = std::move(other.set_);
+        members_ = std::move(other.members_);
+        return *this;
+    }
+
+    // A member. The reference follows it through restarts, and its calls give Stopped while it is stopped.
+    const Replicated<State>& member(std::uint32_t number) const {
+        if (!set_) throw detail::moved_from();
+        if (number >= members_.size()) throw Error(Code::Invalid, "there is no member " + std::to_string(number), true);
+        return members_[number];
+    }
+    // Waits until a member leads that is not cut off from the majority.
+    std::uint32_t leader() const {
+        std::uint32_t number = 0;
+        detail::check(rsl_test_set_leader(handle(), &number));
+        return number;
+    }
+    // Applies a command exactly once, through any election, and returns its answer.
+    Answer write(const Command& command) const {
+        std::string space;
+        const rsl_write request = detail::write_of<State>(command, space);
+        std::optional<Result<Answer>> answer;
+        detail::with_callback<const rsl_outcome*>([&](const rsl_outcome* outcome) { answer.emplace(detail::answer_of<Answer>(*outcome)); },
+                                                  [&](auto done, void* ctx) { return rsl_test_set_write(handle(), &request, done, ctx); });
+        return std::move(answer).value().value();
+    }
+    // Ends a member without a handover, if it runs.
+    void stop(std::uint32_t number) { detail::check(rsl_test_set_stop(handle(), number)); }
+    // Stops a member, and starts it on its files.
+    void restart(std::uint32_t number) { detail::check(rsl_test_set_restart(handle(), number)); }
+    // Restarts a member without any of its files.
+    void wipe(std::uint32_t number) { detail::check(rsl_test_set_wipe(handle(), number)); }
+    // Separates these members from all others, in place of an earlier partition.
+    void partition(const std::vector<std::uint32_t>& side) { detail::check(rsl_test_set_partition(handle(), side.data(), side.size())); }
+    // Ends the partition.
+    void heal() { partition({}); }
+
+    // Waits until the members are up to date that run and are not cut off, and returns what view shows of their states. It throws if that
+    // differs. view takes a const State&, and returns something that << can write; those texts are compared.
+    template <class View> detail::ReadResult<State, View> same_state(View view) const {
+        Script<std::nullptr_t, View> script{nullptr, view, std::nullopt};
+        detail::check(rsl_test_set_same_state(handle(), script.on_view, &script));
+        return std::move(script.seen).value();
+    }
+    // Checks each clause of the application's contract, and then runs the set through so many random faults. The Error names the first
+    // broken clause. draw makes a Command from a random std::uint64_t, and view shows the whole state in a fixed order. It needs three members.
+    template <class Draw, class View> void shake(std::uint64_t seed, std::uint32_t faults, Draw draw, View view) {
+        Script<Draw&, View> script{draw, view, std::nullopt};
+        detail::check(rsl_test_set_shake(handle(), seed, faults, script.on_draw, script.on_view, &script));
+    }
+
+private:
+    template <class Draw, class View> struct Script {
+        static std::int32_t RSL_CALL on_view(void* ctx, const void* state, rsl_output* into) noexcept {
+            auto* self = static_cast<Script*>(ctx);
+            return detail::guarded([&] {
+                self->seen.emplace(std::invoke(self->view, *static_cast<const State*>(state)));
+                detail::write_stream(into, [&](std::ostream& out) {
+                    // Numbers that differ in their last digit must not look alike.
+                    out.precision(21);
+                    out << *self->seen;
+                });
+            });
+        }
+        static std::int32_t RSL_CALL on_draw(void* ctx, std::uint64_t random, rsl_output* into, std::uint32_t* version) noexcept {
+            return detail::guarded([&] {
+                std::string space;
+                const Command command = static_cast<Script*>(ctx)->draw(random);
+                const rsl_write request = detail::write_of<State>(command, space);
+                detail::put(into, detail::view_of(request.bytes, request.len));
+                *version = request.required_version;
+            });
+        }
+
+        Draw draw;
+        View& view;
+        std::optional<detail::ReadResult<State, View>> seen;
+    };
+    struct Free {
+        void operator()(rsl_test_set* set) const noexcept { rsl_test_set_free(set); }
+    };
+
+    const rsl_test_set* handle() const {
+        if (!set_) throw detail::moved_from();
+        return set_.get();
+    }
+
+    // The set ends before the handles of its members, because its last completions may still use them.
+    std::vector<Replicated<State>> members_;
+    std::unique_ptr<rsl_test_set, Free> set_;
+};
+
+}  // namespace rsl
+
+#endif
