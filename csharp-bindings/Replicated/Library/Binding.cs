@@ -1,0 +1,111 @@
+// Joins the types of a state to the bytes of the C ABI.
+
+using System.Buffers;
+using Rsl.Interop;
+
+namespace Rsl;
+
+/// <summary>What a versioned state has declared. The delegate is a Func from its command to a version.</summary>
+internal sealed record Versions(uint OfService, Delegate Required);
+
+internal abstract class Binding(uint serviceVersion)
+{
+    internal uint ServiceVersion => serviceVersion;
+
+    /// <summary>
+    /// Stands for an answer that cannot be encoded. The command has been applied by then, and a failure would end every member. Its
+    /// bytes are arbitrary, and the same on all members because those compare their answers.
+    /// </summary>
+    private protected static ReadOnlySpan<byte> NoAnswer =>
+        [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
+
+    /// <summary>Applies a command and writes its answer. Returns why that has no encoded form, if it has none.</summary>
+    internal abstract Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer);
+
+    /// <summary>Writes a command whose type the compiler could not check, and returns the version that it needs.</summary>
+    internal abstract uint EncodeAny(object? command, ArrayBufferWriter<byte> into);
+}
+
+internal sealed class Binding<TCommand, TAnswer> : Binding
+{
+    private readonly Codec<TCommand> commands;
+    private readonly Codec<TAnswer> answers;
+    private readonly Func<TCommand, uint>? required;
+
+    internal Binding(object? codecs, Versions? versions)
+        : base(versions?.OfService ?? 0)
+    {
+        (commands, answers) = codecs is null
+            ? (Codec.Default<TCommand>(), Codec.Default<TAnswer>())
+            : ((Codec<TCommand>, Codec<TAnswer>))codecs;
+        if (commands is null || answers is null)
+        {
+            throw new InvalidOperationException("CommandCodec or AnswerCodec of the state is null.");
+        }
+        required = versions?.Required as Func<TCommand, uint>;
+        if (versions is not null && required is null)
+        {
+            throw new InvalidOperationException($"IVersionedState needs the type of the commands, which is {typeof(TCommand).Name}.");
+        }
+    }
+
+    internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer)
+    {
+        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(commands.DecodeCommand(command));
+        try
+        {
+            answers.Encode(value, answer);
+            return null;
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            answer.ResetWrittenCount();
+            answer.Write(NoAnswer);
+            return error;
+        }
+    }
+
+    internal override uint EncodeAny(object? command, ArrayBufferWriter<byte> into) =>
+        command is TCommand typed
+            ? Encode(typed, into)
+            : throw new ArgumentException($"A command is a {typeof(TCommand).Name}, and this is {command?.GetType().Name ?? "null"}.");
+
+    /// <summary>Writes a new command, and returns the version that it needs.</summary>
+    internal uint Encode(TCommand command, ArrayBufferWriter<byte> into)
+    {
+        try
+        {
+            // The test of the type keeps code that is not optimised yet from boxing a number.
+            if (!typeof(TCommand).IsValueType && command is null)
+            {
+                throw new ArgumentNullException(nameof(command));
+            }
+            commands.EncodeCommand(command, into);
+            return required?.Invoke(command) ?? 0;
+        }
+        catch (Exception error)
+        {
+            throw Errors.OfWrite(Failure.Invalid, isNotExecuted: true, $"The command cannot be replicated: {error.Message}", error);
+        }
+    }
+
+    internal TCommand DecodeCommand(ReadOnlySpan<byte> bytes) => commands.DecodeCommand(bytes);
+
+    internal TAnswer DecodeAnswer(ReadOnlySpan<byte> bytes)
+    {
+        if (bytes.SequenceEqual(NoAnswer))
+        {
+            throw new ReplicatedException(
+                Failure.AnswerLost, isNotExecuted: false, "The command was executed, but its answer cannot be encoded. The log says why.");
+        }
+        try
+        {
+            return answers.DecodeAnswer(bytes);
+        }
+        catch (Exception error)
+        {
+            throw new ReplicatedException(
+                Failure.AnswerLost, isNotExecuted: false, $"The command was executed, but its answer cannot be read: {error.Message}", error);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+// How commands and answers become bytes.
+
+using System.Buffers;
+using System.Text.Json;
+using System.Text.Json.Serialization.Metadata;
+
+namespace Rsl;
+
+/// <summary>
+/// How values become bytes. Every build of a service has to read the commands of the earlier ones, which are in its log. Several
+/// threads use a codec at once.
+/// </summary>
+public abstract class Codec<T>
+{
+    /// <summary>Writes the bytes of a value. After an exception a command is not replicated, and an answer is lost.</summary>
+    public abstract void Encode(T value, IBufferWriter<byte> into);
+
+    /// <summary>
+    /// Reads a value from exactly these bytes. It must throw rather than ignore a part, because this member would continue with
+    /// another state than the others.
+    /// </summary>
+    public abstract T Decode(ReadOnlySpan<byte> bytes);
+
+    /// <summary>Writes a new command as it goes into the log. One that cannot be read again would end every member.</summary>
+    internal virtual void EncodeCommand(T command, ArrayBufferWriter<byte> into)
+    {
+        int start = into.WrittenCount;
+        Encode(command, into);
+        Decode(into.WrittenSpan[start..]);
+    }
+
+    /// <summary>Reads a command of the log.</summary>
+    internal virtual T DecodeCommand(ReadOnlySpan<byte> bytes) => Decode(bytes);
+
+    /// <summary>Reads an answer that this build has written.</summary>
+    internal virtual T DecodeAnswer(ReadOnlySpan<byte> bytes) => Decode(bytes);
+}
+
+/// <summary>The formats that Rust has, too.</summary>
+public static class Codec
+{
+    /// <summary>
+    /// Returns the usual format of a type: a byte array as it is, a string as UTF-8, long and ulong as 8 bytes with the lowest first,
+    /// the empty <see cref="ValueTuple"/> as no bytes, and anything else as <see cref="Json{T}(JsonSerializerOptions?)"/>.
+    /// </summary>
+    public static Codec<T> Default<T>()
+    {
+        object? plain =
+            typeof(T) == typeof(byte[]) ? new BytesCodec()
+            : typeof(T) == typeof(string) ? new StringCodec()
+            : typeof(T) == typeof(long) ? new NumberCodec<long>()
+            : typeof(T) == typeof(ulong) ? new NumberCodec<ulong>()
+            : typeof(T) == typeof(ValueTuple) ? new NothingCodec()
+            : null;
+        return (Codec<T>?)plain ?? Json<T>();
+    }
+
+    /// <summary>
+    /// Returns JSON, with the public properties and fields. A command that does not come back the same is refused at the write. A
+    /// member ends at a command with a field that it would ignore, unless that is null.
+    /// </summary>
+    /// <param name="options">Names, converters and the like. They are copied.</param>
+    public static Codec<T> Json<T>(JsonSerializerOptions? options = null) => new JsonCodec<T>(options ?? JsonSerializerOptions.Default);
+
+    /// <summary>Returns JSON as above, for a type of a generated JsonSerializerContext.</summary>
+    public static Codec<T> Json<T>(JsonTypeInfo<T> type) => new JsonCodec<T>(type.Options);
+
+    /// <summary>Returns the format of Rust's Option: the byte 0 for null, or 1 and the value.</summary>
+    public static Codec<T?> Optional<T>(Codec<T> codec)
+        where T : class => new OptionalCodec<T?, T>(codec, value => value!, value => value);
+
+    /// <summary>Returns the format of Rust's Option for a value type.</summary>
+    public static Codec<T?> OptionalValue<T>(Codec<T> codec)
+        where T : struct => new OptionalCodec<T?, T>(codec, value => value!.Value, value => value);
+}

@@ -1,0 +1,160 @@
+// JSON that never loses a part of a value in silence.
+
+using System.Buffers;
+using System.Text.Encodings.Web;
+using System.Text.Json;
+using System.Text.Json.Serialization;
+using System.Text.Json.Serialization.Metadata;
+
+namespace Rsl;
+
+internal sealed class JsonCodec<T> : Codec<T>
+{
+    private readonly JsonTypeInfo<T> type;
+
+    /// <summary>It refuses null where the type allows none. Commands of the log are not held to that: they may lack a newer field.</summary>
+    private readonly JsonTypeInfo<T> ofNewCommands;
+
+    internal JsonCodec(JsonSerializerOptions given)
+    {
+        IJsonTypeInfoResolver resolver = given.TypeInfoResolver ?? JsonSerializerOptions.Default.TypeInfoResolver!;
+        JsonSerializerOptions options = new(given)
+        {
+            TypeInfoResolver = resolver.WithAddedModifier(RefuseDerivedTypes),
+            IncludeFields = true,
+            RespectNullableAnnotations = false,
+            // Other languages need not write the tag of a variant first.
+            AllowOutOfOrderMetadataProperties = true,
+            Encoder = given.Encoder ?? JavaScriptEncoder.UnsafeRelaxedJsonEscaping,
+            Converters = { new StrictStrings() },
+        };
+        JsonSerializerOptions strict = new(options) { RespectNullableAnnotations = true };
+        options.MakeReadOnly();
+        strict.MakeReadOnly();
+        type = (JsonTypeInfo<T>)options.GetTypeInfo(typeof(T));
+        ofNewCommands = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
+    }
+
+    /// <summary>Ends a command that has to be read whole. To JSON it is white space. Commands of earlier releases lack it.</summary>
+    private static ReadOnlySpan<byte> Seal => " "u8;
+
+    public override void Encode(T value, IBufferWriter<byte> into) => into.Write(Encoded(value));
+
+    public override T Decode(ReadOnlySpan<byte> bytes) => JsonSerializer.Deserialize(bytes, type)!;
+
+    internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into)
+    {
+        byte[] bytes = JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands);
+        DecodeSame(bytes);
+        into.Write(bytes);
+        into.Write(Seal);
+    }
+
+    internal override T DecodeCommand(ReadOnlySpan<byte> bytes)
+    {
+        T command = Decode(bytes);
+        if (!bytes.EndsWith(Seal))
+        {
+            return command;
+        }
+        bytes = bytes[..^Seal.Length];
+        byte[]? again = EncodedOrNull(command);
+        if (!bytes.SequenceEqual(again) && DroppedFields.Find(bytes, again, changed => EncodedOrNull(Decode(changed))) is string name)
+        {
+            throw new JsonException($"This version does not know the field \"{name}\" of the command.");
+        }
+        return command;
+    }
+
+    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes);
+
+    /// <summary>The serializer writes a derived object as its declared type, without the rest, unless that lists it as derived.</summary>
+    private static void RefuseDerivedTypes(JsonTypeInfo declared)
+    {
+        if (declared.Kind != JsonTypeInfoKind.Object || declared.Type.IsSealed)
+        {
+            return;
+        }
+        Action<object>? earlier = declared.OnSerializing;
+        declared.OnSerializing = value =>
+        {
+            if (value.GetType() != declared.Type)
+            {
+                throw new NotSupportedException(
+                    $"A {value.GetType().Name} would be written as a {declared.Type.Name}. "
+                    + $"Give {declared.Type.Name} the attribute [JsonDerivedType(typeof({value.GetType().Name}), \"a name\")].");
+            }
+            earlier?.Invoke(value);
+        };
+    }
+
+    /// <summary>Finds what is written but not read, such as a property without a public setter.</summary>
+    private T DecodeSame(ReadOnlySpan<byte> bytes)
+    {
+        T value = Decode(bytes);
+        byte[] again = Encoded(value);
+        if (!bytes.SequenceEqual(again) && Difference(JsonElement.Parse(bytes), JsonElement.Parse(again)) is string path)
+        {
+            throw new JsonException(
+                $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. "
+                + "It needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].");
+        }
+        return value;
+    }
+
+    /// <summary>Returns the path of the first difference. The order of fields makes none.</summary>
+    private static string? Difference(JsonElement written, JsonElement read)
+    {
+        if (JsonElement.DeepEquals(written, read))
+        {
+            return null;
+        }
+        if (written.ValueKind == JsonValueKind.Object && read.ValueKind == JsonValueKind.Object)
+        {
+            foreach (JsonProperty field in written.EnumerateObject())
+            {
+                if ((read.TryGetProperty(field.Name, out JsonElement kept) ? Difference(field.Value, kept) : "") is string rest)
+                {
+                    return $".{field.Name}{rest}";
+                }
+            }
+        }
+        return "";
+    }
+
+    private byte[] Encoded(T value) => JsonSerializer.SerializeToUtf8Bytes(value, type);
+
+    /// <summary>A variant that is only read any more has no encoded form.</summary>
+    private byte[]? EncodedOrNull(T value)
+    {
+        try
+        {
+            return Encoded(value);
+        }
+        catch (Exception error) when (error is not OutOfMemoryException)
+        {
+            return null;
+        }
+    }
+
+    /// <summary>The serializer would put a replacement character in place of half a surrogate pair.</summary>
+    private sealed class StrictStrings : JsonConverter<string>
+    {
+        public override string? Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) => reader.GetString();
+
+        public override string ReadAsPropertyName(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) =>
+            reader.GetString()!;
+
+        public override void Write(Utf8JsonWriter writer, string value, JsonSerializerOptions options) =>
+            writer.WriteStringValue(Checked(value));
+
+        public override void WriteAsPropertyName(Utf8JsonWriter writer, string value, JsonSerializerOptions options) =>
+            writer.WritePropertyName(Checked(options.DictionaryKeyPolicy?.ConvertName(value) ?? value));
+
+        private static string Checked(string value)
+        {
+            _ = StringCodec.Strict.GetByteCount(value);
+            return value;
+        }
+    }
+}

@@ -1,0 +1,90 @@
+// The exceptions that say why a call has failed.
+
+namespace Rsl;
+
+/// <summary>Why a call has failed.</summary>
+public enum Failure
+{
+    // The numbers from 1 to 13 are the RSL_OUTCOME codes of the C ABI.
+
+    /// <summary>This member does not lead. The exception names the leader, if one is known.</summary>
+    NotLeader = 1,
+
+    /// <summary>No leader has taken the command in time, or this member has no state yet.</summary>
+    NotTaken = 2,
+
+    /// <summary>Too many requests wait.</summary>
+    Busy = 3,
+
+    /// <summary>The command is too large, cannot be encoded and read again, or an operator has had it skipped.</summary>
+    Invalid = 4,
+
+    /// <summary>The command needs a version that not all members have yet.</summary>
+    TooEarly = 5,
+
+    /// <summary>The member does not run, or is being stopped.</summary>
+    Stopped = 6,
+
+    /// <summary>The command may have been applied, or may still be. A write with a <see cref="RequestId"/> can be repeated.</summary>
+    Unknown = 7,
+
+    /// <summary>A later request of the same client was applied, and the answer to this one is forgotten.</summary>
+    Outdated = 8,
+
+    /// <summary>The command was applied, but its answer is forgotten, or cannot be encoded and read again.</summary>
+    AnswerLost = 9,
+
+    /// <summary>The set has forgotten the client. See <see cref="ReplicatedException.ForgottenUpTo"/>.</summary>
+    Forgotten = 10,
+
+    /// <summary>The state could not be brought up to date in time.</summary>
+    TimedOut = 11,
+
+    /// <summary>The member has the commands of a stream only from <see cref="ReplicatedException.Oldest"/> on.</summary>
+    FellBehind = 12,
+
+    /// <summary>Any other failure. The message gives the reason.</summary>
+    Failed = 13,
+
+    /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
+    WrongSetting = 100,
+}
+
+/// <summary>A call has failed.</summary>
+public sealed class ReplicatedException : Exception
+{
+    internal ReplicatedException(Failure failure, bool isNotExecuted, string message, Exception? cause = null)
+        : base(message, cause) => (Failure, IsNotExecuted) = (failure, isNotExecuted);
+
+    /// <summary>Why it has failed.</summary>
+    public Failure Failure { get; }
+
+    /// <summary>Whether the call has certainly had no effect, so that a repeat is harmless.</summary>
+    public bool IsNotExecuted { get; }
+
+    /// <summary>After a failed write: the id of the member that leads, if one is known.</summary>
+    public string? Leader { get; internal init; }
+
+    /// <summary>Where clients reach that member, if it has the setting ClientAddress.</summary>
+    public string? LeaderAddress { get; internal init; }
+
+    /// <summary>With <see cref="Failure.Forgotten"/>: the next request of the client needs a higher number than this.</summary>
+    public ulong ForgottenUpTo { get; internal init; }
+
+    /// <summary>With <see cref="Failure.FellBehind"/>: the first position that the member has.</summary>
+    public Position Oldest { get; internal init; }
+}
+
+/// <summary>The caller has stopped waiting for a write. That does not take the command back: it may be applied all the same.</summary>
+public sealed class WriteCanceledException : OperationCanceledException
+{
+    internal WriteCanceledException(bool isNotExecuted, CancellationToken token)
+        : base(
+            isNotExecuted
+                ? "The write was cancelled before it began. Nothing was executed, so a repeat is harmless."
+                : "The wait for the write was cancelled. The command may have been executed, or may still be.",
+            token) => IsNotExecuted = isNotExecuted;
+
+    /// <summary>True only if the token was cancelled before the call. Otherwise the outcome is unknown.</summary>
+    public bool IsNotExecuted { get; }
+}

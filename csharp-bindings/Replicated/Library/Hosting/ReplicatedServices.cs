@@ -1,0 +1,62 @@
+// Adds a member to the services of a host.
+
+using System.Diagnostics.Metrics;
+using Microsoft.Extensions.Configuration;
+using Microsoft.Extensions.Diagnostics.HealthChecks;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+using Rsl;
+using Rsl.Interop;
+
+// Extensions of IServiceCollection are in its namespace by convention.
+namespace Microsoft.Extensions.DependencyInjection;
+
+/// <summary>
+/// Adds an <see cref="IReplicated{TState}"/> with a log, metrics, and a health check that has the tag "rsl". The member starts before
+/// the hosted services and the web server, and hands over and stops after them.
+/// </summary>
+public static class ReplicatedServices
+{
+    /// <summary>Adds a member with a state in memory. <see cref="ReplicatedSettings.From"/> reads the configuration.</summary>
+    public static IServiceCollection AddReplicated<TState>(this IServiceCollection services, IConfiguration configuration)
+        where TState : class, IReplicatedState, new() => services.AddReplicated(configuration, static _ => new TState());
+
+    /// <summary>Adds a member whose state in memory comes from a factory, which must make a new and empty one each time.</summary>
+    public static IServiceCollection AddReplicated<TState>(
+        this IServiceCollection services, IConfiguration configuration, Func<IServiceProvider, TState> create)
+        where TState : class, IReplicatedState
+    {
+        ArgumentNullException.ThrowIfNull(create);
+        return Add<TState>(services, configuration, (provider, settings) => Application.InMemory(() => create(provider), settings));
+    }
+
+    /// <summary>Adds a member with a state on disk. The factory opens the one in the directory that it gets, which exists.</summary>
+    public static IServiceCollection AddReplicatedOnDisk<TState>(
+        this IServiceCollection services, IConfiguration configuration, Func<IServiceProvider, string, TState> open)
+        where TState : class, IDiskState
+    {
+        ArgumentNullException.ThrowIfNull(open);
+        return Add<TState>(services, configuration, (provider, settings) => Application.Of(store => open(provider, store), settings));
+    }
+
+    private static IServiceCollection Add<TState>(
+        IServiceCollection services, IConfiguration configuration, Func<IServiceProvider, ReplicatedSettings, Application> application)
+    {
+        ArgumentNullException.ThrowIfNull(configuration);
+        if (services.Any(service => service.ServiceType == typeof(HostedMember<TState>)))
+        {
+            throw new InvalidOperationException($"The host has a member for {typeof(TState).Name} already.");
+        }
+        services.AddSingleton(provider =>
+        {
+            ReplicatedSettings settings = ReplicatedSettings.From(configuration);
+            (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
+            return new HostedMember<TState>(new(application(provider, settings)), settings);
+        });
+        services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
+        services.AddSingleton<IHostedService>(static provider => provider.GetRequiredService<HostedMember<TState>>());
+        services.AddHealthChecks().Add(new HealthCheckRegistration(
+            $"rsl:{typeof(TState).Name}", static provider => provider.GetRequiredService<HostedMember<TState>>(), null, ["rsl"]));
+        return services;
+    }
+}

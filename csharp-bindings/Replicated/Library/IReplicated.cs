@@ -1,0 +1,74 @@
+// What a service can ask of its member.
+
+namespace Rsl;
+
+/// <summary>One member of a set. Any thread may use it. It runs until it is disposed, also if nothing refers to it.</summary>
+/// <remarks>
+/// Disposal lets the writes under way finish, hands over the leadership, and completes every call. Inside a method of the state or a
+/// read it returns at once, and all of that follows. Later calls throw <see cref="ObjectDisposedException"/>. A token ends the wait
+/// for a call, but not the call. Calls fail with <see cref="ReplicatedException"/>.
+/// </remarks>
+public interface IReplicated : IAsyncDisposable, IDisposable
+{
+    /// <summary>What this member does.</summary>
+    MemberProgress Progress { get; }
+
+    /// <summary>The members of the set, as far as this one knows.</summary>
+    IReadOnlyList<Member> Members { get; }
+
+    internal Replica Replica { get; }
+
+    /// <summary>Returns whether the set can count on this member. It blocks for a second at most.</summary>
+    MemberHealth CheckHealth();
+
+    /// <summary>Waits until the set works and this member is up to date.</summary>
+    Task ReadyAsync(CancellationToken cancellationToken = default);
+
+    /// <summary>Waits until this member has ended.</summary>
+    /// <exception cref="ReplicatedException">It has ended by itself. The inner exception is that of the state, if there was one.</exception>
+    Task EndedAsync(CancellationToken cancellationToken = default);
+
+    /// <summary>
+    /// Adds a member that was started with the setting Address, and waits until it is up to date. Only the leader can do this. Another
+    /// call continues where one has ended.
+    /// </summary>
+    Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default);
+
+    /// <summary>Gives a member its vote, as soon as it is up to date. This member takes the leadership for that.</summary>
+    Task PromoteMemberAsync(string id, CancellationToken cancellationToken = default);
+
+    /// <summary>Removes another member. Only the leader can do this.</summary>
+    Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default);
+
+    /// <summary>
+    /// Without an id, gives up the leadership if this member has it and another one can take over. With an id, hands it to that member;
+    /// call it on the leader or on that member.
+    /// </summary>
+    Task TransferLeadershipAsync(string? id = null, CancellationToken cancellationToken = default);
+
+    /// <summary>Takes a checkpoint, and returns its file. Only the leader can do this.</summary>
+    Task<string> CheckpointAsync(CancellationToken cancellationToken = default);
+
+    /// <summary>
+    /// Writes a backup, which replaces an earlier one only when it is complete and durable. For a state in memory only the leader can
+    /// do this.
+    /// </summary>
+    Task BackupAsync(string file, CancellationToken cancellationToken = default);
+}
+
+/// <summary>One member of a set, with its state. <see cref="ReplicatedExtensions"/> has the writes and the stream.</summary>
+/// <remarks>
+/// The function of a read has the state only while it runs, and no command is applied meanwhile. It must not change the state, wait
+/// for another call, or return a part that later commands change. What it throws goes to the caller.
+/// </remarks>
+public interface IReplicated<out TState> : IReplicated
+{
+    /// <summary>Reads a state that contains every write that was answered before this call, at any member.</summary>
+    Task<T> ReadAsync<T>(Func<TState, T> read, CancellationToken cancellationToken = default);
+
+    /// <summary>Reads the state of this member on this thread. It may be old. The call blocks while a batch is applied.</summary>
+    T ReadLocal<T>(Func<TState, T> read);
+
+    /// <summary>Reads like <see cref="ReadAsync"/>, and also returns the position from which StreamAsync continues that state.</summary>
+    Task<(T Value, Position Next)> FollowAsync<T>(Func<TState, T> read, CancellationToken cancellationToken = default);
+}

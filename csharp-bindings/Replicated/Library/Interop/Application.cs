@@ -1,0 +1,123 @@
+// What the callbacks of one replica or test set share: the kind of state, its factory and the log.
+
+using System.Runtime.CompilerServices;
+using Microsoft.Extensions.Logging;
+
+namespace Rsl.Interop;
+
+internal sealed partial class Application
+{
+    /// <summary>The levels of the C ABI, from 1 on.</summary>
+    private static readonly LogLevel[] Levels = [LogLevel.Debug, LogLevel.Information, LogLevel.Warning, LogLevel.Error, LogLevel.Critical];
+
+    /// <summary>Every state that a factory has made.</summary>
+    private static readonly ConditionalWeakTable<object, object?> Used = [];
+
+    private readonly Func<string, object> create;
+    private readonly ILogger? logger;
+
+    /// <summary>The last failures of callbacks. The library reports only their texts.</summary>
+    private readonly Queue<(string Text, Exception Cause)> failures = [];
+
+    private Application(Type state, Binding binding, Func<string, object> create, ILogger? logger) =>
+        (State, Binding, this.create, this.logger) = (state, binding, create, logger);
+
+    internal Type State { get; }
+
+    internal Binding Binding { get; }
+
+    internal Exception? CreationFailure { get; set; }
+
+    internal bool HasLogger => logger is not null;
+
+    internal int LowestLevel => logger is null ? 0 : 1 + Levels.SkipLast(1).TakeWhile(level => !logger.IsEnabled(level)).Count();
+
+    internal static Application InMemory<TState>(Func<TState> create, ReplicatedSettings? settings)
+        where TState : class, IReplicatedState
+    {
+        ArgumentNullException.ThrowIfNull(create);
+        return typeof(TState).IsAssignableTo(typeof(IDiskState))
+            ? throw new ArgumentException($"{typeof(TState).Name} is a state on disk. Use StartOnDiskAsync or AddReplicatedOnDisk.")
+            : Of(_ => create(), settings);
+    }
+
+    /// <summary>The factory gets the directory of a state on disk.</summary>
+    internal static Application Of<TState>(Func<string, TState> open, ReplicatedSettings? settings)
+        where TState : class, IReplicatedState
+    {
+        ArgumentNullException.ThrowIfNull(open);
+        return new(typeof(TState), TState.Bind(TState.OwnCodecs, TState.OwnVersions), open, settings?.LoggerFactory?.CreateLogger("Rsl"));
+    }
+
+    internal object Create(string store)
+    {
+        object state = create(store) ?? throw new InvalidOperationException("The factory has returned null.");
+        if (!Used.TryAdd(state, null))
+        {
+            throw new InvalidOperationException("The factory has returned a state that was used before. It must make a new one each time.");
+        }
+        // The callbacks were chosen for the declared type, so the others would never be called.
+        Type[] optional = [typeof(IDiskState), typeof(ITimedState), typeof(IDigestState), typeof(IVersionedState)];
+        if (optional.FirstOrDefault(kind => kind.IsInstanceOfType(state) && !State.IsAssignableTo(kind)) is Type missed)
+        {
+            throw new InvalidOperationException($"The factory has returned an {missed.Name}, which {State.Name} is not.");
+        }
+        return state;
+    }
+
+    /// <summary>Tells the library that a callback has thrown, and returns what that callback should return. It never throws.</summary>
+    internal int Fail(string what, Exception cause)
+    {
+        string text = $"{what} has thrown {cause.GetType()}";
+        try
+        {
+            // The message is the service's code, too.
+            text = $"{text}: {cause.Message.Replace('\0', ' ')}";
+        }
+        catch (Exception)
+        {
+        }
+        lock (failures)
+        {
+            failures.Enqueue((text, cause));
+            if (failures.Count > 16)
+            {
+                failures.Dequeue();
+            }
+        }
+        Log(LogLevel.Error, text, cause);
+        return Native.rsl_callback_failed(text);
+    }
+
+    /// <summary>Returns the exception behind a reason that the library gives.</summary>
+    internal Exception? CauseOf(string why)
+    {
+        lock (failures)
+        {
+            return failures.LastOrDefault(failure => why.Contains(failure.Text, StringComparison.Ordinal)).Cause;
+        }
+    }
+
+    internal void Log(int level, string text) => Log(Levels[Math.Clamp(level, 1, Levels.Length) - 1], text, null);
+
+    /// <summary>It never throws, because an exception that leaves a callback ends the process.</summary>
+    internal void Log(LogLevel level, string text, Exception? cause)
+    {
+        try
+        {
+            if (logger is null)
+            {
+                Console.Error.WriteLine($"{text}{Environment.NewLine}{cause}".TrimEnd());
+                return;
+            }
+            Entry(logger, level, text, cause);
+        }
+        catch (Exception)
+        {
+            // There is no other place to report a broken log.
+        }
+    }
+
+    [LoggerMessage(Message = "{Entry}")]
+    private static partial void Entry(ILogger logger, LogLevel level, string entry, Exception? cause);
+}

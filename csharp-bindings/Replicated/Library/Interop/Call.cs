@@ -1,0 +1,123 @@
+// Calls that the library completes later, as tasks.
+
+using System.Runtime.ExceptionServices;
+using System.Runtime.InteropServices;
+
+namespace Rsl.Interop;
+
+/// <summary>Makes the result of a call from an outcome without a failure.</summary>
+internal delegate T Result<out T>(in Native.Outcome outcome);
+
+/// <summary>What the context of an rsl_done_fn or rsl_read_fn refers to.</summary>
+internal abstract unsafe class Call
+{
+    internal static nint DoneCallback => (nint)(delegate* unmanaged<nint, Native.Outcome*, void>)&OnDone;
+
+    internal static nint ReadCallback => (nint)(delegate* unmanaged<nint, nint, void>)&OnRead;
+
+    /// <summary>It must not throw, and must not run a continuation.</summary>
+    protected abstract void Complete(in Native.Outcome outcome);
+
+    [UnmanagedCallersOnly]
+    private static void OnDone(nint context, Native.Outcome* outcome)
+    {
+        using Threads.Callback inside = Threads.EnterCallback();
+        Call call = Marshalling.Target<Call>(context);
+        Marshalling.Free(context);
+        call.Complete(in *outcome);
+    }
+
+    [UnmanagedCallersOnly]
+    private static void OnRead(nint context, nint state)
+    {
+        using Threads.Callback inside = Threads.EnterCallback();
+        Marshalling.Target<IReader>(context).Read(Marshalling.Target<Held>(state).Value);
+    }
+}
+
+internal interface IReader
+{
+    /// <summary>It must not throw.</summary>
+    void Read(object state);
+}
+
+/// <summary>Any call but a write at a member, which is a <see cref="WriteCall{TCommand, TAnswer}"/>.</summary>
+internal class Call<T>(Application application, Result<T> result) : Call
+{
+    private readonly TaskCompletionSource<T> source = new(TaskCreationOptions.RunContinuationsAsynchronously);
+    private CancellationTokenRegistration registration;
+
+    protected bool IsAbandoned => source.Task.IsCompleted;
+
+    /// <summary>Makes the native call, which gets the context and returns a status.</summary>
+    internal Task<T> Start(Func<nint, int> begin, CancellationToken token)
+    {
+        registration = token.UnsafeRegister(static (source, token) => ((TaskCompletionSource<T>)source!).TrySetCanceled(token), source);
+        if (IsAbandoned)
+        {
+            return source.Task;
+        }
+        nint context = Marshalling.Keep(this);
+        try
+        {
+            Errors.Check(begin(context), application);
+        }
+        catch (Exception error)
+        {
+            Marshalling.Free(context);
+            registration.Unregister();
+            source.TrySetException(error);
+        }
+        return source.Task;
+    }
+
+    protected override void Complete(in Native.Outcome outcome)
+    {
+        registration.Unregister();
+        try
+        {
+            _ = outcome.Code == 0 ? source.TrySetResult(result(in outcome)) : source.TrySetException(Errors.Of(in outcome, false, application));
+        }
+        catch (Exception error)
+        {
+            source.TrySetException(error);
+        }
+    }
+}
+
+/// <summary>Runs the service's function on a state, and keeps what it has returned or thrown.</summary>
+internal sealed class Reader<TState, T>(Func<TState, T> read) : IReader
+{
+    private T? value;
+    private ExceptionDispatchInfo? thrown;
+
+    public void Read(object state)
+    {
+        try
+        {
+            value = read((TState)state);
+        }
+        catch (Exception error)
+        {
+            thrown = ExceptionDispatchInfo.Capture(error);
+        }
+    }
+
+    internal T Take()
+    {
+        thrown?.Throw();
+        return value!;
+    }
+}
+
+internal sealed class ReadCall<T>(Application application, IReader reader, Result<T> result) : Call<T>(application, result), IReader
+{
+    public void Read(object state)
+    {
+        // After a cancellation, what the function refers to may have been disposed.
+        if (!IsAbandoned)
+        {
+            reader.Read(state);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+// A write in flight. These objects are used again, so that a write allocates nothing.
+
+using System.Buffers;
+using System.Collections.Concurrent;
+using System.Diagnostics;
+using System.Threading.Tasks.Sources;
+
+namespace Rsl.Interop;
+
+internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSource<TAnswer>
+{
+    private const int MostSpares = 4096;
+
+    private static readonly ConcurrentQueue<WriteCall<TCommand, TAnswer>> Spares = [];
+    private static int spareCount;
+
+    private ManualResetValueTaskSourceCore<TAnswer> source = new() { RunContinuationsAsynchronously = true };
+    private Replica? replica;
+    private CancellationTokenRegistration registration;
+
+    /// <summary>It is 0 unless somebody listens to the durations.</summary>
+    private long began;
+
+    /// <summary>Whether the outcome or the cancellation has come, of which the first counts.</summary>
+    private bool isSettled;
+    private bool isTaken;
+
+    /// <summary>The library and the caller each hold the object. After a cancellation, the library does so for longer.</summary>
+    private int holders;
+
+    internal static ValueTask<TAnswer> Start(Replica replica, TCommand command, in WriteOptions options, CancellationToken token)
+    {
+        Native.Write write = Describe(options);
+        if (Spares.TryDequeue(out WriteCall<TCommand, TAnswer>? call))
+        {
+            Interlocked.Decrement(ref spareCount);
+        }
+        call ??= new();
+        (call.replica, call.isSettled, call.isTaken, call.holders) = (replica, false, false, 2);
+        call.began = replica.Meters?.TimesWrites == true ? Stopwatch.GetTimestamp() : 0;
+        ValueTask<TAnswer> answer = new(call, call.source.Version);
+        call.Begin(replica, command, write, token);
+        return answer;
+    }
+
+    public TAnswer GetResult(short token)
+    {
+        if (source.GetStatus(token) == ValueTaskSourceStatus.Pending || Interlocked.Exchange(ref isTaken, true))
+        {
+            throw new InvalidOperationException("The ValueTask of a write must be awaited, and only once. AsTask gives a Task for other uses.");
+        }
+        try
+        {
+            return source.GetResult(token);
+        }
+        finally
+        {
+            Release();
+        }
+    }
+
+    public ValueTaskSourceStatus GetStatus(short token) => source.GetStatus(token);
+
+    public void OnCompleted(Action<object?> continuation, object? state, short token, ValueTaskSourceOnCompletedFlags flags) =>
+        source.OnCompleted(continuation, state, token, flags);
+
+    protected override void Complete(in Native.Outcome outcome)
+    {
+        (TAnswer? answer, Exception? failure) = (default, null);
+        try
+        {
+            if (outcome.Code == 0)
+            {
+                answer = replica!.Typed<TCommand, TAnswer>().DecodeAnswer(Marshalling.Bytes(outcome.Answer, outcome.AnswerLength));
+            }
+            else
+            {
+                failure = Errors.Of(in outcome, isWrite: true);
+            }
+        }
+        catch (Exception error)
+        {
+            failure = error;
+        }
+        Finish(answer, failure);
+    }
+
+    private static Native.Write Describe(in WriteOptions options)
+    {
+        if (options.Timeout is TimeSpan given && (options.AtLeader || (given < TimeSpan.Zero && given != Timeout.InfiniteTimeSpan)))
+        {
+            throw new ArgumentException("A timeout cannot be negative, and a write with AtLeader has none.", nameof(options));
+        }
+        return new()
+        {
+            Size = (uint)sizeof(Native.Write),
+            Flags = (options.Id is null ? 0 : Native.WriteOnce) | (options.AtLeader ? Native.WriteAtLeader : 0),
+            Client = options.Id?.Client ?? 0,
+            Number = options.Id?.Number ?? 0,
+            // To the library, 0 means its usual limit.
+            TimeoutMs = options.Timeout is not TimeSpan timeout ? 0
+                : timeout == Timeout.InfiniteTimeSpan ? uint.MaxValue
+                : (uint)Math.Clamp(Math.Ceiling(timeout.TotalMilliseconds), 1, uint.MaxValue),
+        };
+    }
+
+    private void Begin(Replica at, TCommand command, Native.Write write, CancellationToken token)
+    {
+        ArrayBufferWriter<byte> buffer = Marshalling.RentBuffer();
+        nint context = 0;
+        try
+        {
+            ReplicaHandle handle = at.Handle;
+            if (token.IsCancellationRequested)
+            {
+                throw new WriteCanceledException(isNotExecuted: true, token);
+            }
+            write.RequiredVersion = at.Typed<TCommand, TAnswer>().Encode(command, buffer);
+            registration = token.UnsafeRegister(
+                static (call, token) => ((WriteCall<TCommand, TAnswer>)call!).Settle(default, new WriteCanceledException(false, token)), this);
+            context = Marshalling.Keep(this);
+            fixed (byte* bytes = buffer.WrittenSpan)
+            {
+                write.Bytes = bytes;
+                write.Length = (nuint)buffer.WrittenCount;
+                Errors.Check(Native.rsl_replica_write(handle, in write, DoneCallback, context));
+            }
+        }
+        catch (Exception error)
+        {
+            if (context != 0)
+            {
+                Marshalling.Free(context);
+            }
+            Finish(default, at.Translate(error));
+        }
+        Marshalling.Return(buffer);
+    }
+
+    private void Finish(TAnswer? answer, Exception? failure)
+    {
+        // This waits for a cancellation that is under way, which must not reach the next use of the object.
+        registration.Dispose();
+        registration = default;
+        replica!.Meters?.CountWrite(began, failure);
+        Settle(answer, failure);
+        Release();
+    }
+
+    private void Settle(TAnswer? answer, Exception? failure)
+    {
+        if (Interlocked.Exchange(ref isSettled, true))
+        {
+            return;
+        }
+        if (failure is null)
+        {
+            source.SetResult(answer!);
+        }
+        else
+        {
+            source.SetException(failure);
+        }
+    }
+
+    private void Release()
+    {
+        if (Interlocked.Decrement(ref holders) > 0)
+        {
+            return;
+        }
+        source.Reset();
+        replica = null;
+        if (Volatile.Read(ref spareCount) < MostSpares)
+        {
+            Interlocked.Increment(ref spareCount);
+            Spares.Enqueue(this);
+        }
+    }
+}

@@ -1,0 +1,134 @@
+// The calls of a member, other than writes and the stream.
+
+using System.Runtime.InteropServices;
+using Rsl.Interop;
+using static Rsl.Interop.Marshalling;
+
+namespace Rsl;
+
+internal abstract partial class Replica
+{
+    public unsafe MemberProgress Progress
+    {
+        get
+        {
+            Native.Progress now = new() { Size = (uint)sizeof(Native.Progress) };
+            Errors.Check(Use(handle => Native.rsl_replica_get_progress(handle, ref now)));
+            return new(now.IsLeader != 0, now.HasEnded != 0, now.Applied, now.Version, now.Run);
+        }
+    }
+
+    public unsafe IReadOnlyList<Member> Members =>
+        Collect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_members(handle, &TakeMember, context));
+
+    public unsafe MemberHealth CheckHealth()
+    {
+        try
+        {
+            MemberHealth health = Collect(
+                new MemberHealth[1], static (handle, context) => Native.rsl_replica_get_health(handle, &TakeHealth, context))[0];
+            return Fault is ReplicatedException fault ? new(Readiness.Fails, fault.Message) : health;
+        }
+        catch (ReplicatedException error) when (error.Failure == Failure.Stopped)
+        {
+            return new(Readiness.Fails, "The member does not run.");
+        }
+    }
+
+    public Task ReadyAsync(CancellationToken cancellationToken = default) =>
+        Ask(static (handle, context) => Native.rsl_replica_ready(handle, Call.DoneCallback, context), cancellationToken);
+
+    public Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default) =>
+        Ask(
+            (handle, context) => Native.rsl_replica_add_member(handle, Whole(id), Whole(address), isVoting ? 1 : 0, Call.DoneCallback, context),
+            cancellationToken);
+
+    public Task PromoteMemberAsync(string id, CancellationToken cancellationToken = default) =>
+        Ask((handle, context) => Native.rsl_replica_promote_member(handle, Whole(id), Call.DoneCallback, context), cancellationToken);
+
+    public Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default) =>
+        Ask((handle, context) => Native.rsl_replica_remove_member(handle, Whole(id), Call.DoneCallback, context), cancellationToken);
+
+    public Task TransferLeadershipAsync(string? id = null, CancellationToken cancellationToken = default) =>
+        Ask(
+            (handle, context) => Native.rsl_replica_transfer_leadership(handle, id is null ? null : Whole(id), Call.DoneCallback, context),
+            cancellationToken);
+
+    public unsafe Task<string> CheckpointAsync(CancellationToken cancellationToken = default) =>
+        Ask(
+            static (handle, context) => Native.rsl_replica_checkpoint(handle, Call.DoneCallback, context),
+            static (in outcome) => Text(outcome.Text),
+            cancellationToken);
+
+    public Task BackupAsync(string file, CancellationToken cancellationToken = default) =>
+        Ask((handle, context) => Native.rsl_replica_backup(handle, Whole(file), Call.DoneCallback, context), cancellationToken);
+
+    internal Task<T> Ask<T>(Func<ReplicaHandle, nint, int> begin, Result<T> result, CancellationToken token) =>
+        new Call<T>(Application, result).Start(context => Use(handle => begin(handle, context)), token);
+
+    private protected Task<T> Read<T>(IReader reader, Result<T> result, CancellationToken token) =>
+        new ReadCall<T>(Application, reader, result).Start(
+            context => Use(handle => Native.rsl_replica_read(handle, Call.ReadCallback, Call.DoneCallback, context)), token);
+
+    /// <summary>Makes a call whose callbacks fill an object before it returns.</summary>
+    private protected T Collect<T>(T target, Func<ReplicaHandle, nint, int> call)
+        where T : class
+    {
+        nint context = Keep(target);
+        try
+        {
+            Errors.Check(Use(handle => call(handle, context)), Application);
+            return target;
+        }
+        finally
+        {
+            Free(context);
+        }
+    }
+
+    [UnmanagedCallersOnly]
+    private static unsafe void TakeMember(nint context, Native.Member* member) =>
+        Target<List<Member>>(context).Add(new(Text(member->Id), Text(member->ClientAddress), member->IsVoting != 0, member->IsLeader != 0));
+
+    [UnmanagedCallersOnly]
+    private static unsafe void TakeHealth(nint context, int health, byte* why) =>
+        Target<MemberHealth[]>(context)[0] = new((Readiness)health, Text(why));
+
+    private Task<bool> Ask(Func<ReplicaHandle, nint, int> begin, CancellationToken token) => Ask(begin, static (in _) => true, token);
+
+    private int Use(Func<ReplicaHandle, int> call)
+    {
+        try
+        {
+            return call(Handle);
+        }
+        catch (ObjectDisposedException error)
+        {
+            throw Translate(error);
+        }
+    }
+}
+
+/// <param name="application">What the native replica calls.</param>
+/// <param name="owner">The test set, which must not be finalized while one of its members is in use.</param>
+internal sealed class Replica<TState>(Application application, object? owner = null) : Replica(application), IReplicated<TState>
+{
+    internal object? Owner { get; } = owner;
+
+    public Task<T> ReadAsync<T>(Func<TState, T> read, CancellationToken cancellationToken = default)
+    {
+        Reader<TState, T> reader = ReaderOf(read);
+        return Read(reader, (in _) => reader.Take(), cancellationToken);
+    }
+
+    public Task<(T Value, Position Next)> FollowAsync<T>(Func<TState, T> read, CancellationToken cancellationToken = default)
+    {
+        Reader<TState, T> reader = ReaderOf(read);
+        return Read(reader, (in outcome) => (reader.Take(), outcome.Position), cancellationToken);
+    }
+
+    public T ReadLocal<T>(Func<TState, T> read) =>
+        Collect(ReaderOf(read), static (handle, context) => Native.rsl_replica_read_local(handle, Call.ReadCallback, context)).Take();
+
+    private static Reader<TState, T> ReaderOf<T>(Func<TState, T> read) => new(read ?? throw new ArgumentNullException(nameof(read)));
+}

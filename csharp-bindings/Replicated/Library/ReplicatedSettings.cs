@@ -1,0 +1,145 @@
+// The settings of a member, and how a configuration becomes them.
+
+using System.Diagnostics.Metrics;
+using System.Text.RegularExpressions;
+using Microsoft.Extensions.Configuration;
+using Microsoft.Extensions.Logging;
+
+namespace Rsl;
+
+/// <summary>The settings of a member. The library checks them at the start, and variables such as RSL_ELECTION_DELAY override them.</summary>
+public sealed partial class ReplicatedSettings
+{
+    /// <summary>The key has the letters of a name. The library gets Name, and errors have Written.</summary>
+    private readonly OrderedDictionary<string, (string Name, string Written, string Value)> entries = [];
+    private string? section;
+
+    /// <summary>Where the member keeps its files.</summary>
+    public string? Directory { get => this[nameof(Directory)]; set => this[nameof(Directory)] = value; }
+
+    /// <summary>Which member this is.</summary>
+    public string? Id { get => this[nameof(Id)]; set => this[nameof(Id)] = value; }
+
+    /// <summary>The founders of the set, as in "1@host:4000,2@other:4000". A member also uses the next port.</summary>
+    public string? Members { get => this[nameof(Members)]; set => this[nameof(Members)] = value; }
+
+    /// <summary>In place of <see cref="Members"/>: the HOST:PORT of a member that is added to a running set.</summary>
+    public string? Address { get => this[nameof(Address)]; set => this[nameof(Address)] = value; }
+
+    /// <summary>Where clients reach this member. The others name it while this one leads.</summary>
+    public string? ClientAddress { get => this[nameof(ClientAddress)]; set => this[nameof(ClientAddress)] = value; }
+
+    /// <summary>Takes the log, in the category "Rsl". Without it, warnings go to standard error.</summary>
+    public ILoggerFactory? LoggerFactory { get; set; }
+
+    /// <summary>Makes the meter. Without it, the member has one of its own.</summary>
+    public IMeterFactory? MeterFactory { get; set; }
+
+    /// <summary>Any setting, such as ["ElectionDelay"] = "3 s". Letter case, - and _ in the name do not count. Null removes it.</summary>
+    public string? this[string name]
+    {
+        get => entries.TryGetValue(Letters(name), out var entry) ? entry.Value : null;
+        set => Set(name, name, value);
+    }
+
+    /// <summary>
+    /// Reads a section. Nested keys are joined, so Tls:Thumbprints is TlsThumbprints. An array is a list. Members may also be objects
+    /// with an Id and an Address, or a map from ids to addresses.
+    /// </summary>
+    /// <exception cref="ReplicatedException">A key has a shape that no setting has, or two keys name one setting.</exception>
+    public static ReplicatedSettings From(IConfiguration configuration)
+    {
+        ArgumentNullException.ThrowIfNull(configuration);
+        ReplicatedSettings settings = new() { section = (configuration as IConfigurationSection)?.Path };
+        settings.Read(configuration, "");
+        return settings;
+    }
+
+    /// <summary>Returns names and values in turn.</summary>
+    internal string[] Pairs() =>
+        [.. entries.Values.SelectMany(entry => $"{entry.Name}{entry.Value}".Contains('\0')
+            ? throw Wrong(entry.Written, "it has a NUL character")
+            : new[] { entry.Name, entry.Value })];
+
+    /// <summary>Puts the names that the user wrote into an error of the library.</summary>
+    internal string AsWritten(string why)
+    {
+        bool isNamed = false;
+        string text = Words().Replace(why, word =>
+        {
+            // The library has its own names in errors about two settings. Words such as "id" are also plain English.
+            bool isName = entries.TryGetValue(Letters(word.Value), out var entry)
+                && (word.Value.Contains('_') || (!isNamed && word.Value == entry.Name));
+            isNamed |= isName;
+            return isName ? entry.Written : word.Value;
+        });
+        return isNamed || section is null ? text : $"{text} (in the section \"{section}\" of the configuration)";
+    }
+
+    // The library quotes a name that it does not know, which may have any characters.
+    [GeneratedRegex("""(?<=setting ")[^"]+(?=")|[\w-]+""")]
+    private static partial Regex Words();
+
+    private static string Letters(string name) => string.Concat(name.Trim().Where(letter => letter is not ('-' or '_'))).ToLowerInvariant();
+
+    private static ReplicatedException Wrong(string name, string why) => new(Failure.WrongSetting, isNotExecuted: true, $"{name}: {why}");
+
+    private static IConfigurationSection[] Children(IConfigurationSection key)
+    {
+        IConfigurationSection[] children = [.. key.GetChildren()];
+        // A section does not tell which of its sources is the later one.
+        return children.Length > 0 && !string.IsNullOrEmpty(key.Value)
+            ? throw Wrong(key.Path, $"it has a value, and also entries such as {children[0].Path}; use one form in all sources")
+            : children;
+    }
+
+    private static string? ListEntry(IConfigurationSection item) =>
+        Children(item).Length == 0 ? item.Value : throw Wrong(item.Path, "an entry of this list must be a single value");
+
+    private static string? Founder(IConfigurationSection item, bool isArray)
+    {
+        IConfigurationSection[] parts = Children(item);
+        if (parts.Length == 0)
+        {
+            // The places of an array are no ids: they begin at 0, and the user has not written them.
+            return isArray || string.IsNullOrEmpty(item.Value) || item.Value.Contains('@') ? item.Value : $"{item.Key}@{item.Value}";
+        }
+        if (parts.FirstOrDefault(part => Letters(part.Key) is not ("id" or "address")) is IConfigurationSection other)
+        {
+            throw Wrong(other.Path, "a member has only an Id and an Address");
+        }
+        return (item["Id"] ?? (isArray ? null : item.Key), item["Address"]) is (string id, string address)
+            ? $"{id}@{address}"
+            : throw Wrong(item.Path, "a member needs an Id and an Address");
+    }
+
+    private void Read(IConfiguration parent, string prefix)
+    {
+        foreach (IConfigurationSection key in parent.GetChildren())
+        {
+            (string name, IConfigurationSection[] items) = (prefix + key.Key, Children(key));
+            bool isList = items.All(item => item.Key.All(char.IsAsciiDigit)), isMembers = Letters(name) == "members";
+            if (!isList && !isMembers)
+            {
+                Read(key, name + "_");
+                continue;
+            }
+            if (entries.TryGetValue(Letters(name), out var earlier))
+            {
+                throw Wrong(key.Path, $"{earlier.Written} is the same setting; use one spelling in all sources");
+            }
+            bool isArray = isList && items.Any(item => item.Key == "0");
+            IEnumerable<string?> values = items.Select(item => isMembers ? Founder(item, isArray) : ListEntry(item));
+            Set(name, key.Path, items.Length == 0 ? key.Value : string.Join(',', values.Where(value => !string.IsNullOrEmpty(value))));
+        }
+    }
+
+    private void Set(string name, string written, string? value)
+    {
+        entries.Remove(Letters(name));
+        if (value is not null)
+        {
+            entries.Add(Letters(name), (name, written, value));
+        }
+    }
+}

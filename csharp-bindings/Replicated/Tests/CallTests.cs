@@ -1,0 +1,215 @@
+// Tests of writes, reads, the stream and administration.
+
+namespace Tests;
+
+static class CallTests
+{
+    [Test]
+    static async Task EveryMemberWritesAndReads()
+    {
+        await using var set = await TestSet.StartAsync<Bank>(3);
+        int leader = await set.LeaderAsync();
+        IReplicated<Bank> follower = set[(leader + 1) % 3], other = set[(leader + 2) % 3];
+        Equal(7, await follower.WriteAsync(new Deposit(7)));
+        Equal(7, follower.ReadLocal(bank => bank.Total));
+        Equal(7, await other.ReadAsync(bank => bank.Total));
+
+        Equal(5, await follower.WriteOnceAsync(new(9, 2), new Withdraw(2)));
+        Equal(5, await other.WriteOnceAsync(new(9, 2), new Withdraw(2)));
+        ReplicatedException old = await Fails(Failure.Outdated, async () => await other.WriteOnceAsync(new(9, 1), new Deposit(1)));
+        Check(!old.IsNotExecuted);
+
+        WriteOptions atLeader = new() { AtLeader = true };
+        ReplicatedException refused = await Fails(Failure.NotLeader, async () => await follower.WriteAsync(new Deposit(1), atLeader));
+        Equal(($"{leader}", true), (refused.Leader, refused.IsNotExecuted));
+        Contains("a repeat is harmless", refused.Message);
+        Equal(6, await set[leader].WriteAsync(new Deposit(1), atLeader));
+        Equal($"{leader}", follower.Members.Single(member => member.IsLeader).Id);
+        Check(set[leader].Progress is { IsLeader: true, HasEnded: false, AppliedDecree: > 0 } && !follower.Progress.IsLeader);
+
+        await follower.TransferLeadershipAsync($"{(leader + 1) % 3}");
+        Check(follower.Progress.IsLeader);
+    }
+
+    [Test]
+    static async Task AMemberThatIsCutOffFailsInTime()
+    {
+        ReplicatedSettings settings = Log.Quiet();
+        settings["ReadTimeout"] = "300 ms";
+        await using var set = await TestSet.StartAsync<Sum>(3, settings);
+        int leader = await set.LeaderAsync();
+        await set.PartitionAsync(leader);
+        ReplicatedException error = await Throws<ReplicatedException>(
+            () => set[leader].WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromMilliseconds(200) }).AsTask().WaitAsync(TimeSpan.FromSeconds(10)));
+        Equal(error.Failure != Failure.Unknown, error.IsNotExecuted);
+        await Fails(Failure.TimedOut, () => set[leader].ReadAsync(sum => sum.Value));
+        await set.WriteAsync(10);
+        await set.PartitionAsync();
+
+        await set.StopAsync(leader);
+        Check((await Fails(Failure.Stopped, async () => await set[leader].WriteAsync(1))).IsNotExecuted);
+        await set.WipeAsync(leader);
+        await set[leader].ReadyAsync();
+        Check(set[leader].ReadLocal(sum => sum.Value) >= 10);
+        await set.SameStateAsync(sum => $"{sum.Value}");
+        await Fails(Failure.Failed, () => set.SameStateAsync(_ => $"{Guid.NewGuid()}"));
+        Check((await Fails(Failure.Failed, () => set.SameStateAsync(_ => throw new FormatException()))).InnerException is FormatException);
+        await Throws<ArgumentOutOfRangeException>(() => set.StopAsync(3));
+    }
+
+    [Test]
+    static async Task ACancelledWriteDoesNotClaimThatNothingHappened()
+    {
+        using ManualResetEventSlim entered = new(), mayGo = new();
+        await using var set = await TestSet.StartAsync(1, () => new Sum { OnApply = _ => { entered.Set(); mayGo.Wait(); } });
+        using CancellationTokenSource cancel = new();
+        Task<long> write = set[0].WriteAsync(5, cancel.Token).AsTask();
+        bool hasRead = false;
+        await Until(() => entered.IsSet);
+        cancel.Cancel();
+        WriteCanceledException late = await Throws<WriteCanceledException>(() => write);
+        WriteCanceledException early = await Throws<WriteCanceledException>(async () => await set[0].WriteAsync(100, cancel.Token));
+        await Throws<OperationCanceledException>(() => set[0].ReadAsync(_ => hasRead = true, cancel.Token));
+        // The object of the cancelled write must not serve this one, which would get the answer 5.
+        ValueTask<long> next = set[0].WriteAsync(1);
+        mayGo.Set();
+        Equal((6, false, true, true, false), ((int)await next, late.IsNotExecuted, early.IsNotExecuted, write.IsCanceled, hasRead));
+    }
+
+    [Test]
+    static async Task AnswersReachTheirOwnWritesWhileOthersAreCancelled()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Function<long, long>(number => number));
+        await Task.WhenAll(Enumerable.Range(0, 32).Select(writer => Task.Run(async () =>
+        {
+            for (long number = writer * 1000; number < (writer * 1000) + 60; number++)
+            {
+                using CancellationTokenSource cancel = new(number % 2 == 0 ? (int)(number % 5) : -1);
+                try
+                {
+                    Equal(number, await set[0].WriteAsync(number, cancel.Token));
+                }
+                catch (WriteCanceledException error) when (error.CancellationToken == cancel.Token && number % 2 == 0)
+                {
+                    // Only its own token may end a write.
+                }
+            }
+        })));
+    }
+
+    [Test]
+    static async Task ContinuationsRunOnTheThreadPool()
+    {
+        await using var set = await TestSet.StartAsync<Sum>(1);
+        Check(Thread.CurrentThread.IsThreadPoolThread);
+        for (int round = 0; round < 20; round++)
+        {
+            await set[0].WriteAsync(1);
+            Check(Thread.CurrentThread.IsThreadPoolThread);
+            await set[0].ReadAsync(sum => sum.Value);
+            Check(Thread.CurrentThread.IsThreadPoolThread);
+        }
+        await Throws<FormatException>(() => set[0].ReadAsync<int>(_ => throw new FormatException()));
+        await Throws<FormatException>(() => Task.FromResult(set[0].ReadLocal<int>(_ => throw new FormatException())));
+        await Throws<InvalidOperationException>(() => set[0].ReadAsync(_ => set[0].ReadLocal(sum => sum.Value)));
+        Equal(21, await set[0].WriteAsync(1));
+    }
+
+    /// <summary>The count includes the 128 bytes of the array that Apply gets.</summary>
+    [Test(Alone = true)]
+    static async Task AWriteAllocatesAtMost200Bytes()
+    {
+        using Place place = new();
+        await using var member = await Replicated.StartAsync(place.Alone(), () => new Function<byte[], long>(bytes => bytes.Length));
+        using CancellationTokenSource never = new();
+        byte[] command = new byte[100];
+        async Task Write(int count)
+        {
+            for (int written = 0; written < count; written++)
+            {
+                await member.WriteAsync(command, never.Token);
+            }
+        }
+        foreach ((int writers, int each) in new[] { (1, 200), (256, 40) })
+        {
+            await Task.WhenAll(Enumerable.Range(0, writers).Select(_ => Write(20)));
+            long before = GC.GetTotalAllocatedBytes(precise: true);
+            await Task.WhenAll(Enumerable.Range(0, writers).Select(_ => Write(each)));
+            long bytes = (GC.GetTotalAllocatedBytes(precise: true) - before) / (writers * each);
+            Console.WriteLine($"With {writers} in flight, a write of 100 bytes allocates {bytes} bytes.");
+            Check(bytes <= 200);
+        }
+    }
+
+    [Test]
+    static async Task AStreamContinuesAReadAtAnyMember()
+    {
+        ReplicatedSettings settings = Log.Quiet();
+        settings["StreamMemory"] = "4096";
+        await using var set = await TestSet.StartAsync<Bank>(3, settings);
+        await set.WriteAsync(new Deposit(10));
+        (long total, Position next) = await set[0].FollowAsync(bank => bank.Total);
+        await set.WriteAsync(new Deposit(2));
+        await set.WriteAsync(new Withdraw(3));
+        Applied<Command> first = await set[0].StreamAsync(next).FirstAsync();
+        Applied<Command> second = await set[1].StreamAsync(Position.Parse($"{first.Position.Next()}")).FirstAsync();
+        Equal<(long, Command?, Command?)>((10, new Deposit(2), new Withdraw(3)), (total, first.Command, second.Command));
+
+        using CancellationTokenSource soon = new(50);
+        await Throws<OperationCanceledException>(async () => await set[0].StreamAsync(second.Position.Next(), soon.Token).FirstAsync());
+        await Task.WhenAll(Enumerable.Range(0, 300).Select(_ => set[0].WriteAsync(new Deposit(1)).AsTask()));
+        await set[0].WriteAsync(new Deposit(1));
+        Check((await Fails(Failure.FellBehind, async () => await set[0].StreamAsync(next).FirstAsync())).Oldest > next);
+
+        Task<Applied<Command>> waiting = set[0].StreamAsync((await set[0].FollowAsync(_ => 0)).Next).FirstAsync().AsTask();
+        await set.StopAsync(0);
+        await Fails(Failure.Stopped, () => waiting);
+    }
+
+    [Test]
+    static async Task MembersAreAddedPromotedAndRemoved()
+    {
+        using Place one = new(), two = new();
+        await using var first = await Replicated.StartAsync<Sum>(one.Alone());
+        await first.WriteAsync(4);
+        await using var second = await Replicated.StartAsync<Sum>(
+            new() { Directory = two.Path, Id = "2", Address = two.Address, LoggerFactory = two.Log });
+        await first.AddMemberAsync("2", two.Address, isVoting: false);
+        Check(first.Members.Single(member => member.Id == "2") is { IsVoting: false });
+        await first.PromoteMemberAsync("2");
+        Check(first.Members.All(member => member.IsVoting));
+        Equal(5, await second.WriteAsync(1));
+        await first.RemoveMemberAsync("2");
+        Equal("1", first.Members.Single().Id);
+        await Fails(Failure.Failed, () => first.RemoveMemberAsync("7"));
+        await Throws<ArgumentException>(() => first.AddMemberAsync("3", "no port"));
+        await Throws<ArgumentException>(() => first.RemoveMemberAsync("2\0x"));
+    }
+
+    [Test]
+    static async Task ABackupIsRestoredAloneOrUpToACommand()
+    {
+        using Place old = new(), plain = new(), cut = new();
+        string backup = Path.Combine(old.Path, "sum.backup");
+        Position wrong;
+        await using (var sum = await Replicated.StartAsync<Sum>(old.Alone()))
+        {
+            await sum.WriteAsync(1);
+            await sum.BackupAsync(backup);
+            await sum.WriteAsync(10);
+            (_, Position next) = await sum.FollowAsync(_ => 0);
+            await sum.WriteAsync(100);
+            wrong = (await sum.StreamAsync(next).FirstAsync()).Position;
+        }
+        string logs = Path.GetDirectoryName(Directory.EnumerateFiles(old.Path, "*.log", SearchOption.AllDirectories).First())!;
+        Equal(null, await Replicated.RestoreAsync(backup, plain.Alone(), new() { Token = "again" }));
+        Equal(wrong, await Replicated.RestoreAsync(backup, cut.Alone(), new() { Logs = logs, UntilPosition = wrong }));
+        await Fails(Failure.Failed, () => Replicated.RestoreAsync(backup + ".missing", cut.Alone()));
+        foreach ((Place place, long expected) in new[] { (plain, 1), (cut, 11) })
+        {
+            await using var sum = await Replicated.StartAsync<Sum>(place.Alone());
+            await sum.ReadyAsync();
+            Equal(expected, await sum.ReadAsync(state => state.Value));
+        }
+    }
+}

@@ -1,0 +1,57 @@
+// Runs three processes of the key-value sample, and talks to them over HTTP.
+
+using System.Diagnostics;
+using System.Net;
+
+namespace Tests;
+
+static class SampleTests
+{
+    /// <summary>With this election delay and without fast failover, only a handover gives the set a new leader in time.</summary>
+    [Test]
+    static async Task TheSampleServesKeysAndHandsOverAtSigterm()
+    {
+        using Place place = new();
+        int[] ports = [Place.FreePorts(), Place.FreePorts(), Place.FreePorts()];
+        string[] members = [.. ports.Select((_, id) => $"--Rsl:Members:{id}={id}@127.0.0.1:{Place.FreePorts()}")];
+        Process Start(int port, int id) => Process.Start(new ProcessStartInfo(
+            Environment.ProcessPath!,
+            [
+                Path.Combine(AppContext.BaseDirectory, "KeyValue.dll"), $"--Urls=http://127.0.0.1:{port}", $"--Rsl:Id={id}", .. members,
+                "--Rsl:Directory=data", "--Rsl:ElectionDelay=60 s", "--Rsl:FastFailover=off", "--Logging:LogLevel:Default=Error",
+            ])
+        { WorkingDirectory = place.Path })!;
+        Process[] processes = [.. ports.Select(Start)];
+        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(20) };
+        string Url(int id, string path = "keys/colour") => $"http://127.0.0.1:{ports[id]}/{path}";
+        Task Healthy(int id) => Until(() => client.GetStringAsync(Url(id, "health")).ContinueWith(got => got.IsCompletedSuccessfully && got.Result == "Healthy").Result);
+        try
+        {
+            await Task.WhenAll(Healthy(0), Healthy(1), Healthy(2));
+            Equal(HttpStatusCode.NotFound, (await client.GetAsync(Url(0))).StatusCode);
+            Equal(HttpStatusCode.Created, (await client.PutAsync(Url(1), new StringContent("red"))).StatusCode);
+            Equal("red", await client.GetStringAsync(Url(2)));
+            // Each member ends in turn, so one of them leads at its end.
+            for (int id = 0; id < 3; id++)
+            {
+                using Process kill = Process.Start("sh", ["-c", $"kill -TERM {processes[id].Id}"]);
+                await processes[id].WaitForExitAsync();
+                Equal(0, processes[id].ExitCode);
+                Equal(HttpStatusCode.NoContent, (await client.PutAsync(Url((id + 1) % 3), new StringContent($"{id}"))).StatusCode);
+                processes[id] = Start(ports[id], id);
+                await Healthy(id);
+                Equal($"{id}", await client.GetStringAsync(Url(id)));
+            }
+            Equal(HttpStatusCode.NoContent, (await client.DeleteAsync(Url(0))).StatusCode);
+            Equal(HttpStatusCode.NotFound, (await client.GetAsync(Url(1))).StatusCode);
+        }
+        finally
+        {
+            foreach (Process process in processes)
+            {
+                process.Kill();
+                await process.WaitForExitAsync();
+            }
+        }
+    }
+}
