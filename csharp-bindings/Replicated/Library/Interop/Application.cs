@@ -118,6 +118,6 @@ internal sealed partial class Application
         }
     }
 
-    [LoggerMessage(Message = "{Entry}")]
+    [LoggerMessage(EventId = 1, Message = "{Entry}")]
     private static partial void Entry(ILogger logger, LogLevel level, string entry, Exception? cause);
 }
