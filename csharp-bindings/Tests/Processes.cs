@@ -194,12 +194,8 @@ namespace ManagedRSLib.Tests
         [SideBySide]
         public static void ALibraryThatDoesNotFitIsRefused()
         {
-            var directory = TestMachine.NewDirectory();
             var here = Path.GetDirectoryName(Assembly.GetExecutingAssembly().Location);
-            foreach (var file in Directory.GetFiles(here, "ManagedRSLib*"))
-            {
-                File.Copy(file, Path.Combine(directory, Path.GetFileName(file)));
-            }
+            var directory = CopyOfAssemblies(here);
             string printed;
             var program = Path.Combine(directory, Path.GetFileName(Assembly.GetExecutingAssembly().Location));
             Expect.Same(7, Run(program, "library", out printed), "exit code: " + printed);
@@ -225,6 +221,42 @@ namespace ManagedRSLib.Tests
 
             Expect.Throws<DllNotFoundException>(() => ManagedRSLInterop.NativeLibrary.Compare(0), "interface 0.0");
             ManagedRSLInterop.NativeLibrary.Compare((uint)ManagedRSLInterop.Abi.RSL_ABI_MAJOR << 16 | 99);
+        }
+
+        // [NET-1] Mono can map the names of libraries, and so imitate a system that has neither glibc nor libdl.so.2.
+        [Test]
+        [SideBySide]
+        public static void WithoutGlibcOnlyALibraryOfTheUserIsLoaded()
+        {
+            if (Type.GetType("Mono.Runtime") == null)
+            {
+                return;
+            }
+            var here = Path.GetDirectoryName(Assembly.GetExecutingAssembly().Location);
+            var directory = CopyOfAssemblies(here);
+            var program = Path.Combine(directory, Path.GetFileName(Assembly.GetExecutingAssembly().Location));
+            File.WriteAllText(Path.Combine(directory, "ManagedRSLib.dll.config"), @"<configuration>
+                <dllmap dll=""libc""><dllentry dll=""libc.so.6"" name=""gnu_get_libc_version"" target=""absent""/></dllmap>
+                <dllmap dll=""libdl.so.2"" target=""absent""/>
+                </configuration>");
+            var packaged = Directory.CreateDirectory(Path.Combine(directory, "runtimes/linux-x64/native")).FullName;
+            File.Copy(Path.Combine(here, LibraryName), Path.Combine(packaged, LibraryName));
+            string printed;
+            Expect.Same(7, Run(program, "library", out printed), "with the library for glibc: " + printed);
+            Expect.True(printed.Contains("not for macOS or musl") && printed.Contains("RslNativeLibrary"), printed);
+
+            File.Move(Path.Combine(packaged, LibraryName), Path.Combine(directory, LibraryName));
+            Expect.Same(0, Run(program, "library", out printed), "with a library beside the assembly: " + printed);
+        }
+
+        private static string CopyOfAssemblies(string from)
+        {
+            var directory = TestMachine.NewDirectory();
+            foreach (var file in Directory.GetFiles(from, "ManagedRSLib*"))
+            {
+                File.Copy(file, Path.Combine(directory, Path.GetFileName(file)));
+            }
+            return directory;
         }
 
         private static string LibraryName

@@ -141,8 +141,8 @@ fn install(micromamba: &Path, cache: &Path) -> Result<()> {
     create.args(["create", "--prefix"]).arg(&prefix).args(["--yes", "--quiet"]);
     create.args(["--override-channels", "--channel", "conda-forge"]);
     create.args(["dotnet-sdk", "dotnet-aspnetcore"].map(|package| format!("{package}={VERSION}")));
-    // The downloads go away with the stage, and the user's own environments and their list stay as they are.
-    create.env("CONDA_PKGS_DIRS", stage.path().join("downloads")).env("MAMBA_REGISTER_ENVS", "false");
+    // The downloads go away with the stage, so an interruption cannot damage the user's own cache of packages.
+    create.env("CONDA_PKGS_DIRS", stage.path().join("downloads"));
     let status = create.stdin(Stdio::null()).status().with_context(|| micromamba.display().to_string())?;
     ensure!(status.success(), "micromamba could not install it ({status})");
     if installed.exists() {

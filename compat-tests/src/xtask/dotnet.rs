@@ -5,9 +5,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-use super::prerequisites;
 use super::sources::root;
 use super::steps::{self, Outcome, Steps};
+use super::{nuget, prerequisites};
 use crate::managed::{self, GET_MONO, Runtime, Sdk};
 use crate::native;
 
@@ -65,6 +65,12 @@ pub(crate) fn run(args: Args) -> Result<bool> {
     let present = runtimes.iter().filter(|runtime| runtime.is_here);
     for runtime in present.take(if args.thorough { usize::MAX } else { 1 }) {
         hosts(&mut steps, runtime, args.thorough)?;
+    }
+    if let Some(sdk) = sdk.filter(|_| managed::has_mono()) {
+        let library = managed::standard_output().join(managed::library_name());
+        steps.run("the package, with this library", || {
+            nuget::rehearse(&sdk, library).map(|()| Outcome::check(true))
+        });
     }
     Ok(steps.summary())
 }

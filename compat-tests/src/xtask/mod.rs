@@ -58,6 +58,7 @@ mod nuget;
 mod optimised;
 mod prerequisites;
 mod readme;
+mod replicated_dotnet;
 mod sanitize;
 mod scenarios;
 mod sources;
@@ -170,7 +171,7 @@ enum Command {
         #[command(subcommand)]
         role: guest::Role,
     },
-    /// Make the NuGet package of the managed bindings in target/dotnet/package/, and use it in two small projects.
+    /// Make the NuGet packages ManagedRSLib and Rsl.Replicated in target/dotnet/package/, and use them in small projects.
     Nuget,
     /// Type the blocks of docs/SERVICES.md that bring up a service in Rust, C# and C++, and see the services work.
     Readme,

@@ -1,4 +1,4 @@
-//! `cargo xtask nuget`: makes the package of the managed bindings, looks into it, and uses it in two small projects.
+//! `cargo xtask nuget`: makes the package of the managed bindings, looks into it, and uses it in small projects.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,8 @@ const ENTRIES: &[&str] = &[
     "unsigned/net40/ManagedRSLib.dll",
     "unsigned/netstandard2.0/ManagedRSLib.dll",
     "build/net40/ManagedRSLib.targets",
+    "buildTransitive/net40/ManagedRSLib.targets",
+    "buildTransitive/netstandard2.0/ManagedRSLib.targets",
     "README.md",
     "LICENSE",
 ];
@@ -45,6 +47,7 @@ const PROJECT: &str = r#"<Project Sdk="Microsoft.NET.Sdk">
     <TargetFramework>net$(BundledNETCoreAppTargetFrameworkVersion)</TargetFramework>
     <UseAppHost>false</UseAppHost>
     <InvariantGlobalization>true</InvariantGlobalization>
+    <RestoreSources>FEED</RestoreSources>
     <Nullable>enable</Nullable>
     <TreatWarningsAsErrors>true</TreatWarningsAsErrors>
   </PropertyGroup>
@@ -54,32 +57,46 @@ REFERENCES
 </Project>
 "#;
 
-/// The native library for Windows on x86-64.
+/// The native libraries for Linux and Windows on x86-64.
+const LINUX: &str = "linux-x64/native/librsl.so";
 const WINDOWS: &str = "win-x64/native/rsl.dll";
 
 /// Makes and checks the package; true when all is well. A native library that was not built is missing in it, and with
 /// `complete` a failure.
 pub(crate) fn run(complete: bool) -> Result<bool> {
     let sdk = Sdk::get()?;
-    ensure!(managed::has_mono(), "the reference assemblies of .NET Framework are missing: {GET_MONO}");
-    let natives = natives(complete)?;
-    let package = pack(&sdk, &natives)?;
-    println!("{}", package.display());
-    let unpacked = check(&package, &natives)?;
-    use_on_mono(&unpacked)?;
-    let with_windows = natives.iter().any(|(place, _)| *place == WINDOWS);
-    let usual =
-        format!("<PackageReference Include=\"ManagedRSLib\" Version=\"{}\" />", env!("CARGO_PKG_VERSION"));
-    for (references, name) in [(usual, SIGNED), (unsigned_references()?, UNSIGNED)] {
-        use_with_sdk(&sdk, &references, name, complete, with_windows)?;
-    }
+    let (natives, feed) = (natives(complete)?, managed::output().join("package"));
+    make_and_use(&sdk, &natives, &feed, complete)?;
+    let tests = super::replicated_dotnet::make_and_use(&sdk, &natives, &feed)?;
+    ensure!(tests.is_ok(), "the tests of Rsl.Replicated have failed");
     println!("ok: the entries are there; used from projects for .NET Framework and .NET");
     Ok(true)
 }
 
+/// The same checks of a package that has only this library for Linux, and is put where nobody takes it for a release.
+pub(super) fn rehearse(sdk: &Sdk, library: PathBuf) -> Result<()> {
+    make_and_use(sdk, &[(LINUX, library)], &fresh("feed")?, false)
+}
+
+/// `feed` is the directory that gets the package.
+fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path, complete: bool) -> Result<()> {
+    ensure!(managed::has_mono(), "the reference assemblies of .NET Framework are missing: {GET_MONO}");
+    let package = pack(sdk, natives, feed)?;
+    println!("{}", package.display());
+    let unpacked = check(&package, natives)?;
+    use_on_mono(&unpacked)?;
+    let with_windows = natives.iter().any(|(place, _)| *place == WINDOWS);
+    let usual =
+        format!("<PackageReference Include=\"ManagedRSLib\" Version=\"{}\" />", env!("CARGO_PKG_VERSION"));
+    for (references, name) in [(&usual, SIGNED), (&unsigned_references()?, UNSIGNED)] {
+        use_with_sdk(sdk, &project(references, feed)?, name, complete, with_windows)?;
+    }
+    publish(sdk, &project(&usual, feed)?, &unpacked.join("runtimes").join(LINUX))
+}
+
 /// The native libraries: where each goes below `runtimes`, and the file itself.
 fn natives(complete: bool) -> Result<Vec<(&'static str, PathBuf)>> {
-    let mut natives = vec![("linux-x64/native/librsl.so", linux::build(Processor::X86)?.join("librsl.so"))];
+    let mut natives = vec![(LINUX, linux::build(Processor::X86)?.join("librsl.so"))];
     for (place, built) in [
         ("linux-arm64/native/librsl.so", linux::directory(Processor::Arm).join("librsl.so")),
         (WINDOWS, crate::windows::directory().join("rsl.dll")),
@@ -104,9 +121,9 @@ fn natives(complete: bool) -> Result<Vec<(&'static str, PathBuf)>> {
     Ok(natives)
 }
 
-fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
+fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<PathBuf> {
     let (version, out) = (env!("CARGO_PKG_VERSION"), managed::output());
-    let package = out.join(format!("package/ManagedRSLib.{version}.nupkg"));
+    let package = feed.join(format!("ManagedRSLib.{version}.nupkg"));
     if package.exists() {
         fs::remove_file(&package)?;
     }
@@ -126,6 +143,7 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)]) -> Result<PathBuf> {
     command.args(["-nologo", "-v:q", "-c", "Release", "-p:Offline=true"]);
     command.arg("-p:FrameworkPathOverride=/usr/lib/mono/4.0-api").arg(format!("-p:Version={version}"));
     command.arg(format!("-p:RslOutput={}/", out.display()));
+    command.arg(format!("-p:PackageOutputPath={}", feed.display()));
     command.arg(format!("-p:NativeLibraries={}", runtimes.display()));
     command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
     native::run(&mut command)?;
@@ -189,10 +207,11 @@ fn unsigned_references() -> Result<String> {
 }
 
 /// Makes a project that refers to the package, and says where it is.
-fn project(references: &str) -> Result<PathBuf> {
+fn project(references: &str, feed: &Path) -> Result<PathBuf> {
     let place = fresh("project")?;
     fs::write(place.join("Program.cs"), PROGRAM)?;
-    fs::write(place.join("Program.csproj"), PROJECT.replace("REFERENCES", references))?;
+    let text = PROJECT.replace("REFERENCES", references).replace("FEED", &feed.to_string_lossy());
+    fs::write(place.join("Program.csproj"), text)?;
     Ok(place)
 }
 
@@ -200,23 +219,21 @@ fn project(references: &str) -> Result<PathBuf> {
 fn sdk_command(sdk: &Sdk, verb: &str, project: &Path) -> Command {
     let mut command = sdk.dotnet();
     command.current_dir(project).args([verb, "-nologo", "-v:q", "-c", "Release"]);
-    command.arg(format!("-p:RestoreSources={}", managed::output().join("package").display()));
     command.arg(format!("-p:RestoreConfigFile={}", no_registry().display()));
     command
 }
 
 /// Builds a project that refers to the package and runs it, also on .NET Core 3.1; on that for Windows under Wine when the
 /// package has something for it. With `complete`, a missing .NET Core is a failure.
-fn use_with_sdk(sdk: &Sdk, references: &str, name: &str, complete: bool, with_windows: bool) -> Result<()> {
-    let place = project(references)?;
-    native::run(sdk_command(sdk, "build", &place).args(["-o", "out"]))?;
+fn use_with_sdk(sdk: &Sdk, place: &Path, name: &str, complete: bool, with_windows: bool) -> Result<()> {
+    native::run(sdk_command(sdk, "build", place).args(["-o", "out"]))?;
     let program = place.join("out/Program.dll");
     answers(sdk.dotnet().arg(&program), name)?;
 
     // The SDK has no reference assemblies of .NET Core 3.1. The files of the package stay as the build has laid them out,
     // and only the program is compiled again, for .NET Standard.
     let mut compiler = sdk.compiler();
-    compiler.current_dir(&place).args(["-r:out/ManagedRSLib.dll", "-out:out/Program.dll", "Program.cs"]);
+    compiler.current_dir(place).args(["-r:out/ManagedRSLib.dll", "-out:out/Program.dll", "Program.cs"]);
     native::run(&mut compiler)?;
     fs::write(program.with_extension("runtimeconfig.json"), managed::RUNTIME_CONFIG)?;
     let (linux, windows) = (managed::core_dotnet(), managed::windows_dotnet());
@@ -231,6 +248,39 @@ fn use_with_sdk(sdk: &Sdk, references: &str, name: &str, complete: bool, with_wi
         }
     }
     Ok(())
+}
+
+/// Publishes a project for a platform that the package has, for those that it lacks, and with a library of the user.
+fn publish(sdk: &Sdk, place: &Path, packaged: &Path) -> Result<()> {
+    let publishing = |platform: &str, library: &str| {
+        let mut command = sdk_command(sdk, "publish", place);
+        command.args(["--no-self-contained", "-r", platform, "-o"]).arg(format!("out/{platform}"));
+        command.args((!library.is_empty()).then(|| format!("-p:RslNativeLibrary={library}")));
+        command
+    };
+    native::run(&mut publishing("linux-x64", ""))?;
+    answers(sdk.dotnet().arg(place.join("out/linux-x64/Program.dll")), SIGNED)?;
+    for (platform, library, error) in [
+        ("linux-musl-x64", "", "RSL0001: The package ManagedRSLib has no native library for linux-musl-x64."),
+        ("osx-arm64", "", "RSL0001: The package ManagedRSLib has no native library for osx-arm64."),
+        ("osx-arm64", "absent/librsl.dylib", "RSL0002: RslNativeLibrary is 'absent/librsl.dylib'."),
+    ] {
+        let output = publishing(platform, library).output()?;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        ensure!(!output.status.success() && printed.contains(error), "not \"{error}\" but: {printed}");
+    }
+
+    // NuGet would give musl the library for glibc, which has the same name.
+    let published = place.join("out/linux-musl-x64");
+    native::run(&mut publishing("linux-musl-x64", "system"))?;
+    ensure!(!published.join("librsl.so").exists(), "the library for glibc was published for musl");
+    // One byte more tells it from that of the package, and it still runs here.
+    let own = [fs::read(packaged)?, vec![0]].concat();
+    fs::create_dir(place.join("own"))?;
+    fs::write(place.join("own/librsl.so"), &own)?;
+    native::run(&mut publishing("linux-musl-x64", "own/librsl.so"))?;
+    ensure!(fs::read(published.join("librsl.so"))? == own, "the library of the user was not published");
+    answers(sdk.dotnet().arg(published.join("Program.dll")), SIGNED)
 }
 
 /// Whether a program prints the name of the assembly, with this end, and the checksum.

@@ -10,6 +10,12 @@ namespace ManagedRSLib.ManagedRSLInterop
 {
     internal static unsafe class NativeLibrary
     {
+        private const string Missing = "The native library of RSL (librsl.so, rsl.dll) is neither beside ManagedRSLib.dll, nor below "
+            + "runtimes/, nor where this system looks for libraries: ";
+        private const string NotPackaged = "The package has the native library of RSL only for Windows and for Linux with glibc, not for "
+            + "macOS or musl. Build it for this system (cargo build --release -p rsl-ffi), and put librsl.dylib or librsl.so beside "
+            + "ManagedRSLib.dll or name it in the project's property RslNativeLibrary. No such library could be loaded: ";
+
         private static readonly object Gate = new object();
         private static volatile bool loaded;
 
@@ -28,8 +34,15 @@ namespace ManagedRSLib.ManagedRSLInterop
             {
                 if (!loaded)
                 {
-                    Preload();
-                    Compare();
+                    var windows = Path.DirectorySeparatorChar == '\\';
+                    // Elsewhere the runtime finds librsl.so or librsl.dylib by itself. Loading it first would not help: musl and
+                    // macOS do not know a library by its plain name after it was loaded by its path.
+                    var isPackaged = windows || HasGlibc();
+                    if (isPackaged)
+                    {
+                        Preload(windows);
+                    }
+                    Compare(isPackaged ? Missing : NotPackaged);
                     loaded = true;
                 }
             }
@@ -39,9 +52,8 @@ namespace ManagedRSLib.ManagedRSLInterop
         /// Loads the library from where packages and copies keep it: beside the assembly, or by system and architecture. Where
         /// there is none the runtime looks in its usual places, and has the words for what is wrong.
         /// </summary>
-        private static void Preload()
+        private static void Preload(bool windows)
         {
-            var windows = Path.DirectorySeparatorChar == '\\';
             var name = windows ? "rsl.dll" : "librsl.so";
             // The system refuses a library for another architecture.
             var systems = windows ? new[] { "win-x64", "win-arm64" } : new[] { "linux-x64", "linux-arm64" };
@@ -52,6 +64,19 @@ namespace ManagedRSLib.ManagedRSLInterop
                 {
                     return;
                 }
+            }
+        }
+
+        private static bool HasGlibc()
+        {
+            try
+            {
+                return gnu_get_libc_version() != IntPtr.Zero;
+            }
+            catch (TypeLoadException)
+            {
+                // The base of both DllNotFoundException and EntryPointNotFoundException.
+                return false;
             }
         }
 
@@ -80,7 +105,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return directories;
         }
 
-        private static void Compare()
+        private static void Compare(string whenMissing)
         {
             uint version;
             try
@@ -89,9 +114,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (DllNotFoundException missing)
             {
-                throw new DllNotFoundException(
-                    "The native library of RSL (librsl.so, rsl.dll) is neither beside ManagedRSLib.dll, nor below "
-                    + "runtimes/, nor where this system looks for libraries: " + missing.Message, missing);
+                throw new DllNotFoundException(whenMissing + missing.Message, missing);
             }
             catch (EntryPointNotFoundException other)
             {
@@ -140,6 +163,10 @@ namespace ManagedRSLib.ManagedRSLInterop
         [DllImport("kernel32", CharSet = CharSet.Unicode, ExactSpelling = true)]
         private static extern IntPtr LoadLibraryW(string path);
 
+        [DllImport("libc", ExactSpelling = true)]
+        private static extern IntPtr gnu_get_libc_version();
+
+        // Called only where there is glibc, whose versions before 2.34 have it nowhere else.
         [DllImport("libdl.so.2", ExactSpelling = true)]
         private static extern IntPtr dlopen([MarshalAs(UnmanagedType.LPStr)] string path, int flags);
     }
