@@ -88,6 +88,8 @@ fn a_member_draws_another_value(set: &mut Set) {
     assert_eq!([set.metric(3, "rsl_states_differ"), set.metric(3, "rsl_ready")], [Some(1.0), Some(0.0)]);
     says(set.rsl("check data/1"), false, &named);
     says(set.rsl("take-state data/1 1 --from 3"), false, "member 3 has no state to give");
+    set.restart(3, 2);
+    until("member 3 stays stopped", || set.metric(3, "rsl_states_differ") == Some(1.0));
     set.rsl("take-state data/1 3 --from 2").unwrap();
     set.restart(3, 2);
     all_read(set, r#"{"a":"1","b":"2","c":"good"}"#);

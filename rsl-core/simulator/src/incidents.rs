@@ -61,6 +61,11 @@ impl World<'_> {
         self.after(at, Event::Incident);
     }
 
+    /// Whether the time of the faults is over, and only the incident is not.
+    pub(super) fn is_healing_overdue(&self) -> bool {
+        self.course.is_open && self.now > Instant(0) + self.plan.safety
+    }
+
     /// A start may bring a later version of the service.
     pub(super) fn upgrade_service(&mut self, node: usize) {
         if self.plan.service.has_versions && self.rng.chance(400) {
@@ -158,7 +163,10 @@ impl World<'_> {
 
     /// Submits the mistake once. Returns true if that has come to nothing.
     fn plant(&mut self, start: &[u8]) -> bool {
-        if self.course.submitted_at.is_some() {
+        if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * PATIENCE) {
+            // It may still wait behind others at the primary.
+            self.course.proposed = self.checker.history.last_proposed();
+        } else if self.course.submitted_at.is_some() {
             // Much later requests have been executed, so this one is lost.
             return self.checker.history.last_executed().0 > self.course.proposed.0 + 50;
         } else if self.submit_special(start, b"") {
@@ -211,7 +219,20 @@ impl World<'_> {
         let local = |process: &Process| process.clock.shows(self.now);
         let has_strayed =
             |node: usize| all[node].machine.service().is_some_and(|service| service.has_strayed());
-        if all.iter().any(|process| process.node.findings(local(process)).is_under_repair) {
+        let repairing =
+            (0..all.len()).find(|node| all[*node].node.findings(local(all[*node])).is_under_repair);
+        if let Some(node) = repairing {
+            // The member or its source may have stopped since, because a majority has got the other state. It needs another order.
+            let pending =
+                read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default().pending;
+            let is_stuck = (0..all.len()).any(|other| {
+                all[other].state.differs()
+                    && (other == node || pending == Some(Repair::TakeState(member(other))))
+            });
+            let source = (0..all.len()).find(|source| *source != node && !all[*source].state.differs());
+            if let Some(source) = source.filter(|_| is_stuck) {
+                self.order(node, Order::TakeState(member(source)));
+            }
             return false;
         }
         let is_past = |process: &&Process| process.state.progress.finished() >= position.decree;
@@ -270,6 +291,14 @@ impl World<'_> {
         let Some(position) = self.checker.population.planted.first().copied() else {
             return self.plant(POISON);
         };
+        // A member that needs a state itself cannot get as far as the command, and is left out like any other such one.
+        let cannot_apply = |node: &usize| {
+            let lacks_state = |process: &Process| process.state.progress.lacks_state();
+            self.course.left_out.contains(node)
+                || (self.nodes[*node].process.as_ref().is_some_and(lacks_state)
+                    && self.checker.history.last_executed() < position.decree)
+        };
+        let immune = immune.filter(|node| !cannot_apply(node));
         let repairs: Vec<_> = members
             .clone()
             .map(|node| read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default())

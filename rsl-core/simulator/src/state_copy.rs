@@ -122,8 +122,9 @@ impl World<'_> {
         let Connection { source, watch, server, sending, fault } = connection;
         let (source, fault) = (*source, fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault));
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
-        // The application of a sound member does not hang.
-        let stays = fault == Some(Fault::Hang) && (!self.is_healed() || self.outside.contains(&source));
+        // The application of a sound member does not hang. A repair has one source only, and the healing waits for it.
+        let is_sound = self.is_healed() || self.is_healing_overdue();
+        let stays = fault == Some(Fault::Hang) && (!is_sound || self.outside.contains(&source));
         let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
         if is_silent || hangs {
             let timeout = self.process(end)?.node.receive_timeout();

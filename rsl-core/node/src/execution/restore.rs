@@ -72,6 +72,7 @@ impl<'a> Restoring<'a> {
             tracing::error!(
                 "the command at position {position} is not skipped: the state of this member has it already"
             );
+            state.service.breadcrumb.lock().pass(position.decree);
             *pending = None;
         }
         if pending.is_some() {

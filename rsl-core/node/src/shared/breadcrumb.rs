@@ -91,6 +91,14 @@ impl Breadcrumb {
         }
     }
 
+    /// The state has this decree without having applied it here: it was copied. So nothing in it can be skipped any more.
+    pub(crate) fn pass(&mut self, decree: Decree) {
+        if !self.names_later(decree) {
+            self.note = ExecutionNote { applied: self.note.applied.max(decree), ..ExecutionNote::default() };
+            self.write(true);
+        }
+    }
+
     /// The application has failed.
     pub(crate) fn fail(&mut self, unfinished: Unfinished, why: &str) {
         (self.note.unfinished, self.note.why) = (Some(unfinished), why.chars().take(4096).collect());

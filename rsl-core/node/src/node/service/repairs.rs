@@ -44,8 +44,11 @@ impl Service {
 
 impl<C: Consensus> ReplicaNode<C> {
     pub(super) fn take_state(&mut self, source: MemberId) -> Result<(), String> {
+        // A replica that starts after it has stopped for a difference enters no configuration, and knows only that of its state.
+        let is_member =
+            self.summaries.members.contains(source) || self.core.status().state_members.contains(source);
         let pending = &mut self.state.service.repairs.lock().pending;
-        if source == self.settings.engine.member || !self.summaries.members.contains(source) {
+        if source == self.settings.engine.member || !is_member {
             return Err(format!("{source} is no other member of its set"));
         } else if self.has_other_history() {
             return Err(format!(
