@@ -181,13 +181,13 @@ template <class T> class [[nodiscard]] Result {
     using Value = std::conditional_t<std::is_void_v<T>, std::monostate, T>;
 
 public:
-    Result(Value held) : either_(std::in_place_index<0>, std::move(held)) {}
-    Result(Error failure) : either_(std::in_place_index<1>, std::move(failure)) {}
+    Result(Value held) : value_(std::in_place, std::move(held)) {}
+    Result(Error failure) : error_(std::move(failure)) {}
 
-    bool ok() const noexcept { return either_.index() == 0; }
+    bool ok() const noexcept { return value_.has_value(); }
     explicit operator bool() const noexcept { return ok(); }
-    // The reason. It throws std::bad_variant_access if there is a value.
-    const Error& error() const { return std::get<1>(either_); }
+    // The reason. It throws std::bad_optional_access if there is a value.
+    const Error& error() const { return error_.value(); }
     // The value. Without one it throws, as Error::rethrow does; so do * and ->.
     std::add_lvalue_reference_t<T> value() & { return static_cast<std::add_lvalue_reference_t<T>>(checked(*this)); }
     decltype(auto) value() const& { return static_cast<std::add_lvalue_reference_t<const T>>(checked(*this)); }
@@ -201,10 +201,12 @@ public:
 private:
     template <class Self> static auto& checked(Self& self) {
         if (!self.ok()) self.error().rethrow();
-        return std::get<0>(self.either_);
+        return *self.value_;
     }
 
-    std::variant<Value, Error> either_;
+    // A variant would take much longer to compile, for each type of a result.
+    std::optional<Value> value_;
+    std::optional<Error> error_;
 };
 
 // ---- Formats
@@ -504,12 +506,39 @@ template <class T, class Function> Result<T> result_of(Function&& function) {
 
 // ---- Calls in flight
 
+// Deletes an object at the end of a scope. A unique_ptr would take much longer to compile, for each callback.
+template <class T> struct Owned {
+    ~Owned() { delete object; }
+    T* object;
+};
+
 struct Waiter {
     virtual void wake() = 0;
 
 protected:
     ~Waiter() = default;
 };
+
+class Sleeper final : public Waiter {
+public:
+    void sleep() {
+        std::unique_lock<std::mutex> lock(mutex_);
+        while (!is_woken_) woken_.wait(lock);
+    }
+    // The sleeper is gone as soon as it can take the lock, so it is notified before that.
+    void wake() override {
+        const std::lock_guard<std::mutex> lock(mutex_);
+        is_woken_ = true;
+        woken_.notify_one();
+    }
+
+private:
+    std::mutex mutex_;
+    std::condition_variable woken_;
+    bool is_woken_ = false;
+};
+
+enum class Stage { Running, Awaited, Abandoned, Done };
 
 // A call in flight. The library and the Call each have a share in it, and whichever gives its share up last deletes it. One
 // atomic says who that is, so a call takes no lock.
@@ -520,17 +549,17 @@ public:
     // Returns false if the call is complete. Otherwise another thread may wake the waiter even before this returns.
     bool wake_later(Waiter* waiter) noexcept {
         waiter_ = waiter;
-        Stage expected = running;
-        return stage_.compare_exchange_strong(expected, awaited, std::memory_order_acq_rel);
+        Stage expected = Stage::Running;
+        return stage_.compare_exchange_strong(expected, Stage::Awaited, std::memory_order_acq_rel);
     }
-    bool is_done() const noexcept { return stage_.load(std::memory_order_acquire) == done; }
+    bool is_done() const noexcept { return stage_.load(std::memory_order_acquire) == Stage::Done; }
     void abandon() noexcept {
-        if (stage_.exchange(abandoned, std::memory_order_acq_rel) == done) delete this;
+        if (stage_.exchange(Stage::Abandoned, std::memory_order_acq_rel) == Stage::Done) delete this;
     }
     void complete() noexcept {
-        const Stage before = stage_.exchange(done, std::memory_order_acq_rel);
-        if (before == abandoned) delete this;
-        if (before != awaited) return;
+        const Stage before = stage_.exchange(Stage::Done, std::memory_order_acq_rel);
+        if (before == Stage::Abandoned) delete this;
+        if (before != Stage::Awaited) return;
         // The waiter may delete this call, and even the replica.
         const auto own_log = std::move(log);
         try {
@@ -570,8 +599,7 @@ private:
         }
     }
 
-    enum Stage { running, awaited, abandoned, done };
-    std::atomic<Stage> stage_{running};
+    std::atomic<Stage> stage_{Stage::Running};
     Waiter* waiter_ = nullptr;
 };
 
@@ -651,29 +679,24 @@ template <class T> class Awaiter;
 // not block, because every other call of the replica waits for them.
 template <class T> class [[nodiscard]] Call {
 public:
+    Call(Call&& other) noexcept : pending_(std::exchange(other.pending_, nullptr)) {}
+    Call& operator=(Call&& other) noexcept {
+        const Call old(std::exchange(pending_, std::exchange(other.pending_, nullptr)));
+        return *this;
+    }
+    ~Call() {
+        if (pending_) pending_->abandon();
+    }
+
     // Waits, and returns the value or throws, as Result::value does.
     T get() { return result().value(); }
 
     // Waits, and returns the value or the error. A callback that would have to wait gets Reentrant, and the call continues.
     Result<T> result() {
-        struct Sleeper final : detail::Waiter {
-            // The sleeper is gone as soon as it can take the lock, so it is notified before that.
-            void wake() override {
-                const std::lock_guard<std::mutex> lock(mutex);
-                is_woken = true;
-                woken.notify_one();
-            }
-            std::mutex mutex;
-            std::condition_variable woken;
-            bool is_woken = false;
-        };
         if (is_done()) return take();
         if (detail::Inside::depth() > 0) return Error(Code::Reentrant, "a callback must not wait for a call: use then or co_await", false);
-        Sleeper sleeper;
-        if (pending_->wake_later(&sleeper)) {
-            std::unique_lock<std::mutex> lock(sleeper.mutex);
-            sleeper.woken.wait(lock, [&] { return sleeper.is_woken; });
-        }
+        detail::Sleeper sleeper;
+        if (pending_->wake_later(&sleeper)) sleeper.sleep();
         return take();
     }
 
@@ -683,13 +706,13 @@ public:
         struct Continuation final : detail::Waiter {
             Continuation(Call&& from, Callback&& to) : function(std::move(to)), call(std::move(from)) {}
             void wake() override {
-                const std::unique_ptr<Continuation> self(this);
+                const detail::Owned<Continuation> self{this};
                 function(call.take());
             }
             Callback function;
             Call call;
         };
-        detail::Pending<T>* pending = pending_.get();
+        detail::Pending<T>* pending = pending_;
         auto* continuation = new Continuation(std::move(*this), std::move(callback));
         if (pending && pending->wake_later(continuation)) return;
         // The same rules hold as if the call had been slower.
@@ -728,20 +751,16 @@ private:
     template <class> friend class Replicated;
     friend class detail::Awaiter<T>;
 
-    struct Abandon {
-        void operator()(detail::Pending<T>* pending) const noexcept { pending->abandon(); }
-    };
-
     explicit Call(detail::Pending<T>* pending) noexcept : pending_(pending) {}
 
     Result<T> take() {
-        const auto pending = std::move(pending_);
-        if (!pending) return Error(Code::Invalid, "the result of this call has been taken", false);
-        if (!pending->result) throw std::bad_alloc();
-        return std::move(*pending->result);
+        const Call taken(std::move(*this));
+        if (!taken.pending_) return Error(Code::Invalid, "the result of this call has been taken", false);
+        if (!taken.pending_->result) throw std::bad_alloc();
+        return std::move(*taken.pending_->result);
     }
 
-    std::unique_ptr<detail::Pending<T>, Abandon> pending_;
+    detail::Pending<T>* pending_;
 };
 
 #ifdef __cpp_impl_coroutine
@@ -781,7 +800,8 @@ template <class T> auto operator co_await(Call<T>&& call) noexcept { return deta
 template <class T> auto operator co_await(Call<T>& call) noexcept { return detail::ValueAwaiter<T>(std::move(call)); }
 
 // co_await as_result(call) gives a Result instead.
-template <class T> auto as_result(Call<T> call) noexcept { return detail::Awaiter<T>(std::move(call)); }
+template <class T> auto as_result(Call<T>&& call) noexcept { return detail::Awaiter<T>(std::move(call)); }
+template <class T> auto as_result(Call<T>& call) noexcept { return detail::Awaiter<T>(std::move(call)); }
 
 #endif
 
@@ -849,7 +869,7 @@ template <class S> constexpr bool check_members() {
     static_assert(compiles<void, Applies, S> || compiles<void, AppliesAt, S>,
                   "rsl: a state needs the public member: Answer apply(Command), or Answer apply(Command, rsl::Position)");
     static_assert(fits_load<S>, "rsl: a state needs the public member: void load(std::istream&)");
-    static_assert(has_save<S> || has_snapshot<S>, "rsl: a state needs save or snapshot");
+    static_assert(has_save<S> || has_snapshot<S> || std::is_final_v<S>, "rsl: a state needs save or snapshot");
     static_assert(lacks_or_fits_save<S>, "rsl: save has to be public: void save(std::ostream&) const");
     static_assert(lacks_or_fits_snapshot<S>, "rsl: snapshot has to be public and const, and return a function: void(std::ostream&)");
     static_assert(lacks_or_fits_advance<S>, "rsl: advance has to be public: void advance(rsl::Time)");
@@ -1285,22 +1305,23 @@ private:
     }
 
     // A call that the library refuses is completed here, so that every failure takes the same way to the caller.
-    template <class T, class Send> Call<T> send(std::unique_ptr<detail::Pending<T>> pending, Send to_library) const {
+    template <class T, class Send> Call<T> send(detail::Pending<T>* pending, Send to_library) const {
+        detail::Owned<detail::Pending<T>> unsent{pending};
         pending->log = log_;
         try {
-            detail::check(to_library(&detail::Pending<T>::on_done, pending.get()));
+            detail::check(to_library(&detail::Pending<T>::on_done, pending));
         } catch (const Error& error) {
             pending->result.emplace(error);
             pending->complete();
         }
-        return Call<T>(pending.release());
+        return Call<T>(std::exchange(unsent.object, nullptr));
     }
     template <class T = void, Result<T> (*convert)(const rsl_outcome&) = detail::nothing, class Send> Call<T> begin(Send to_library) const {
-        return send<T>(std::make_unique<detail::Converted<T, convert>>(), to_library);
+        return send<T>(new detail::Converted<T, convert>, to_library);
     }
     template <class T, class Read> Call<T> read_as(Read function) const {
         using Reading = detail::Reading<State, Read, T>;
-        return send<T>(std::make_unique<Reading>(std::move(function)),
+        return send<T>(new Reading(std::move(function)),
                        [&](auto done, void* ctx) { return rsl_replica_read(handle(), Reading::on_read, done, ctx); });
     }
     Call<Answer> submit(const Command& command, std::uint32_t flags, RequestId id, Timeout timeout) const {

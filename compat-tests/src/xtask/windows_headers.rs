@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::prerequisites;
 use super::steps::Outcome;
-use crate::native::{Language, root};
+use crate::native::{Language, root, run};
 use crate::{services, windows};
 
 const CLANG: &str = prerequisites::CLANG.0;
@@ -31,15 +31,16 @@ const OPTIONS: [(&str, &[&str]); 8] = [
 
 /// Installs the compilers if need be, and checks everything.
 pub(crate) fn check() -> Result<Outcome> {
-    check_with(&OPTIONS)
+    check_with(&OPTIONS, &[17, 20])
 }
 
 /// What every change must pass: mingw, and the usual options of Microsoft's compiler.
 pub(crate) fn check_usual() -> Result<Outcome> {
-    check_with(&OPTIONS[..1])
+    check_with(&OPTIONS[..1], &[17])
 }
 
-fn check_with(all: &[(&str, &[&str])]) -> Result<Outcome> {
+/// `years` are the standards for `rsl_replicated.h`.
+fn check_with(all: &[(&str, &[&str])], years: &[u8]) -> Result<Outcome> {
     prerequisites::install(&[prerequisites::CLANG, prerequisites::MINGW])?;
     let directory = tempfile::tempdir()?;
     let names = services::write_names(directory.path())?;
@@ -48,6 +49,11 @@ fn check_with(all: &[(&str, &[&str])]) -> Result<Outcome> {
 
     println!("mingw");
     services::check(&with_names(false)?, |_: &Path| windows::compiler(Language::Cpp(14)))?;
+    // It needs a whole standard library, which the stand-ins for Microsoft's are not.
+    let replicated = root().join("compat-tests/cpp/replicated/main.cc");
+    for year in years {
+        run(windows::compiler(Language::Cpp(*year)).arg("-fsyntax-only").arg(&replicated))?;
+    }
 
     let system = directory.path().join("system");
     fs::create_dir(&system)?;

@@ -1,0 +1,30 @@
+// Runs one test of rsl_replicated.h: main TEST DIRECTORY PORT PORT PORT. It also shows that the header compiles beside the legacy one.
+#ifdef _WIN32
+#include <windows.h>
+#endif
+#include <rsl.h>
+
+#include "bad_input.h"
+#include "calls.h"
+#include "sets.h"
+
+using namespace RSLib;
+
+int main(int count, char** words) {
+    const std::pair<std::string_view, void (*)()> tests[] = {
+        {"formats", formats}, {"starts", starts},   {"commands", commands}, {"exceptions", exceptions}, {"results", results},
+        {"stopped", stopped}, {"writes", writes},   {"stream", stream},     {"versions", versions},     {"destruction", destruction},
+        {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},
+#ifdef __cpp_impl_coroutine
+        {"coroutines", coroutines},
+#endif
+    };
+    CHECK(count == 6);
+    scratch = words[2];
+    ports.assign(words + 3, words + count);
+    for (const auto& [name, test] : tests) {
+        if (name != words[1]) continue;
+        test();
+        std::puts("done");
+    }
+}

@@ -1,0 +1,68 @@
+// States that must not compile. The comment on each one has the words of the assertion that has to refuse it.
+#include <rsl_replicated.h>
+
+// It is right, and has what could be taken for a mistake.
+struct Base {
+    using Command = std::string;
+    using Answer = std::string;
+    virtual const char* apply(const std::string&);
+    void save(std::ostream&) const;
+    void load(std::istream&);
+    const char* begin() const;
+};
+
+struct Disk : Base {
+    void begin();
+    void commit(const rsl::Notes&);
+    void rollback();
+    void sync(rsl::Notes);
+    std::optional<std::string> note(std::uint32_t) const;
+    std::function<void(std::ostream&)> snapshot() const;
+};
+
+struct Timed : Base {
+    void advance(std::chrono::system_clock::time_point);
+};
+
+struct Plain {
+    using Command = std::string;
+    using Answer = void;
+    void apply(Command);
+    void load(std::istream&);
+};
+
+#define STATE(name, ...) \
+    struct name __VA_ARGS__; \
+    static_assert(rsl::detail::check_members<name>())
+
+STATE(Right, : Base {});
+STATE(RightOnDisk, : Disk {});
+STATE(RightWithAlarm, : Timed { std::optional<rsl::Time> alarm() const; });
+inline auto starts() { return rsl::Replicated<Right>::start({}); }
+
+#ifdef MISTAKES
+STATE(A, : Base { std::uint64_t digest(); });                                  // refused: digest has to be
+STATE(B, : Base { std::uint32_t digest() const; });                            // refused: digest has to be
+STATE(C, : Base { private: std::uint64_t digest() const; });                   // refused: digest has to be
+STATE(D, : Base { std::uint64_t digest(int) const; void digest(char); });      // refused: digest has to be
+STATE(E, : Base { std::uint64_t digest; });                                    // refused: digest has to be
+STATE(F, : Base { Base snapshot() const; });                                   // refused: snapshot has to be
+STATE(G, : Base { std::function<bool(std::ostream&)> snapshot() const; });     // refused: snapshot has to be
+STATE(H, : Timed { rsl::Time alarm() const; });                                // refused: alarm has to be
+STATE(I, : Base { std::optional<rsl::Time> alarm() const; });                  // refused: a state with an alarm needs
+STATE(J, : Base { void advance(std::uint64_t); });                             // refused: advance has to be
+STATE(K, : Base { std::uint32_t service_version() const; });                   // refused: service_version has to be
+STATE(L, : Base { static constexpr std::uint32_t service_version = 2; });      // refused: service_version has to be
+STATE(M, : Base { std::uint32_t required_version(const Command&) const; });    // refused: required_version has to be
+STATE(N, : Base { void use_set_version(bool); });                              // refused: use_set_version has to be
+STATE(O, : Base { bool save(std::ostream&) const; });                          // refused: save has to be
+STATE(P, : Base { bool load(std::istream&); });                                // refused: void load(
+STATE(Q, : Plain {});                                                          // refused: needs save or snapshot
+STATE(R, : Base { using Answer = std::uint64_t; });                            // refused: Answer apply(
+STATE(S, : Base { using Answer = int; int apply(Command); });                  // refused: Answer needs
+STATE(T, : Base { using Command = const char*; });                             // refused: Command needs
+STATE(U, : Disk { std::string note(std::uint32_t) const; });                   // refused: note(std::uint32_t)
+STATE(V, : Disk { void commit(); });                                           // refused: void commit(
+STATE(W, : Disk { bool sync(const rsl::Notes&); });                            // refused: void sync(
+STATE(X, final : Base {});                                                     // refused: must not be final
+#endif
