@@ -137,6 +137,11 @@ fn common() -> Result<Vec<Entry>> {
     let mut entries = directory("include", "include", &["h"])?;
     entries.extend(directory("share/rsl/samples", "compat-tests/c/samples", &["c"])?);
     entries.extend(directory("share/rsl/samples", "compat-tests/cpp/samples", &["cc"])?);
+    entries.extend(directory(
+        "share/rsl/samples/replicated",
+        "compat-tests/cpp/samples/replicated",
+        &["cc", "h"],
+    )?);
     entries.extend(directory("share/rsl/host", "compat-tests/cpp/host", &["cc", "h"])?);
     entries.extend(documents()?);
     Ok(entries)

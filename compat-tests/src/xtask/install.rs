@@ -13,7 +13,8 @@ use crate::native;
 use crate::sample::Sample;
 
 /// The programs that are built from the installed samples.
-pub(crate) const SAMPLES: [&str; 4] = ["counter", "keyvalue", "reconfigure", "counter_c"];
+pub(crate) const SAMPLES: [&str; 6] =
+    ["counter", "keyvalue", "reconfigure", "counter_c", "store", "store_test"];
 
 /// Builds and installs. True.
 pub(crate) fn run(prefix: &Path) -> Result<bool> {
@@ -85,6 +86,9 @@ impl Way {
                      for sample in counter keyvalue reconfigure; do\n\
                      c++ -std=c++11 \"$1/$sample.cc\" -o \"$2/$sample\" $flags -Wl,-rpath,\"$3\"\n\
                      done\n\
+                     for sample in store store_test; do\n\
+                     c++ -std=c++17 \"$1/replicated/$sample.cc\" -o \"$2/$sample\" $flags -Wl,-rpath,\"$3\"\n\
+                     done\n\
                      cc -std=c11 \"$1/counter_c.c\" -o \"$2/counter_c\" $flags -Wl,-rpath,\"$3\"",
                     version = contents::VERSION,
                 );
@@ -107,7 +111,7 @@ pub(crate) fn cmake(prefix: &Path, out: &Path, is_static: bool, more: &[&str]) -
     native::run(Command::new("cmake").arg("--build").arg(out))
 }
 
-/// The programs need the library under its installed name, or not at all, and two of them run.
+/// The programs need the library under its installed name, or not at all, and most of them run.
 fn try_programs(prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
     for sample in SAMPLES {
         let program = out.join(sample);
@@ -127,8 +131,9 @@ fn try_programs(prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
     try_samples(|sample| Command::new(out.join(sample)), &out.join("data"))
 }
 
-/// Starts two of the samples, as `program` says, and talks to them.
+/// Starts the samples that need no other member, as `program` says, and talks to them.
 pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Result<()> {
+    try_replicated(&program, &data.join("store"))?;
     // An outgoing connection of any process can take a port that the system has chosen.
     let ports = lease(2)?;
     let start = |sample: &str, directory: &str, port: u16| {
@@ -148,4 +153,19 @@ pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Res
     store.expect("17")?;
     counter.end()?;
     store.end()
+}
+
+/// The service over `rsl_replicated.h`, and its test.
+fn try_replicated(program: &impl Fn(&str) -> Command, data: &Path) -> Result<()> {
+    let ports = lease(1)?;
+    let members = format!("1@127.0.0.1:{}", ports[0].first());
+    let mut store = Sample::start(program("store").arg(data).args(["1", &members]))?;
+    store.say("set a 17")?;
+    store.expect("ok")?;
+    store.say("get a")?;
+    store.expect("17")?;
+    store.end()?;
+    let mut test = Sample::start(&mut program("store_test"))?;
+    test.expect("passed")?;
+    test.end()
 }
