@@ -50,6 +50,7 @@ mod guest;
 mod header;
 mod install;
 mod instructions;
+mod languages;
 mod licences;
 mod linux;
 mod mutants;
@@ -145,6 +146,12 @@ enum Command {
     },
     /// Build the managed bindings, their host and samples; test them on every .NET runtime that is here.
     Dotnet(dotnet::Args),
+    /// Run one set of a Rust, a C++ and a C# member under a load whose history is checked.
+    Languages {
+        /// Measure awaited writes in each language instead, beside those of Rust.
+        #[arg(long)]
+        speed: bool,
+    },
     /// Build for Windows x86_64 under target/windows/: rsl.dll, import libraries, rsl.exe, the C++ host, the samples.
     Windows {
         /// Then test all of it under Wine.
@@ -223,6 +230,7 @@ pub fn main() -> ExitCode {
         Command::Crates { only } => Ok(crates::run(only)),
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),
+        Command::Languages { speed } => languages::run(speed),
         Command::Arm => arm::run(),
         Command::Test { only } => test::run(only),
         Command::Sanitize { only } => sanitize::run(only),

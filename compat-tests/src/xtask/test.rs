@@ -92,6 +92,8 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
     });
     steps.run("headers for Windows", windows_headers::check_usual);
     dotnet::add_steps(&mut steps);
+    super::replicated_dotnet::add_steps(&mut steps);
+    super::languages::add_steps(&mut steps);
     install::check(&mut steps);
     readme::add_steps(&mut steps);
     super::upgrades::usual(&mut steps, &rsl);

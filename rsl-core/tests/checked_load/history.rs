@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use porcupine_rs::{CheckResult, Model, Operation};
 
-use crate::store::{Add, KEYS};
+use super::store::{Add, KEYS};
 
 /// A search that takes longer fails the test.
 const SEARCH: Duration = Duration::from_secs(60);

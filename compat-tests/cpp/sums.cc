@@ -1,0 +1,136 @@
+// The C++ member of `cargo xtask languages`, which describes its arguments and its lines.
+#include <array>
+#include <cstdlib>
+#include <iostream>
+#include <sstream>
+
+#include <rsl_replicated.h>
+
+using namespace std::chrono_literals;
+using Number = rsl::Codec<std::uint64_t>;
+
+struct Sums {
+    using Command = std::string;
+    using Answer = std::uint64_t;
+
+    Answer apply(const Command& command) {
+        std::uint64_t& sum = sums.at(static_cast<unsigned char>(command.at(0)));
+        return std::exchange(sum, sum + Number::decode(std::string_view(command).substr(1, 8)));
+    }
+    void save(std::ostream& out) const {
+        std::string bytes;
+        for (std::uint64_t sum : sums) Number::encode(sum, bytes);
+        out << bytes;
+    }
+    void load(std::istream& in) {
+        char bytes[8];
+        for (std::uint64_t& sum : sums) sum = Number::decode({bytes, static_cast<std::size_t>(in.read(bytes, 8).gcount())});
+    }
+    std::uint64_t digest() const {
+        std::uint64_t hash = 0;
+        for (std::uint64_t sum : sums) hash = hash * 31 + sum;
+        return hash;
+    }
+
+    std::array<std::uint64_t, 4> sums{};
+};
+
+using Member = rsl::Replicated<Sums>;
+using Clock = std::chrono::steady_clock;
+
+// A coroutine that runs by itself. It keeps its exceptions.
+struct Detached {
+    struct promise_type {
+        Detached get_return_object() { return {}; }
+        std::suspend_never initial_suspend() { return {}; }
+        std::suspend_never final_suspend() noexcept { return {}; }
+        void return_void() {}
+        void unhandled_exception() { std::terminate(); }
+    };
+};
+
+static Detached write_until(const Member& member, Clock::time_point end, std::promise<std::uint64_t> written) {
+    try {
+        const std::string command(100, '\0');
+        std::uint64_t count = 0;
+        for (; Clock::now() < end; ++count) co_await member.write(command);
+        written.set_value(count);
+    } catch (...) {
+        written.set_exception(std::current_exception());
+    }
+}
+
+// Writes per second, with so many coroutines that each await their answers.
+static std::uint64_t load(const Member& member, std::uint64_t tasks, std::chrono::milliseconds time) {
+    const Clock::time_point begun = Clock::now();
+    std::vector<std::future<std::uint64_t>> counts;
+    while (counts.size() < tasks) {
+        std::promise<std::uint64_t> written;
+        counts.push_back(written.get_future());
+        write_until(member, begun + time, std::move(written));
+    }
+    std::uint64_t count = 0;
+    for (auto& one : counts) count += one.get();
+    return count * 1'000'000 / static_cast<std::uint64_t>((Clock::now() - begun) / 1us);
+}
+
+static void say(const std::string& tag, const rsl::Result<std::uint64_t>& result) {
+    static std::mutex output;
+    const std::lock_guard<std::mutex> lock(output);
+    if (result) {
+        std::cout << tag << " ok " << *result << std::endl;
+    } else {
+        std::cout << tag << (result.error().is_not_executed() ? " refused " : " unknown ") << result.error().what() << std::endl;
+    }
+}
+
+template <class T> static Detached answer(std::string tag, rsl::Call<T> call) {
+    const rsl::Result<T> result = co_await rsl::as_result(call);
+    if constexpr (std::is_same_v<T, std::uint64_t>) {
+        say(tag, result);
+    } else {
+        say(tag, result ? rsl::Result<std::uint64_t>(0) : result.error());
+    }
+}
+
+static void begin(const Member& member, const std::string& line) {
+    std::istringstream words(line);
+    std::string tag, verb, rest;
+    std::getline(words >> tag >> verb >> std::ws, rest);
+    std::array<std::uint64_t, 5> numbers{};
+    words = std::istringstream(rest);
+    for (std::uint64_t& number : numbers) words >> number;
+    if (verb == "write") {
+        const auto [client, number, key, amount, padding] = numbers;
+        std::string command(1, static_cast<char>(key));
+        Number::encode(amount, command);
+        command.append(padding, '\0');
+        answer(tag, number == 0 ? member.write(command, 1s) : member.write_once({client, number}, command, 1s));
+    } else if (verb == "read") {
+        answer(tag, member.read([key = numbers[0]](const Sums& state) { return state.sums.at(key); }));
+    } else if (verb == "run") {
+        say(tag, member.progress()->run);
+    } else if (verb == "lead") {
+        answer(tag, member.transfer_leadership_to(rest));
+    } else if (verb == "checkpoint") {
+        answer(tag, member.checkpoint());
+    } else if (verb == "backup") {
+        answer(tag, member.backup(rest));
+    } else if (verb == "load") {
+        say(tag, load(member, numbers[0], std::chrono::milliseconds(numbers[1])));
+    } else {
+        throw std::invalid_argument("no such call: " + line);
+    }
+}
+
+int main(int count, char** arguments) {
+    rsl::Settings settings;
+    for (const std::string& argument : std::vector<std::string>(arguments + 1, arguments + count)) {
+        settings.set(argument.substr(0, argument.find('=')), argument.substr(argument.find('=') + 1));
+    }
+    if (const char* backup = std::getenv("RESTORE")) rsl::restore_backup(backup, settings).value();
+    const Member member = Member::start(settings).value();
+    // Otherwise each read would flush the output, beside the thread of the completions.
+    std::cin.tie(nullptr);
+    for (std::string line; std::getline(std::cin, line);) begin(member, line);
+}
