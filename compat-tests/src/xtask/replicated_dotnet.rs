@@ -38,8 +38,12 @@ pub(super) fn make_and_use(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) 
     let user = User::new(sdk, feed)?;
     user.build()?;
     user.test_sample()?;
-    user.publish(natives)?;
-    steps::test_command(&mut user.program("Tests"))
+    // The tests mostly wait.
+    std::thread::scope(|scope| {
+        let published = scope.spawn(|| user.publish(natives));
+        let tests = steps::test_command(&mut user.program("Tests"));
+        published.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(tests)
+    })
 }
 
 fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<()> {
@@ -158,7 +162,9 @@ impl<'a> User<'a> {
             command
         };
         for platform in ["linux-musl-x64", "osx-arm64"] {
-            let error = native::run(&mut publish(platform)).err().map(|error| error.to_string());
+            // The refusal comes before anything needs the program, so its compilation is saved.
+            let error =
+                native::run(publish(platform).arg("-p:NoBuild=true")).err().map(|error| error.to_string());
             let expected = format!("The package Rsl.Replicated has no native library for {platform}");
             ensure!(error.as_ref().is_some_and(|text| text.contains(&expected)), "for {platform}: {error:?}");
         }

@@ -35,22 +35,32 @@ static class CallTests
     static async Task AMemberThatIsCutOffFailsInTime()
     {
         ReplicatedSettings settings = Log.Quiet();
-        settings["ReadTimeout"] = "300 ms";
+        settings["ReadTimeout"] = "1 s";
         await using var set = await TestSet.StartAsync<Sum>(3, settings);
         int leader = await set.LeaderAsync();
         await set.PartitionAsync(leader);
         ReplicatedException error = await Throws<ReplicatedException>(
-            () => set[leader].WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromMilliseconds(200) }).AsTask().WaitAsync(TimeSpan.FromSeconds(10)));
+            () => set[leader].WriteAsync(1, new WriteOptions { Timeout = TimeSpan.FromMilliseconds(200) }).AsTask()
+                .WaitAsync(TimeSpan.FromSeconds(10)));
         Equal(error.Failure != Failure.Unknown, error.IsNotExecuted);
         await Fails(Failure.TimedOut, () => set[leader].ReadAsync(sum => sum.Value));
         await set.WriteAsync(10);
         await set.PartitionAsync();
+        await set[leader].ReadyAsync();
+        Check(set[leader].ReadLocal(sum => sum.Value) >= 10);
+    }
 
+    [Test]
+    static async Task ATestSetWipesAndComparesMembers()
+    {
+        await using var set = await TestSet.StartAsync<Sum>(3, Log.Quiet());
+        await set.WriteAsync(10);
+        int leader = await set.LeaderAsync();
         await set.StopAsync(leader);
         Check((await Fails(Failure.Stopped, async () => await set[leader].WriteAsync(1))).IsNotExecuted);
         await set.WipeAsync(leader);
         await set[leader].ReadyAsync();
-        Check(set[leader].ReadLocal(sum => sum.Value) >= 10);
+        Equal(10, set[leader].ReadLocal(sum => sum.Value));
         await set.SameStateAsync(sum => $"{sum.Value}");
         await Fails(Failure.Failed, () => set.SameStateAsync(_ => $"{Guid.NewGuid()}"));
         Check((await Fails(Failure.Failed, () => set.SameStateAsync(_ => throw new FormatException()))).InnerException is FormatException);
@@ -130,12 +140,16 @@ static class CallTests
                 await member.WriteAsync(command, never.Token);
             }
         }
-        foreach ((int writers, int each) in new[] { (1, 200), (256, 40) })
+        foreach ((int writers, int each) in new[] { (1, 100), (256, 20) })
         {
-            await Task.WhenAll(Enumerable.Range(0, writers).Select(_ => Write(20)));
-            long before = GC.GetTotalAllocatedBytes(precise: true);
-            await Task.WhenAll(Enumerable.Range(0, writers).Select(_ => Write(each)));
-            long bytes = (GC.GetTotalAllocatedBytes(precise: true) - before) / (writers * each);
+            // The least of three rounds leaves out what happens only once, such as the start of a thread.
+            long bytes = long.MaxValue;
+            for (int round = 0; round < 3; round++)
+            {
+                long before = GC.GetTotalAllocatedBytes(precise: true);
+                await Task.WhenAll(Enumerable.Range(0, writers).Select(_ => Write(each)));
+                bytes = Math.Min(bytes, (GC.GetTotalAllocatedBytes(precise: true) - before) / (writers * each));
+            }
             Console.WriteLine($"With {writers} in flight, a write of 100 bytes allocates {bytes} bytes.");
             Check(bytes <= 200);
         }

@@ -56,7 +56,8 @@ static class HostTests
         using Place place = new();
         HostApplicationBuilder builder = Builder(place);
         builder.Services.AddSingleton(new Action<long>(_ => throw new FormatException("bad luck")));
-        builder.Services.AddReplicated(builder.Configuration.GetSection("Rsl"), services => new Sum { OnApply = services.GetService<Action<long>>() });
+        builder.Services.AddReplicated(
+            builder.Configuration.GetSection("Rsl"), services => new Sum { OnApply = services.GetService<Action<long>>() });
         using IHost host = builder.Build();
         await host.StartAsync();
         var sum = host.Services.GetRequiredService<IReplicated<Sum>>();

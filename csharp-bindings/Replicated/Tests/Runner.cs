@@ -11,6 +11,9 @@ sealed class TestAttribute : Attribute
 {
     /// <summary>The test measures something of the whole process, so no other one runs beside it.</summary>
     public bool Alone { get; init; }
+
+    /// <summary>The test begins before the others, so that the run does not end with a wait for it.</summary>
+    public bool Slow { get; init; }
 }
 
 static class Runner
@@ -26,13 +29,15 @@ static class Runner
         ILookup<bool, MethodInfo> tests = typeof(Runner).Assembly.GetTypes()
             .SelectMany(type => type.GetMethods(BindingFlags.Static | BindingFlags.NonPublic))
             .Where(test => test.IsDefined(typeof(TestAttribute)) && (arguments.Length == 0 || arguments.Any(Name(test).Contains)))
+            .OrderByDescending(test => test.GetCustomAttribute<TestAttribute>()!.Slow)
             .ToLookup(test => test.GetCustomAttribute<TestAttribute>()!.Alone);
         ConcurrentBag<bool> results = [];
         foreach (MethodInfo test in tests[true])
         {
             results.Add(await Passes(test));
         }
-        await Parallel.ForEachAsync(tests[false], new ParallelOptions { MaxDegreeOfParallelism = 4 }, async (test, _) => results.Add(await Passes(test)));
+        await Parallel.ForEachAsync(
+            tests[false], new ParallelOptions { MaxDegreeOfParallelism = 5 }, async (test, _) => results.Add(await Passes(test)));
         (int passed, int failed) = (results.Count(passes => passes), results.Count(passes => !passes));
         bool isOk = failed == 0 && passed > 0;
         Console.WriteLine($"test result: {(isOk ? "ok" : "FAILED")}. {passed} passed; {failed} failed; 0 ignored");

@@ -8,7 +8,7 @@ namespace Tests;
 static class SampleTests
 {
     /// <summary>With this election delay and without fast failover, only a handover gives the set a new leader in time.</summary>
-    [Test]
+    [Test(Slow = true)]
     static async Task TheSampleServesKeysAndHandsOverAtSigterm()
     {
         using Place place = new();
@@ -24,7 +24,8 @@ static class SampleTests
         Process[] processes = [.. ports.Select(Start)];
         using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(20) };
         string Url(int id, string path = "keys/colour") => $"http://127.0.0.1:{ports[id]}/{path}";
-        Task Healthy(int id) => Until(() => client.GetStringAsync(Url(id, "health")).ContinueWith(got => got.IsCompletedSuccessfully && got.Result == "Healthy").Result);
+        Task Healthy(int id) => Until(() =>
+            client.GetStringAsync(Url(id, "health")).ContinueWith(got => got.IsCompletedSuccessfully && got.Result == "Healthy").Result);
         try
         {
             await Task.WhenAll(Healthy(0), Healthy(1), Healthy(2));

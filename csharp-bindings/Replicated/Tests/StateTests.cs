@@ -49,7 +49,7 @@ static class StateTests
         Equal((1, 3), await set[0].ReadAsync(state => ((int)state.Loaded, (int)state.Value)));
     }
 
-    [Test]
+    [Test(Slow = true)]
     static async Task AStateOnDiskKeepsItsContract()
     {
         await using var set = await TestSet.StartOnDiskAsync(3, directory => new Stored(directory), Log.Quiet());
