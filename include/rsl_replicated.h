@@ -494,16 +494,6 @@ template <class T> std::string_view encoded(const T& value, [[maybe_unused]] std
 
 inline void put(rsl_output* into, std::string_view bytes) { check(rsl_output_write(into, bytes.data(), bytes.size())); }
 
-// Runs a function that may return void.
-template <class T, class Function> Result<T> result_of(Function&& function) {
-    if constexpr (std::is_void_v<T>) {
-        function();
-        return std::monostate();
-    } else {
-        return Result<T>(T(function()));
-    }
-}
-
 // ---- Calls in flight
 
 // Deletes an object at the end of a scope. A unique_ptr would take much longer to compile, for each callback.
@@ -637,6 +627,16 @@ template <class Command> Result<Portion<Command>> portion_of(const rsl_outcome& 
 // A reference would outlive the lock on the state, so a read returns a copy.
 template <class State, class Read> using ReadResult = std::decay_t<std::invoke_result_t<Read&, const State&>>;
 
+template <class State, class Read> Result<ReadResult<State, Read>> read_state(Read& read, const void* state) {
+    using Value = ReadResult<State, Read>;
+    if constexpr (std::is_void_v<Value>) {
+        std::invoke(read, *static_cast<const State*>(state));
+        return std::monostate();
+    } else {
+        return Result<Value>(Value(std::invoke(read, *static_cast<const State*>(state))));
+    }
+}
+
 // A read. T is what the function returns, or that with a position.
 template <class State, class Read, class T = ReadResult<State, Read>> class Reading final : public Pending<T> {
     using Value = ReadResult<State, Read>;
@@ -648,7 +648,7 @@ public:
         const Inside inside;
         auto* self = static_cast<Reading*>(static_cast<Pending<T>*>(ctx));
         try {
-            self->value_.emplace(result_of<Value>([&]() -> decltype(auto) { return std::invoke(self->read_, *static_cast<const State*>(state)); }));
+            self->value_.emplace(read_state<State>(self->read_, state));
         } catch (...) {
             self->thrown_ = std::current_exception();
         }
@@ -823,7 +823,8 @@ template <class T> using Encodes = IsVoid<decltype(Codec<T>::encode(lvalue<const
 template <class T> using Decodes = Is<T, decltype(Codec<T>::decode(std::string_view()))>;
 template <class T> inline constexpr bool has_codec = compiles<void, Encodes, T> && compiles<void, Decodes, T>;
 
-template <class S> using AppliesAt = Becomes<decltype(lvalue<S>().apply(std::declval<typename S::Command>(), Position())), typename S::Answer>;
+template <class S>
+using AppliesAt = Becomes<decltype(lvalue<S>().apply(std::declval<typename S::Command>(), Position())), typename S::Answer>;
 template <class S> using Applies = Becomes<decltype(lvalue<S>().apply(std::declval<typename S::Command>())), typename S::Answer>;
 
 // has_NAME tells whether a class has any member of that name, even a private or overloaded one: the name is then ambiguous in a
@@ -962,7 +963,8 @@ template <class S, class Make> struct Application {
         try {
             return Codec<Command>::decode(view_of(command.bytes, command.len));
         } catch (...) {
-            throw std::runtime_error(std::string("a command that another version of the service has written cannot be read: ") + thrown_text());
+            const std::string why = thrown_text();
+            throw std::runtime_error("a command that another version of the service has written cannot be read: " + why);
         }
     }
     static Answer run(S& state, const rsl_command& command) {
@@ -1199,9 +1201,7 @@ public:
         using T = detail::ReadResult<State, Read>;
         return detail::attempt<T>([&] {
             std::optional<Result<T>> value;
-            auto run = [&](const void* state) {
-                value.emplace(detail::result_of<T>([&]() -> decltype(auto) { return std::invoke(function, *static_cast<const State*>(state)); }));
-            };
+            auto run = [&](const void* state) { value.emplace(detail::read_state<State>(function, state)); };
             detail::with_callback<const void*>(run, [&](auto call, void* ctx) { return rsl_replica_read_local(handle(), call, ctx); });
             return std::move(value).value();
         });
@@ -1242,7 +1242,7 @@ public:
         return detail::attempt<std::vector<Member>>([&] {
             std::vector<Member> all;
             detail::with_callback<const rsl_replica_member*>(
-                [&](const rsl_replica_member* one) { all.push_back({one->id, one->client_address, one->is_voting != 0, one->is_leader != 0}); },
+                [&](auto* one) { all.push_back({one->id, one->client_address, one->is_voting != 0, one->is_leader != 0}); },
                 [&](auto call, void* ctx) { return rsl_replica_get_members(handle(), call, ctx); });
             return all;
         });
@@ -1280,7 +1280,8 @@ public:
     }
     // Takes a checkpoint, and completes with its file. Only the leader can do this.
     Call<std::filesystem::path> checkpoint() const {
-        return begin<std::filesystem::path, detail::file_of>([&](auto done, void* ctx) { return rsl_replica_checkpoint(handle(), done, ctx); });
+        return begin<std::filesystem::path, detail::file_of>(
+            [&](auto done, void* ctx) { return rsl_replica_checkpoint(handle(), done, ctx); });
     }
     // Writes a backup to a file, in place of an earlier one. For a state in memory only the leader can do this.
     Call<void> backup(const std::filesystem::path& file) const {
@@ -1468,7 +1469,8 @@ public:
         return std::move(script.seen).value();
     }
     // Checks each clause of the application's contract, and then runs the set through so many random faults. The Error names the first
-    // broken clause. draw makes a Command from a random std::uint64_t, and view shows the whole state in a fixed order. It needs three members.
+    // broken clause. draw makes a Command from a random std::uint64_t, and view shows the whole state in a fixed order.
+    // It needs three members.
     template <class Draw, class View> void shake(std::uint64_t seed, std::uint32_t faults, Draw draw, View view) {
         Script<Draw&, View> script{draw, view, std::nullopt};
         detail::check(rsl_test_set_shake(handle(), seed, faults, script.on_draw, script.on_view, &script));

@@ -96,19 +96,25 @@ inline void members() {
     first->write(add(3)).get();
     const Replica second = joiner(2), third = joiner(3);
     first->add_member("2", address(2)).get();
+    // An election follows each change, and either member may win it.
+    const auto lead = [](const Replica& member, const char* id) {
+        CHECK(soon([&] { return member.transfer_leadership_to(id).result() && member.write_at_leader(add(0)).result(); }));
+    };
+    lead(*first, "1");
     first->add_member("3", address(3), false).get();
+    lead(*first, "1");
     std::vector<rsl::Member> all = first->members().value();
     CHECK(all.size() == 3 && all[0].id == "1" && all[0].is_leader && all[1].is_voting && !all[1].is_leader && !all[2].is_voting);
     first->promote_member("3").get();
     CHECK(first->members()->at(2).is_voting && third.read(total_of).get() == 3);
     CHECK(soon([&] { return second.health()->is_ready && third.health()->is_ready; }));
 
-    first->transfer_leadership_to("2").get();
+    lead(second, "2");
     CHECK(soon([&] { return second.progress()->is_leader && first->members()->at(1).client_address == "http://2"; }));
     CHECK(FAILS(NotLeader, "", first->write_at_leader(add(1))).leader_address() == "http://2");
     second.transfer_leadership().get();
     CHECK(!second.progress()->is_leader);
-    CHECK(soon([&] { return first->transfer_leadership_to("1").result().ok(); }));
+    lead(*first, "1");
 
     // The destructor of the leader hands over, so no write elsewhere is left with an unknown outcome.
     CHECK(soon([&] { return second.health()->is_ready && third.health()->is_ready; }));
@@ -122,7 +128,8 @@ inline void members() {
     goes_on = false;
     writer.join();
     CHECK(second.read(total_of).get() == 3 + written);
-    (second.progress()->is_leader ? second : third).remove_member("1").get();
+    lead(second, "2");
+    second.remove_member("1").get();
     CHECK(soon([&] { return second.members()->size() == 2; }));
 }
 
