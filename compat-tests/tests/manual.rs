@@ -22,12 +22,18 @@ fn without_spaces(code: &str) -> String {
 
 #[test]
 fn the_code_of_the_tutorial_is_that_of_its_test() {
-    let tested = without_spaces(&read(&path("rsl-core/tests/manual.rs")));
     let page = read(&path("docs/SERVICES.md"));
-    let blocks = page.split("```rust").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-    assert_ne!(blocks.clone().count(), 0);
-    for block in blocks {
-        assert!(tested.contains(&without_spaces(block)), "rsl-core/tests/manual.rs lacks:{block}");
+    for (language, file) in [
+        ("```rust", "rsl-core/tests/manual.rs"),
+        ("```cpp", "compat-tests/cpp/guide.cc"),
+        ("```csharp", "csharp-bindings/Replicated/Guide/Program.cs"),
+    ] {
+        let tested = without_spaces(&read(&path(file)));
+        let blocks = page.split(language).skip(1).map(|rest| rest.split_once("```").unwrap().0);
+        assert_ne!(blocks.clone().count(), 0);
+        for block in blocks {
+            assert!(tested.contains(&without_spaces(block)), "{file} lacks:{block}");
+        }
     }
 }
 

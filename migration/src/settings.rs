@@ -12,6 +12,8 @@ const HEAD: &str = r#"# Settings
 | where | how |
 |---|---|
 | Rust | the method of that name of `ConfigBuilder` or `Setup`, or `setup.set("election_delay", "3 s")?` |
+| `Replicated` in C++ | `settings.set("election_delay", "3 s")`; [a few more names](FFI.md#settings-and-the-log) describe the member |
+| `Replicated` in C# | `"ElectionDelay": "3 s"` in the section of the configuration, with the same further names |
 | C | `rsl_machine_set(machine, "election_delay", "3 s")` before `rsl_machine_initialize` |
 | C++ | `machine.SetRSLSetting("election_delay", "3 s")` before `Initialize` |
 | C# | `machine.SetRSLSetting("election_delay", "3 s")` before `Initialize` |

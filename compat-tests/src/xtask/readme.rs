@@ -29,8 +29,8 @@ struct Service {
 
 const SERVICES: &[Service] = &[
     Service { heading: "## A service in Rust, with callbacks", numbers: ["1", "2", "3"] },
-    Service { heading: "## A service in C#", numbers: ["0", "1", "2"] },
-    Service { heading: "## A service in C++", numbers: ["1", "2", "3"] },
+    Service { heading: "## A service in C#, with callbacks", numbers: ["0", "1", "2"] },
+    Service { heading: "## A service in C++, with callbacks", numbers: ["1", "2", "3"] },
 ];
 
 /// True when all services work.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -59,14 +59,10 @@ impl Member {
         let members: Vec<_> =
             (0..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port.first())).collect();
         std::fs::create_dir_all(directory)?;
-        let (mut command, log) = (Command::new(&program.words[0]), directory.join(format!("{id}.txt")));
-        command
-            .args(&program.words[1..])
-            .envs(program.variables.clone())
-            .envs(restore.map(|file| ("RESTORE", file)));
+        let (mut command, log) = (program.command(), directory.join(format!("{id}.txt")));
+        command.envs(restore.map(|file| ("RESTORE", file)));
         command.args([format!("id={id}"), format!("members={}", members.join(","))]).args(settings);
-        // Cargo names its own directories there, where another librsl.so may be.
-        command.arg(format!("directory={}", directory.display())).env_remove("LD_LIBRARY_PATH");
+        command.arg(format!("directory={}", directory.display()));
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -1,0 +1,84 @@
+// The C++ of docs/SERVICES.md. `compat-tests/tests/manual.rs` checks that the page shows this code.
+#include <fstream>
+#include <iomanip>
+#include <map>
+
+#include <iostream>
+#include <rsl_replicated.h>
+
+struct Sum {
+    using Command = std::uint64_t;
+    using Answer = std::uint64_t;
+    Answer apply(Command more) { return total += more; }
+    void save(std::ostream& out) const { out << total; }
+    void load(std::istream& in) { in >> total; }
+    std::uint64_t total = 0;
+};
+
+// A database in one file, which only flush writes.
+class Database {
+public:
+    explicit Database(const std::filesystem::path& store) : file_(store / "sum") {
+        std::ifstream in(file_, std::ios::binary);
+        in >> sum;
+        for (std::uint32_t key = 0; in >> key;) in >> std::quoted(notes_[key]);
+    }
+    void begin() { before_ = sum; }
+    void commit(const rsl::Notes& notes) {
+        for (const auto& [key, value] : notes) notes_[key] = value;
+    }
+    void rollback() { sum = before_; }
+    void flush() const {
+        std::ofstream out(file_, std::ios::binary);
+        out << sum;
+        for (const auto& [key, value] : notes_) out << ' ' << key << std::quoted(value);
+    }
+    std::optional<std::string> find(std::uint32_t key) const {
+        return notes_.count(key) ? std::optional(notes_.at(key)) : std::nullopt;
+    }
+
+    std::uint64_t sum = 0;
+
+private:
+    std::filesystem::path file_;
+    std::uint64_t before_ = 0;
+    std::map<std::uint32_t, std::string> notes_;
+};
+
+// Sum, with a Database of your own that has transactions.
+struct Stored {
+    using Command = std::uint64_t;
+    using Answer = std::uint64_t;
+    explicit Stored(const std::filesystem::path& store) : data(store) {}
+    void begin() { data.begin(); }
+    Answer apply(Command more) { return data.sum += more; }
+    void commit(const rsl::Notes& notes) { data.commit(notes); }
+    void rollback() { data.rollback(); }
+    void sync(const rsl::Notes& notes) { data.begin(); data.commit(notes); data.flush(); }
+    std::optional<std::string> note(std::uint32_t key) const { return data.find(key); }
+    auto snapshot() const { return [sum = data.sum](std::ostream& out) { out << sum; }; }
+    void load(std::istream& in) { data.begin(); in >> data.sum; data.commit({}); }
+    Database data;
+};
+
+int main(int, char** words) {
+    rsl::Settings settings{{"directory", "data"}, {"id", words[1]}, {"members", words[2]}};
+    auto sum = rsl::Replicated<Sum>::start(settings).value(); // or throws the reason
+    std::cout << "wrote " << sum.write(5).get() << std::endl;
+    std::cout << "read " << sum.read([](const Sum& state) { return state.total; }).get() << std::endl;
+
+    rsl::serve_metrics("127.0.0.1:0").value(); // gives the port
+    sum.backup("sum.backup").get();
+
+    rsl::TestSet<Sum> set(3);
+    set.write(5);
+    set.stop(set.leader());
+    if (set.write(2) != 7) throw std::runtime_error("a write is lost");
+
+    // The backup of a state in memory becomes a state on disk.
+    sum.stop();
+    rsl::restore_backup("sum.backup", settings.set("directory", "stored")).value();
+    for (int start = 0; start < 2; ++start) {
+        std::cout << "stored " << rsl::Replicated<Stored>::start(settings)->write(1).get() << std::endl;
+    }
+}
