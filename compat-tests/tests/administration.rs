@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use compat_tests::managed::{self, Runtime};
-use compat_tests::native;
+use compat_tests::{native, windows};
 use migration::exec_log::{self, History};
 use migration::host::ports::{self, PortLease};
 use migration::host::{Cluster, Control, HostSettings, Member, Template};
@@ -57,6 +57,29 @@ fn a_managed_service() {
     let template =
         Template::parse(&format!("env RSL_ADMIN=socket {}", Runtime::mono().host_template())).unwrap();
     Set::new(template, false, tempfile::tempdir().unwrap()).operate();
+}
+
+/// The members and the tool run under Wine, and meet at named pipes.
+#[test]
+#[cfg(unix)]
+#[ignore = "needs the Windows build"]
+fn windows_service_without_tls() {
+    let rsl = windows::built("rsl.exe").unwrap();
+    let template = Template::parse(&windows::host_template(&rsl, "replica --admin socket")).unwrap();
+    let mut set = Set::new(template, false, tempfile::tempdir().unwrap());
+    set.tool = Box::new(move || windows::wine(&rsl));
+    let directory = set.base.path().join("1");
+    let name = directory.to_str().unwrap();
+    set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    assert_eq!(set.run(&["checkpoint", name])["member"], "1");
+    set.cluster.kill(0);
+    assert!(directory.join("admin.sock").is_file());
+    let why = set.run(&["member", "list", name])["error"].to_string();
+    assert!(why.contains("its replica must run"), "{why}");
+    set.cluster.restart(0, PATIENCE).unwrap();
+    set.cluster.wait_primary(PATIENCE, || false).unwrap().unwrap();
+    assert_eq!(set.run(&["member", "list", name])["primary"], "1");
+    set.operate();
 }
 
 #[test]
@@ -165,7 +188,8 @@ struct Set {
     named: usize,
     /// Of every command.
     options: Vec<String>,
-    rsl: PathBuf,
+    /// Gives the command that starts `rsl`.
+    tool: Box<dyn Fn() -> Command>,
     base: TempDir,
     leases: Vec<PortLease>,
 }
@@ -199,7 +223,8 @@ impl Set {
         let cluster =
             Cluster::start(&template, members.iter().zip(&leases[5..]).map(settings).collect(), PATIENCE)
                 .unwrap();
-        Set { cluster, members, named: 0, options: Vec::new(), rsl: native::rsl().unwrap(), base, leases }
+        let tool = Box::new(|| Command::new(native::rsl().unwrap()));
+        Set { cluster, members, named: 0, options: Vec::new(), tool, base, leases }
     }
 
     /// The host and the packet port.
@@ -211,7 +236,7 @@ impl Set {
 
     /// Runs a command while hosts that ask for a restart get one.
     fn run(&mut self, words: &[&str]) -> Value {
-        let mut command = Command::new(&self.rsl);
+        let mut command = (self.tool)();
         let mut child = command.args(words).arg("--json").stdout(Stdio::piped()).spawn().unwrap();
         while child.try_wait().unwrap().is_none() {
             self.cluster.watch().unwrap();

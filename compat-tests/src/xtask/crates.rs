@@ -14,7 +14,7 @@ use crate::native;
 use crate::sample::{Sample, counters_agree};
 
 /// The crates of the workspace that go to a registry.
-const LIBRARIES: [&str; 12] = [
+pub(super) const LIBRARIES: [&str; 13] = [
     "legacy-model",
     "rsl-core",
     "rsl-core-net",
@@ -27,6 +27,7 @@ const LIBRARIES: [&str; 12] = [
     "rsl-rdma",
     "rsl-sim",
     "rsl-windows-chain",
+    "rsl-windows-pipe",
 ];
 /// The package of the tool, which is not in the workspace.
 const TOOL: &str = "rsl-cli";

@@ -64,6 +64,7 @@ pub(crate) fn build() -> Result<()> {
 fn unit_tests() -> Result<Outcome> {
     let mut cargo = cross_cargo("test");
     cargo.arg("--no-fail-fast").args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
+    cargo.args(["--package", "rsl-windows-pipe"]);
     // Processes of one prefix share a server, and time is short for elections: few at once.
     steps::test_command(cargo.args(["--lib", "--bins", "--", "--test-threads=2"]))
 }
@@ -81,7 +82,7 @@ fn golden_tests() -> Result<Outcome> {
 
 /// The tests of this machine that look at what was built, and run it under Wine.
 fn program_tests() -> Result<Outcome> {
-    let mut tests = own_tests(&["windows", "windows_libraries", "golden_cpp"]);
+    let mut tests = own_tests(&["windows", "windows_libraries", "golden_cpp", "administration"]);
     tests.args(["--", "windows_", "--ignored", "--test-threads=1"]);
     steps::test_command(&mut tests)
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 use std::net::SocketAddrV4;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf, Prefix};
 use std::time::Duration;
 
 use rsl_core::net::admin::{self, Way};
@@ -25,6 +25,15 @@ pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier rele
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
     let (_, answer) = ask::find(address, QUICK).ok()?;
     (!ask::describes(&answer)).then_some(answer.0)
+}
+
+/// Whether a path that a replica has named may be opened. Without TLS anybody may have sent it, and Windows would log the operator on
+/// to the server or the device that it names.
+fn is_on_this_machine(path: &Path) -> bool {
+    match path.components().next() {
+        Some(Component::Prefix(prefix)) => matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)),
+        _ => cfg!(unix),
+    }
 }
 
 /// An answer, and the stream with what follows it.
@@ -104,7 +113,8 @@ impl Contact {
         }
         // Other machines have the same path.
         let is_same = |local: &Contact| (local.id(), &local.said.members) == (id, &self.said.members);
-        Place::Socket(admin.into()).contact().ok().filter(is_same).map(|local| local.place).ok_or_else(|| {
+        let socket = is_on_this_machine(Path::new(admin)).then(|| Place::Socket(admin.into()));
+        socket.and_then(|socket| socket.contact().ok()).filter(is_same).map(|local| local.place).ok_or_else(|| {
             format!("member {id} takes commands only through its socket {admin}: run this on its machine, as its user")
         })
     }
@@ -139,6 +149,22 @@ impl Contact {
             (Answer::Failed(why), _) => Err(why),
             (Answer::NotPrimary, _) => Ok(None),
             answered => Ok(Some(answered)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paths_of_this_machine_are_followed() {
+        assert!(is_on_this_machine(&std::path::absolute("admin.sock").unwrap()));
+        #[cfg(windows)]
+        for path in
+            [r"\\server\share\a", "//server/share/a", r"\\?\UNC\server\a", r"\??\UNC\server\a", r"\\.\pipe\a"]
+        {
+            assert!(!is_on_this_machine(Path::new(path)), "{path}");
         }
     }
 }

@@ -9,11 +9,13 @@ use crate::learn::{LearnCanceller, LearnTimeouts, open_stream};
 use crate::tls::Tls;
 use crate::wire::admin::{Answer, Request};
 
-#[cfg(unix)]
 mod local;
-#[cfg(not(unix))]
-#[path = "admin/no_local.rs"]
-mod local;
+mod pipe_note;
+#[cfg_attr(unix, path = "admin/unix.rs")]
+#[cfg_attr(windows, path = "admin/windows.rs")]
+mod system;
+#[cfg(test)]
+mod tests;
 
 pub use local::LocalServer;
 
@@ -25,14 +27,14 @@ const LOOK: Duration = Duration::from_millis(50);
 pub enum Way<'a> {
     /// Its learn port.
     Port(SocketAddrV4, &'a Tls),
-    /// Its local socket.
+    /// Its local socket. On Windows that is a file with the name of its pipe.
     Socket(&'a Path),
 }
 
 /// Who has sent a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody whom the file system lets open the local socket.
+    /// Somebody whom the system lets open the local socket.
     Local,
     /// The holder of an accepted certificate that is named for administration.
     Certified,

@@ -17,7 +17,7 @@
 //! | `socket.rs` | creates listeners and outbound sockets with their options |
 //! | `settings.rs`, `stats.rs` | settings and counters of the packet service |
 //! | [`address`] | IPv6 addresses in the place of IPv4 ones |
-//! | [`admin`] | the requests of operators' tools, and their local socket |
+//! | [`admin`] | the requests of operators' tools, and their local socket or named pipe |
 //! | [`lane`] | a faster second path, such as RDMA |
 //! | `trunk` | one connection for the lanes of many replicas between two processes |
 //! | [`tls`], `tls_peers.rs` | TLS, and what happens to refused peers |

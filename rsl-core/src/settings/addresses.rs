@@ -54,7 +54,7 @@ impl Value for Admin {
         match text.to_lowercase().as_str() {
             "socket" => Ok(Some(Admin::Socket)),
             "tls" => Ok(Some(Admin::Tls)),
-            _ if text.contains('/') => Ok(Some(Admin::SocketAt(text.into()))),
+            _ if text.contains(std::path::is_separator) => Ok(Some(Admin::SocketAt(text.into()))),
             _ => Err(Bad::Form),
         }
     }

@@ -101,7 +101,8 @@ settings! {
         /// of a member that runs elsewhere with that certificate is heard too**.
         known_by_certificate: bool = "off", by bool;
         /// How `rsl member`, `backup` and the other commands for a running set may reach the replica: through a local socket (`socket` is
-        /// `admin.sock` in the data directory), or with `tls` and a certificate that has the alternative name `URI:rsl:admin`.
+        /// `admin.sock` in the data directory; on Windows that file names a pipe), or with `tls` and a certificate that has the
+        /// alternative name `URI:rsl:admin`.
         admin: Option<Admin> = "";
         /// A change of the members is refused unless a majority of the new ones takes part at present; otherwise it is only logged.
         check_changes: bool = "off", new "on", by bool;

@@ -25,7 +25,6 @@ pub use client::{
     LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status, status_announced,
     status_with,
 };
-#[cfg(unix)]
 pub(crate) use server::spawn;
 pub use server::{LearnServer, LearnSettings, LearnSource, Segment};
 

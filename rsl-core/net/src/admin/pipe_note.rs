@@ -1,0 +1,47 @@
+//! The file that stands in the place of the local socket on Windows. It names a pipe and the account that owns it.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+
+/// How the names of our pipes begin. Hexadecimal digits follow.
+pub(super) const PREFIX: &str = r"\\.\pipe\rsl-admin-";
+/// No note has as many bytes.
+const LIMIT: usize = 512;
+
+/// The two lines of the file.
+#[derive(Debug)]
+pub(super) struct PipeNote {
+    pub(super) pipe: String,
+    /// The security identifier of the replica's account.
+    pub(super) owner: String,
+}
+
+impl PipeNote {
+    /// `None` means that the file is empty or holds zeros, as after a power failure while it was written.
+    ///
+    /// # Errors
+    /// When it cannot be read, or is some other file.
+    pub(super) fn read(file: &File) -> io::Result<Option<PipeNote>> {
+        let mut bytes = Vec::new();
+        let is_short = file.take(LIMIT as u64).read_to_end(&mut bytes)? < LIMIT;
+        if is_short && bytes.iter().all(|byte| *byte == 0) {
+            return Ok(None);
+        }
+        let note = str::from_utf8(&bytes).ok().filter(|_| is_short).and_then(PipeNote::parse);
+        let other = || io::Error::new(io::ErrorKind::InvalidData, "this file is not the socket of a replica");
+        note.map(Some).ok_or_else(other)
+    }
+
+    fn parse(text: &str) -> Option<PipeNote> {
+        let (pipe, owner) = text.strip_suffix('\n')?.split_once('\n')?;
+        // With `..` a name could lead to any file, or to another machine.
+        let is_ours = pipe.strip_prefix(PREFIX)?.bytes().all(|byte| byte.is_ascii_hexdigit());
+        is_ours.then(|| PipeNote { pipe: pipe.to_owned(), owner: owner.to_owned() })
+    }
+}
+
+impl std::fmt::Display for PipeNote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        writeln!(f, "{}\n{}", self.pipe, self.owner)
+    }
+}

@@ -1,0 +1,153 @@
+//! The local socket keeps the same promises on every system.
+
+use std::fs;
+use std::io::{self, ErrorKind, Read as _, Write};
+use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::local::{MAX_CONNECTIONS, PATIENCE};
+use super::pipe_note::{PREFIX, PipeNote};
+use super::{Caller, LocalServer, Way, ask, system};
+use crate::learn::{LearnSource, Segment};
+use crate::types::Decree;
+use crate::wire::Header;
+use crate::wire::admin::{Answer, Request};
+
+/// More than the buffers of a socket or a pipe hold.
+const LENGTH: usize = 3_000_001;
+
+fn backup() -> Vec<u8> {
+    (0..=250).cycle().take(LENGTH).collect()
+}
+
+/// Sends a backup after its answer, if that is asked for.
+#[derive(Debug)]
+struct Source;
+
+impl LearnSource for Source {
+    fn status(&self, _: &Header, _: SocketAddrV4) -> Option<Bytes> {
+        None
+    }
+
+    fn votes(&self, _: Decree) -> Vec<Segment> {
+        Vec::new()
+    }
+
+    fn checkpoint(&self, _: Decree) -> Option<Segment> {
+        None
+    }
+
+    fn administer(&self, request: &Request, caller: Caller, into: &mut dyn Write) -> io::Result<()> {
+        assert_eq!(caller, Caller::Local);
+        into.write_all(&Answer::Done.encode().unwrap())?;
+        if matches!(request, Request::Backup) { into.write_all(&backup()) } else { Ok(()) }
+    }
+}
+
+fn place() -> (tempfile::TempDir, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("admin.sock");
+    (directory, path)
+}
+
+fn start(path: &Path) -> io::Result<LocalServer> {
+    LocalServer::start(path, Arc::new(Source))
+}
+
+fn reach(path: &Path) -> io::Result<()> {
+    ask(Way::Socket(path), &Request::Check, PATIENCE).map(|(answer, _)| assert_eq!(answer, Answer::Done))
+}
+
+#[test]
+fn a_long_answer_arrives_whole_and_ends() {
+    let (_directory, path) = place();
+    let _server = start(&path).unwrap();
+    let (mut rest, mut bytes) = (ask(Way::Socket(&path), &Request::Backup, PATIENCE).unwrap().1, Vec::new());
+    rest.read_to_end(&mut bytes).unwrap();
+    assert!(bytes == backup(), "{} bytes", bytes.len());
+}
+
+#[test]
+fn silent_tools_block_others_only_at_the_limit_and_only_for_a_while() {
+    let (_directory, path) = place();
+    let _server = start(&path).unwrap();
+    let connect = || system::connect(&path, 3 * PATIENCE).unwrap();
+    let (mut silent, begun): (Vec<_>, _) =
+        ((2..MAX_CONNECTIONS).map(|_| connect()).collect(), Instant::now());
+    // These two are answered beside the silent ones, and then take nothing.
+    let _stuck = [(); 2].map(|()| ask(Way::Socket(&path), &Request::Backup, PATIENCE / 2).unwrap());
+    assert!(reach(&path).is_err() && begun.elapsed() < PATIENCE, "one too many is closed at once");
+    assert!(silent.iter_mut().all(|stream| stream.read(&mut [0]).unwrap() == 0));
+    while reach(&path).is_err() {
+        assert!(begun.elapsed() < 3 * PATIENCE);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn the_end_waits_for_no_tool_and_frees_the_path() {
+    let (_directory, path) = place();
+    let server = start(&path).unwrap();
+    let mut silent = system::connect(&path, PATIENCE).unwrap();
+    let _stuck = ask(Way::Socket(&path), &Request::Backup, PATIENCE).unwrap();
+    let begun = Instant::now();
+    drop(server);
+    assert_eq!(silent.read(&mut [0]).unwrap(), 0);
+    assert!(begun.elapsed() < PATIENCE / 2 && !path.exists());
+    let _next = start(&path).unwrap();
+    reach(&path).unwrap();
+}
+
+#[test]
+fn a_running_replica_and_another_file_keep_their_path() {
+    let (_directory, path) = place();
+    let server = start(&path).unwrap();
+    assert_eq!(start(&path).unwrap_err().kind(), ErrorKind::AddrInUse);
+    reach(&path).unwrap();
+    drop(server);
+    for text in ["precious".to_owned(), format!("{PREFIX}0\\..\\other\nS-1-5-18\n"), "\0".repeat(4096)] {
+        fs::write(&path, &text).unwrap();
+        assert!(start(&path).is_err() && reach(&path).is_err());
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+    }
+}
+
+#[test]
+fn what_a_killed_replica_has_left_is_replaced() {
+    let (_directory, path) = place();
+    let is_replaced = || {
+        assert!(reach(&path).is_err());
+        let _server = start(&path).unwrap();
+        reach(&path).unwrap();
+    };
+    let note = PipeNote { pipe: format!("{PREFIX}{}", "f".repeat(200)), owner: "S-1-5-18".to_owned() };
+    fs::write(&path, note.to_string()).unwrap();
+    is_replaced();
+    // It never listens, because a child that another test starts could keep it open for a moment.
+    #[cfg(unix)]
+    socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None)
+        .and_then(|socket| socket.bind(&socket2::SockAddr::unix(&path)?))
+        .unwrap();
+    #[cfg(windows)]
+    fs::write(&path, [0; 90]).unwrap();
+    is_replaced();
+}
+
+#[test]
+#[cfg(windows)]
+fn a_pipe_is_believed_only_by_a_file_that_is_held_and_names_its_owner() {
+    let (directory, path) = place();
+    let (_server, copy) = (start(&path).unwrap(), directory.path().join("copy"));
+    fs::write(&copy, fs::read(&path).unwrap()).unwrap();
+    assert_eq!(reach(&copy).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    let note = PipeNote::read(&fs::File::open(&path).unwrap()).unwrap().unwrap();
+    assert_eq!(start(Path::new(&note.pipe)).unwrap_err().kind(), ErrorKind::InvalidInput);
+    // A test has one account, so the file names another one.
+    let mut held = fs::File::create(&copy).unwrap();
+    write!(held, "{}", PipeNote { owner: "S-1-5-21-1-2-3-4".to_owned(), ..note }).unwrap();
+    assert!(reach(&copy).unwrap_err().to_string().contains("not to the replica's account"));
+}

@@ -1,0 +1,135 @@
+//! The local socket of Unix. Only its owner may open it, unless somebody changes its permissions.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mio::net::UnixListener;
+use mio::{Events, Interest, Poll, Token, Waker};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
+
+use super::local::ACCEPT_PAUSE;
+use super::pipe_note::PipeNote;
+use crate::socket::NO_SIGNAL;
+
+const STOP: Token = Token(0);
+
+/// Listens at `path`, in place of what an earlier process has left there.
+pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
+    if is_left_over(path) {
+        fs::remove_file(path)?;
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    // Nobody can connect before it listens.
+    fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    socket.listen(16)?;
+    socket.set_nonblocking(true)?;
+    let (mut socket, poll) = (UnixListener::from_std(socket.into()), Poll::new()?);
+    poll.registry().register(&mut socket, Token(1), Interest::READABLE)?;
+    let entrance = Entrance { path: path.to_owned(), stop: Waker::new(poll.registry(), STOP)? };
+    Ok((Listener { socket, poll }, entrance))
+}
+
+fn is_left_over(path: &Path) -> bool {
+    let Ok(found) = fs::symlink_metadata(path) else { return false };
+    if found.is_file() {
+        // The directory may come from Windows.
+        return File::open(path).and_then(|file| PipeNote::read(&file)).is_ok_and(|note| note.is_some());
+    }
+    found.file_type().is_socket()
+        && UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// The socket as its owner holds it.
+#[derive(Debug)]
+pub(super) struct Entrance {
+    path: PathBuf,
+    stop: Waker,
+}
+
+impl Entrance {
+    /// Removes the socket, and stops its listener.
+    pub(super) fn close(&self) -> io::Result<()> {
+        // The next start replaces a socket that stays.
+        let _ = fs::remove_file(&self.path);
+        self.stop.wake()
+    }
+}
+
+pub(super) struct Listener {
+    socket: UnixListener,
+    poll: Poll,
+}
+
+impl Listener {
+    /// Waits for a tool, whose reads and writes get `timeout`. `None` means that the entrance is closed.
+    pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
+        // The first look does not wait, and lets no row of tools hide the end.
+        let (mut events, mut wait) = (Events::with_capacity(2), Some(Duration::ZERO));
+        loop {
+            let polled = self.poll.poll(&mut events, wait);
+            if polled.is_err_and(|error| error.kind() != io::ErrorKind::Interrupted) {
+                tracing::error!("the local socket is closed: polling failed");
+                return None;
+            }
+            if events.iter().any(|event| event.token() == STOP) {
+                return None;
+            }
+            match self.socket.accept().and_then(|(stream, _)| Stream::accepted(stream.into(), timeout)) {
+                Ok(stream) => return Some(stream),
+                // No event follows another error, such as a lack of descriptors.
+                Err(error) => wait = (error.kind() != io::ErrorKind::WouldBlock).then_some(ACCEPT_PAUSE),
+            }
+        }
+    }
+}
+
+/// Connects to the socket at `path`. Reads get `timeout`.
+pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
+    let stream = UnixStream::connect(path)?;
+    stream.set_read_timeout(Some(timeout))?;
+    Ok(Stream(stream))
+}
+
+/// A connection whose writes raise no SIGPIPE.
+pub(super) struct Stream(UnixStream);
+
+impl Stream {
+    fn accepted(stream: UnixStream, timeout: Duration) -> io::Result<Stream> {
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        Ok(Stream(stream))
+    }
+
+    pub(super) fn shutdown(&self) -> io::Result<()> {
+        self.0.shutdown(Shutdown::Both)
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read(into)
+    }
+}
+
+impl Read for &Stream {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        (&self.0).read(into)
+    }
+}
+
+impl Write for &Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        SockRef::from(&self.0).send_with_flags(bytes, NO_SIGNAL)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The local socket of Windows: a named pipe, which tools find through the file at the socket's path.
+//!
+//! Any user may make a pipe of any free name. So each start draws a name that nobody can take beforehand. Others can list it, and take
+//! it when the replica has ended. So a tool believes the file only while a replica holds that open, and only a pipe of the account
+//! that the file names.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek as _, Write as _};
+use std::os::windows::fs::OpenOptionsExt as _;
+use std::path::{Component, Path, PathBuf, Prefix};
+use std::time::{Duration, Instant};
+
+pub(super) use rsl_windows_pipe::Pipe as Stream;
+use rsl_windows_pipe::Stopper;
+
+use super::local::ACCEPT_PAUSE;
+use super::pipe_note::{PREFIX, PipeNote};
+
+/// `FILE_SHARE_READ | FILE_SHARE_DELETE`: such an open fails while another handle may write, and keeps writers out.
+const NO_OTHER_WRITER: u32 = 0x1 | 0x4;
+const ERROR_SHARING_VIOLATION: i32 = 32;
+/// How long the file or the pipe may be busy: with a process that was killed, a virus scanner, or other tools.
+const BUSY: Duration = Duration::from_secs(2);
+
+/// Makes a pipe and names it in the file at `path`, in place of what an earlier process has left there.
+pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
+    let mut drawn = [0; 16];
+    getrandom::fill(&mut drawn).map_err(|error| io::Error::other(error.to_string()))?;
+    let pipe = format!("{PREFIX}{:032x}", u128::from_le_bytes(drawn));
+    let (listener, stopper) = rsl_windows_pipe::Listener::bind(&pipe)?;
+    let mut file = claim(path)?;
+    file.set_len(0)?;
+    file.rewind()?;
+    file.write_all(PipeNote { pipe, owner: listener.owner().id().to_owned() }.to_string().as_bytes())?;
+    Ok((Listener(listener), Entrance { path: path.to_owned(), _held: file, stopper }))
+}
+
+/// Opens the file as its only writer, unless it is some other file.
+fn claim(path: &Path) -> io::Result<File> {
+    let (mut options, begun) = (options_for(path)?, Instant::now());
+    options.write(true).create(true).truncate(false).share_mode(NO_OTHER_WRITER);
+    loop {
+        match options.open(path) {
+            Err(error) if is_held(&error) && begun.elapsed() < BUSY => std::thread::sleep(ACCEPT_PAUSE),
+            Err(error) if is_held(&error) => {
+                return Err(io::Error::new(io::ErrorKind::AddrInUse, "a running process has it"));
+            }
+            opened => return opened.and_then(|file| PipeNote::read(&file).map(|_| file)),
+        }
+    }
+}
+
+/// Options that read the file at `path`. Whoever knows pipes may have given the name of one instead.
+fn options_for(path: &Path) -> io::Result<OpenOptions> {
+    if let Some(Component::Prefix(prefix)) = path.components().next()
+        && matches!(prefix.kind(), Prefix::DeviceNS(name) if name.eq_ignore_ascii_case("pipe"))
+    {
+        let why = "this must be the path of a file, in which the replica notes the name of its pipe";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+    let mut options = File::options();
+    options.read(true);
+    Ok(options)
+}
+
+fn is_held(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(ERROR_SHARING_VIOLATION)
+}
+
+/// The file and the pipe as their owner holds them.
+#[derive(Debug)]
+pub(super) struct Entrance {
+    path: PathBuf,
+    /// It is open for writing, which tells it from a file that is left over, and from a copy.
+    _held: File,
+    stopper: Stopper,
+}
+
+impl Entrance {
+    /// Removes the file, and stops the listener.
+    pub(super) fn close(&self) -> io::Result<()> {
+        // The next start replaces a file that stays.
+        let _ = fs::remove_file(&self.path);
+        self.stopper.stop()
+    }
+}
+
+pub(super) struct Listener(rsl_windows_pipe::Listener);
+
+impl Listener {
+    /// Waits for a tool, whose reads and writes get `timeout`. `None` means that the entrance is closed.
+    pub(super) fn next(&mut self, timeout: Duration) -> Option<Stream> {
+        loop {
+            match self.0.accept() {
+                Ok(stream) => return stream.map(|stream| limited(stream, timeout)),
+                Err(error) => tracing::debug!(%error, "a connection to the pipe was not accepted"),
+            }
+            std::thread::sleep(ACCEPT_PAUSE);
+        }
+    }
+}
+
+/// Connects to the pipe that the file at `path` names. Reads and writes get `timeout`.
+pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
+    let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "no replica listens there");
+    match options_for(path)?.share_mode(NO_OTHER_WRITER).open(path) {
+        Err(error) if is_held(&error) => {}
+        Err(error) => return Err(error),
+        Ok(_) => return Err(refused()),
+    }
+    let note = PipeNote::read(&File::open(path)?)?.ok_or_else(refused)?;
+    let stream = Stream::connect(&note.pipe, BUSY)?;
+    let owner = stream.owner()?;
+    if owner.id() != note.owner {
+        let why = format!("its pipe belongs to {}, not to the replica's account {}", owner.id(), note.owner);
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    }
+    Ok(limited(stream, timeout))
+}
+
+const fn limited(mut stream: Stream, timeout: Duration) -> Stream {
+    stream.set_timeout(timeout);
+    stream
+}
