@@ -6,9 +6,10 @@ use std::io;
 
 use parking_lot::Mutex;
 
-/// The limit of open files is raised up to this.
+/// The limit of open files is raised up to this. macOS reports no hard limit, but may refuse more than its `OPEN_MAX`, and the
+/// limit would then stay at 256.
 #[cfg(unix)]
-const FILES_WANTED: u64 = 1 << 16;
+const FILES_WANTED: u64 = if cfg!(target_os = "macos") { 10_240 } else { 1 << 16 };
 /// Below this a replica with a few peers, clients and logs may run out of them.
 #[cfg(unix)]
 const FEW_FILES: u64 = 256;
