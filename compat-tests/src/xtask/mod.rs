@@ -53,6 +53,7 @@ mod instructions;
 mod languages;
 mod licences;
 mod linux;
+mod macos;
 mod mutants;
 mod nightly;
 mod nuget;
@@ -163,6 +164,8 @@ enum Command {
     },
     /// Build for Linux on aarch64 and run the unit tests in an emulator.
     Arm,
+    /// Run `cargo check` of the crates for macOS, with the target of rustup or else the Rust of conda-forge.
+    Macos,
     /// Run replicas in virtual machines with persistent memory and RDMA: power failures under load, a network without RDMA.
     Guest {
         /// The program of the replicas, built with the feature `rdma`. Default: build it.
@@ -206,7 +209,7 @@ enum Command {
     Coverage(coverage::Args),
     /// What takes too long for every change: more seeds, 100 kills, every version, fuzzing, mutants.
     Nightly(nightly::Args),
-    /// What a release needs beyond `test` and `nightly`: Windows, ARM, guests, packages, licences.
+    /// What a release needs beyond `test` and `nightly`: Windows, ARM, macOS, guests, packages, licences.
     Release {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]
@@ -232,6 +235,7 @@ pub fn main() -> ExitCode {
         Command::Windows { test, only } => windows::run(test, only),
         Command::Languages { speed } => languages::run(speed),
         Command::Arm => arm::run(),
+        Command::Macos => Ok(macos::run()),
         Command::Test { only } => test::run(only),
         Command::Sanitize { only } => sanitize::run(only),
         Command::Nightly(args) => nightly::run(args),

@@ -14,7 +14,8 @@ use super::sources::{files, root};
 use super::steps::{self, Outcome, Steps};
 use super::test::{built_binary, cargo, simulate};
 use super::{
-    arm, compatibility, dist, dotnet, guest, instructions, mutants, nuget, optimised, sanitize, windows,
+    arm, compatibility, dist, dotnet, guest, instructions, macos, mutants, nuget, optimised, sanitize,
+    windows,
 };
 use crate::{managed, native};
 
@@ -70,13 +71,14 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     Ok(steps.summary())
 }
 
-/// Runs the steps for Windows, ARM, every .NET runtime, guests and packages. True when all passed.
+/// Runs the steps for Windows, ARM, macOS, every .NET runtime, guests and packages. True when all passed.
 pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     let mut steps = Steps::only(only);
     steps.run("get .NET", get_dotnet);
     windows::add_steps(&mut steps, true);
     steps.run("managed bindings, everywhere", || Ok(Outcome::check(dotnet::run(dotnet::Args::thorough())?)));
     arm::add_steps(&mut steps);
+    macos::add_steps(&mut steps);
     guest::add_steps(&mut steps, None);
     dist::add_steps(&mut steps);
     super::crates::add_steps(&mut steps);
