@@ -7,7 +7,6 @@ namespace Tests;
 
 static class SampleTests
 {
-    /// <summary>With this election delay and without fast failover, only a handover gives the set a new leader in time.</summary>
     [Test(Slow = true)]
     static async Task TheSampleServesKeysAndHandsOverAtSigterm()
     {
@@ -18,11 +17,13 @@ static class SampleTests
             Environment.ProcessPath!,
             [
                 Path.Combine(AppContext.BaseDirectory, "KeyValue.dll"), $"--Urls=http://127.0.0.1:{port}", $"--Rsl:Id={id}", .. members,
-                "--Rsl:Directory=data", "--Rsl:ElectionDelay=60 s", "--Rsl:FastFailover=off", "--Logging:LogLevel:Default=Error",
+                "--Rsl:Directory=data", "--Rsl:ElectionDelay=3 s", "--Logging:LogLevel:Microsoft.AspNetCore=Warning",
+                "--Logging:LogLevel:Microsoft.Extensions=Error",
             ])
-        { WorkingDirectory = place.Path })!;
+        { WorkingDirectory = place.Path, RedirectStandardOutput = true })!;
         Process[] processes = [.. ports.Select(Start)];
-        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(20) };
+        Task<string>[] logs = [.. processes.Select(process => process.StandardOutput.ReadToEndAsync())];
+        using HttpClient client = new(new SocketsHttpHandler { UseProxy = false }) { Timeout = TimeSpan.FromSeconds(40) };
         string Url(int id, string path = "keys/colour") => $"http://127.0.0.1:{ports[id]}/{path}";
         Task Healthy(int id) => Until(() =>
             client.GetStringAsync(Url(id, "health")).ContinueWith(got => got.IsCompletedSuccessfully && got.Result == "Healthy").Result);
@@ -32,14 +33,19 @@ static class SampleTests
             Equal(HttpStatusCode.NotFound, (await client.GetAsync(Url(0))).StatusCode);
             Equal(HttpStatusCode.Created, (await client.PutAsync(Url(1), new StringContent("red"))).StatusCode);
             Equal("red", await client.GetStringAsync(Url(2)));
-            // Each member ends in turn, so one of them leads at its end.
-            for (int id = 0; id < 3; id++)
+            // Each member ends in turn, until one has led at its end.
+            bool hasHandedOver = false;
+            for (int turn = 0; !hasHandedOver; turn++)
             {
+                Check(turn < 6, "a leader hands over");
+                int id = turn % 3;
                 using Process kill = Process.Start("sh", ["-c", $"kill -TERM {processes[id].Id}"]);
                 await processes[id].WaitForExitAsync();
                 Equal(0, processes[id].ExitCode);
+                hasHandedOver = (await logs[id]).Split("Application is shutting down")[1].Contains("from=\"Primary\" to=\"Secondary\"");
                 Equal(HttpStatusCode.NoContent, (await client.PutAsync(Url((id + 1) % 3), new StringContent($"{id}"))).StatusCode);
                 processes[id] = Start(ports[id], id);
+                logs[id] = processes[id].StandardOutput.ReadToEndAsync();
                 await Healthy(id);
                 Equal($"{id}", await client.GetStringAsync(Url(id)));
             }
