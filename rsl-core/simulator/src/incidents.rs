@@ -310,7 +310,9 @@ impl World<'_> {
                 .into_iter()
                 .for_each(|node| self.after(LOOK, Event::Start(node)));
         }
-        let is_late = self.now.since(self.course.since) > PATIENCE;
+        // Each run of the tool stops a member, and an election has to fit between two.
+        let patience = PATIENCE.max(self.plan.slowest_delay() * 6);
+        let is_late = self.now.since(self.course.since) > patience;
         if is_late && !is_agreed && self.course.left_out.is_empty() {
             self.course.since = self.now;
             if immune.is_some() {
@@ -333,7 +335,7 @@ impl World<'_> {
             self.course.left_out.clone().into_iter().for_each(|node| self.crash(node, Crash::Kill, LOOK));
         }
         let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
-        let has_paused = self.course.submitted_at.is_some_and(|at| self.now.since(at) > PATIENCE / 2);
+        let has_paused = self.course.submitted_at.is_some_and(|at| self.now.since(at) > patience / 2);
         for (node, _) in ended.into_iter().filter(|_| immune.is_none() || has_paused) {
             let has_order = match &repairs[node].pending {
                 Some(Repair::Skip { without: known, .. }) => is_agreed || *known == without,

@@ -65,6 +65,7 @@ impl<'a> Restoring<'a> {
     /// Whether the application has to wait for a repair. Its state would begin after `reached` [V7-50] [V7-52].
     fn is_under_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
+        state.service.breadcrumb.lock().pass(reached);
         let pending = &mut state.service.repairs.lock().pending;
         if let Some(Repair::Skip { position, .. }) = *pending
             && reached >= position.decree
@@ -72,7 +73,6 @@ impl<'a> Restoring<'a> {
             tracing::error!(
                 "the command at position {position} is not skipped: the state of this member has it already"
             );
-            state.service.breadcrumb.lock().pass(position.decree);
             *pending = None;
         }
         if pending.is_some() {

@@ -91,10 +91,11 @@ impl Breadcrumb {
         }
     }
 
-    /// The state has this decree without having applied it here: it was copied. So nothing in it can be skipped any more.
+    /// A start finds the state at this decree. If that was copied, it may have the command that the note names, which cannot be skipped then.
     pub(crate) fn pass(&mut self, decree: Decree) {
-        if !self.names_later(decree) {
-            self.note = ExecutionNote { applied: self.note.applied.max(decree), ..ExecutionNote::default() };
+        if let Some(named) = self.note.unfinished.filter(|named| named.decree <= decree) {
+            self.note =
+                ExecutionNote { applied: self.note.applied.max(named.decree), ..ExecutionNote::default() };
             self.write(true);
         }
     }
