@@ -78,7 +78,10 @@ impl<C: Consensus> ReplicaNode<C> {
             Founding::NotSeen if matches!(self.core.role(), Role::Primary | Role::Secondary) => {
                 self.founding = Founding::Until(now + FOUNDING);
             }
-            Founding::Until(end) if now >= end => self.founding = Founding::Over,
+            // A member that is added is no founder.
+            Founding::Until(end) if now >= end || self.core.status().configuration > 1 => {
+                self.founding = Founding::Over
+            }
             Founding::Until(_) if self.core.passed() > Decree::ZERO => {
                 let unheard = self.peer_features().filter(|(_, features)| features.is_none());
                 let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
