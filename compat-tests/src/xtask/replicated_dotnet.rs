@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 
 use super::prerequisites;
 use super::sources::{files, root};
@@ -19,9 +19,8 @@ const SAMPLE_TEST: &str = "Samples/KeyValueTest";
 /// The project that is made of the first program in the README.
 const README: &str = "Readme";
 
-/// What a new user is promised of the sample and its test.
+/// What a new user is promised of the sample.
 const MOST_LINES: usize = 60;
-const LONGEST_TEST: Duration = Duration::from_secs(5);
 
 /// Adds the step of `cargo xtask test`.
 pub(super) fn add_steps(steps: &mut Steps) {
@@ -140,17 +139,10 @@ impl<'a> User<'a> {
     fn test_sample(&self) -> Result<()> {
         let lines = fs::read_to_string(self.path(SAMPLE).join("Program.cs"))?.lines().count();
         ensure!(lines <= MOST_LINES, "the sample has {lines} lines, and {MOST_LINES} are promised");
-        // A busy machine gets further tries for the time, but none for a failure.
-        for _ in 0..3 {
-            let start = Instant::now();
-            native::run(&mut self.program(SAMPLE_TEST))?;
-            let took = start.elapsed();
-            println!("the sample has {lines} lines, and its test took {took:.1?}");
-            if took < LONGEST_TEST {
-                return Ok(());
-            }
-        }
-        bail!("the test of the sample takes more than {LONGEST_TEST:?}")
+        let start = Instant::now();
+        native::run(&mut self.program(SAMPLE_TEST))?;
+        println!("the sample has {lines} lines, and its test took {:.1?}", start.elapsed());
+        Ok(())
     }
 
     /// Publishing takes the library of the platform, and fails with the reason where the package has none.

@@ -41,7 +41,7 @@ static partial class FormatTests
         string? logged = null;
         await using var raw = await Replicated.StartAsync(place.Alone(), () => new Function<string, string>(text => logged = text));
         await raw.ReadyAsync();
-        Equal("""{"Amount":5,"To":"ä","Parts":null,"Fee":0} """, logged);
+        Equal("""{"Amount":5,"To":"ä","Parts":null} """, logged);
     }
 
     /// <summary>[V7-53] A member of raw bytes stands for a newer build, and writes the log that the older one then reads.</summary>
@@ -82,6 +82,17 @@ static partial class FormatTests
     }
 
     [Test]
+    static async Task AComputedPropertyMayDifferAtAReplay()
+    {
+        using Place place = new();
+        for (Lease.Clock = 0; Lease.Clock < 2; Lease.Clock++)
+        {
+            await using var member = await Replicated.StartAsync(place.Alone(), () => new Function<Lease, DateTime>(lease => lease.Until));
+            Equal(DateTime.UnixEpoch, await member.WriteAsync(new Lease(DateTime.UnixEpoch)));
+        }
+    }
+
+    [Test]
     static async Task FieldsAndTuplesArrive()
     {
         await using var set = await TestSet.StartAsync(1, () => new Function<(int, Fields), (string, int)>(pair => (pair.Item2.Name, pair.Item1)));
@@ -106,6 +117,8 @@ static partial class FormatTests
         await Refuses(new Pay(1, "\ud800"), "D800");
         await Refuses("\ud800", "D800");
         await Refuses<Pay>(null!, "null");
+        await Refuses(new[] { DateTime.Now }, "A local DateTime");
+        await Refuses(new Dictionary<DateTime, int> { [DateTime.Now] = 1 }, "A local DateTime");
     }
 
     [Test]
@@ -139,6 +152,13 @@ static partial class FormatTests
 
         [JsonIgnore]
         public long Hidden { get; init; }
+    }
+
+    sealed record Lease(DateTime Until)
+    {
+        internal static long Clock { get; set; }
+
+        public bool IsOver => Until < DateTime.UnixEpoch.AddSeconds(Clock);
     }
 
     sealed class Fields

@@ -15,6 +15,9 @@ internal sealed class JsonCodec<T> : Codec<T>
     /// <summary>It refuses null where the type allows none. Commands of the log are not held to that: they may lack a newer field.</summary>
     private readonly JsonTypeInfo<T> ofNewCommands;
 
+    /// <summary>It leaves out computed properties. A member with another clock or culture would take them for fields that it drops.</summary>
+    private readonly JsonTypeInfo<T> ofLog;
+
     internal JsonCodec(JsonSerializerOptions given)
     {
         IJsonTypeInfoResolver resolver = given.TypeInfoResolver ?? JsonSerializerOptions.Default.TypeInfoResolver!;
@@ -26,9 +29,12 @@ internal sealed class JsonCodec<T> : Codec<T>
             // Other languages need not write the tag of a variant first.
             AllowOutOfOrderMetadataProperties = true,
             Encoder = given.Encoder ?? JavaScriptEncoder.UnsafeRelaxedJsonEscaping,
-            Converters = { new StrictStrings() },
+            Converters = { new StrictStrings(), new UniversalTimes() },
         };
         JsonSerializerOptions strict = new(options) { RespectNullableAnnotations = true };
+        JsonSerializerOptions lean = new(options) { TypeInfoResolver = options.TypeInfoResolver.WithAddedModifier(LeaveOutUnread) };
+        lean.MakeReadOnly();
+        ofLog = (JsonTypeInfo<T>)lean.GetTypeInfo(typeof(T));
         options.MakeReadOnly();
         strict.MakeReadOnly();
         type = (JsonTypeInfo<T>)options.GetTypeInfo(typeof(T));
@@ -44,9 +50,8 @@ internal sealed class JsonCodec<T> : Codec<T>
 
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into)
     {
-        byte[] bytes = JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands);
-        DecodeSame(bytes);
-        into.Write(bytes);
+        DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands));
+        into.Write(JsonSerializer.SerializeToUtf8Bytes(command, ofLog));
         into.Write(Seal);
     }
 
@@ -86,6 +91,19 @@ internal sealed class JsonCodec<T> : Codec<T>
             }
             earlier?.Invoke(value);
         };
+    }
+
+    private static void LeaveOutUnread(JsonTypeInfo declared)
+    {
+        JsonObjectCreationHandling usual = declared.PreferredPropertyObjectCreationHandling ?? declared.Options.PreferredObjectCreationHandling;
+        foreach (JsonPropertyInfo property in declared.Properties)
+        {
+            bool isFilled = (property.ObjectCreationHandling ?? usual) == JsonObjectCreationHandling.Populate;
+            if (property is { Set: null, AssociatedParameter: null, IsExtensionData: false } && !isFilled)
+            {
+                property.ShouldSerialize = static (_, _) => false;
+            }
+        }
     }
 
     /// <summary>Finds what is written but not read, such as a property without a public setter.</summary>
@@ -129,12 +147,36 @@ internal sealed class JsonCodec<T> : Codec<T>
     {
         try
         {
-            return Encoded(value);
+            return JsonSerializer.SerializeToUtf8Bytes(value, ofLog);
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {
             return null;
         }
+    }
+
+    /// <summary>The serializer would give each member a time with an offset in the time zone of its own machine.</summary>
+    private sealed class UniversalTimes : JsonConverter<DateTime>
+    {
+        private static JsonConverter<DateTime> Usual => JsonMetadataServices.DateTimeConverter;
+
+        public override DateTime Read(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) =>
+            Universal(reader.GetDateTime());
+
+        public override DateTime ReadAsPropertyName(ref Utf8JsonReader reader, Type typeToConvert, JsonSerializerOptions options) =>
+            Universal(Usual.ReadAsPropertyName(ref reader, typeToConvert, options));
+
+        public override void Write(Utf8JsonWriter writer, DateTime value, JsonSerializerOptions options) =>
+            writer.WriteStringValue(Checked(value));
+
+        public override void WriteAsPropertyName(Utf8JsonWriter writer, DateTime value, JsonSerializerOptions options) =>
+            Usual.WriteAsPropertyName(writer, Checked(value), options);
+
+        private static DateTime Universal(DateTime time) => time.Kind == DateTimeKind.Local ? time.ToUniversalTime() : time;
+
+        private static DateTime Checked(DateTime time) => time.Kind == DateTimeKind.Local
+            ? throw new NotSupportedException("A local DateTime differs between machines. Use UTC, or a DateTimeOffset.")
+            : time;
     }
 
     /// <summary>The serializer would put a replacement character in place of half a surrogate pair.</summary>

@@ -153,13 +153,20 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         {
             return;
         }
-        if (failure is null)
+        try
         {
-            source.SetResult(answer!);
+            if (failure is null)
+            {
+                source.SetResult(answer!);
+            }
+            else
+            {
+                source.SetException(failure);
+            }
         }
-        else
+        catch (Exception error) when (error is not OutOfMemoryException)
         {
-            source.SetException(failure);
+            // The scheduler or the context of the caller has been shut down, so nobody waits. This thread belongs to the library.
         }
     }
 
