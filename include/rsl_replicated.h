@@ -576,6 +576,7 @@ public:
 private:
     // Sets the result of a call that has succeeded.
     virtual void succeed(const rsl_outcome& outcome) = 0;
+    virtual bool is_read() const noexcept { return false; }
 
     void settle(const rsl_outcome& outcome) {
         if (outcome.code != RSL_OUTCOME_OK) {
@@ -585,7 +586,8 @@ private:
         try {
             succeed(outcome);
         } catch (...) {
-            result.emplace(thrown_error());
+            // The call has succeeded, so only a read has had no effect.
+            result.emplace(Error(Code::Exception, thrown_text(), is_read(), std::current_exception()));
         }
     }
 
@@ -655,6 +657,7 @@ public:
     }
 
 private:
+    bool is_read() const noexcept override { return true; }
     void succeed([[maybe_unused]] const rsl_outcome& outcome) override {
         if (thrown_) std::rethrow_exception(thrown_);
         if constexpr (std::is_same_v<T, Value>) {

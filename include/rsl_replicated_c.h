@@ -105,7 +105,8 @@ typedef struct rsl_output rsl_output;
 typedef struct rsl_replica rsl_replica;
 
 // Members in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are their ids. Its
-// functions block, for a minute at most in each step, and no callback may call them. RSL_E_FAILED means that the test has failed.
+// functions block, for a minute at most in each step, and no callback may call them. A step that stops members
+// waits for all other steps, so one that needs it to end first must use a handle of a member. RSL_E_FAILED means that the test has failed.
 typedef struct rsl_test_set rsl_test_set;
 
 // The place of a command in the history of a set. It is written DECREE.INDEX.

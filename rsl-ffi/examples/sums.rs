@@ -90,7 +90,8 @@ fn main() -> StoreResult<()> {
         |argument: String| argument.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     let named = Named::new(std::env::args().skip(1).filter_map(pair).collect())?;
     if let Some(backup) = std::env::var_os("RESTORE") {
-        restore_backup(Path::new(&backup), &named.directory()?, named.id()?, &named.members()?)?;
+        let (directory, id, members) = named.for_restore()?;
+        restore_backup(Path::new(&backup), &directory, id, &members)?;
     }
     let (settings, (sender, mut lines)) = (named.settings()?, tokio::sync::mpsc::unbounded_channel());
     std::thread::spawn(move || {

@@ -57,10 +57,13 @@ pub(crate) struct Entry {
     pub(crate) text: String,
 }
 
+/// The thread that writes to standard error.
+pub(crate) type StandardError = OnceLock<Option<LogThread<String>>>;
+
 /// Where entries go.
 enum Sink {
-    /// `rsl_init` was not called [API-11]. The first entry starts the thread.
-    Stderr(OnceLock<Option<LogThread<String>>>),
+    /// `rsl_init` was not called [API-11].
+    Stderr(StandardError),
     /// Nowhere [API-12].
     Nowhere,
     /// To the application, which replaces files [CABI-29].
@@ -216,22 +219,25 @@ fn deliver(entry: &Entry) {
     LOGGING.set(false);
 }
 
+/// The first entry starts the thread.
+pub(crate) fn to_standard_error(thread: &StandardError, level: i32, title: &str, text: &str) {
+    let line = format!("{} {title} {text}", level_name(level));
+    let write = |work: LogWork<String>| {
+        if let LogWork::Line(line, lost) = work {
+            error_line(&line, lost);
+        }
+    };
+    match thread.get_or_init(|| LogThread::start(write).ok()) {
+        Some(thread) => thread.write(line, PATIENCE),
+        None => error_line(&line, 0),
+    }
+}
+
 fn to_sink(entry: &Entry) {
     let _call = IN_CALLBACK.read();
     let sink = SINK.read();
     match &*sink {
-        Sink::Stderr(thread) => {
-            let line = format!("{} {} {}", level_name(entry.level), entry.title, entry.text);
-            let write = |work: LogWork<String>| {
-                if let LogWork::Line(line, lost) = work {
-                    error_line(&line, lost);
-                }
-            };
-            match thread.get_or_init(|| LogThread::start(write).ok()) {
-                Some(thread) => thread.write(line, PATIENCE),
-                None => error_line(&line, 0),
-            }
-        }
+        Sink::Stderr(thread) => to_standard_error(thread, entry.level, &entry.title, &entry.text),
         Sink::Nowhere => {}
         &Sink::Callback(log, context) => {
             drop(sink);
@@ -359,8 +365,8 @@ impl Subscriber for Entries {
             Level::INFO => LEVEL_INFO,
             _ => LEVEL_DEBUG,
         };
-        if own_log.is_some_and(|log| log.write(level, &fields.title, &fields.text)) {
-            return;
+        if let Some(log) = own_log {
+            return log.write(level, &fields.title, &fields.text);
         }
         let target = metadata.target();
         deliver(&Entry {

@@ -210,6 +210,38 @@ fn a_stop_in_a_completion_ends_all_calls_and_refuses_later_ones() {
     assert_eq!(counts(&seen), [0, 1]);
 }
 
+/// The position after the last command lies in a decree that the member may drop at once.
+#[test]
+fn a_stream_continues_after_the_decrees_that_it_has_read() {
+    unsafe extern "C" fn position(ctx: *mut c_void, outcome: *const rsl_outcome) {
+        // SAFETY: the context is a sender that this call owns, and the library passes a valid outcome.
+        let (sender, outcome) = unsafe { (Box::from_raw(ctx.cast::<mpsc::Sender<_>>()), *outcome) };
+        sender.send((outcome.code, outcome.command_count, outcome.position)).unwrap();
+    }
+    let (seen, directory) = (Seen::default(), tempfile::tempdir().unwrap());
+    let replica = start(&application(&seen), &directory, ("stream_memory", "1 MiB")).unwrap();
+    let mut from = rsl_position { decree: 1, index: 0 };
+    for _ in 0..3 {
+        assert_eq!(outcome(&begin(|| (), |ctx| write(replica, &[0; 700_000], ctx))).0, RSL_OUTCOME_OK);
+        let (sender, next) = mpsc::channel::<(i32, usize, rsl_position)>();
+        // SAFETY: the pointers are valid.
+        unsafe {
+            rsl_replica_next(
+                replica,
+                &raw const from,
+                60_000,
+                Some(position),
+                Box::into_raw(Box::new(sender)).cast(),
+            )
+        };
+        let (code, count, after) = next.recv().unwrap();
+        assert_eq!((code, count), (RSL_OUTCOME_OK, 1));
+        from = after;
+    }
+    // SAFETY: it is a handle.
+    unsafe { rsl_replica_free(replica) };
+}
+
 #[test]
 fn a_failure_ends_its_member_and_reaches_its_log_alone() {
     let (seen, directories) =

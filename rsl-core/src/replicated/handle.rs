@@ -1,6 +1,7 @@
 //! The handle of a replicated application: writes, reads and roles.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -124,8 +125,12 @@ pub(super) async fn blocking<T: Send + 'static>(
     body: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
     let (sender, receiver) = oneshot::channel();
-    std::thread::Builder::new().name("rsl call".to_owned()).spawn(move || drop(sender.send(body())))?;
-    receiver.await.map_err(std::io::Error::other)
+    let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(body))));
+    std::thread::Builder::new().name("rsl call".to_owned()).spawn(run)?;
+    receiver.await.map_err(std::io::Error::other)?.map_err(|payload| {
+        let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
+        std::io::Error::other(format!("it has panicked: {}", text.unwrap_or("(no text)")))
+    })
 }
 
 /// Runs something that spawns its tasks on the caller's runtime, if there is one.

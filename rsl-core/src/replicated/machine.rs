@@ -65,6 +65,9 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) progress: watch::Sender<Progress>,
     /// The newest checkpoint.
     pub(super) checkpoint: watch::Sender<Option<(Decree, PathBuf)>>,
+    /// It is dropped last, so a test set can tell when the application has closed its store.
+    #[cfg(feature = "testing")]
+    pub(super) exists: Arc<()>,
 }
 
 impl<A: Replicable> Machine<A> {
@@ -84,6 +87,8 @@ impl<A: Replicable> Machine<A> {
             changes: Mutex::default(),
             progress: watch::Sender::default(),
             checkpoint: watch::Sender::default(),
+            #[cfg(feature = "testing")]
+            exists: Arc::default(),
         }
     }
 

@@ -56,9 +56,7 @@ impl Named {
         self.get(name, str::parse).ok().flatten()
     }
 
-    /// # Errors
-    /// When it is missing.
-    pub fn directory(&self) -> Result<PathBuf, String> {
+    fn directory(&self) -> Result<PathBuf, String> {
         let directory = self.text("directory").map(PathBuf::from);
         directory.ok_or_else(|| "directory is not set: it names where the member keeps its files".to_owned())
     }
@@ -72,17 +70,12 @@ impl Named {
         self.text("store").map_or_else(usual, |store| Ok(store.into()))
     }
 
-    /// # Errors
-    /// When it is missing or invalid.
-    pub fn id(&self) -> Result<MemberId, String> {
+    fn id(&self) -> Result<MemberId, String> {
         self.get("id", str::parse)?.ok_or_else(|| "id is not set: it says which member this is".to_owned())
     }
 
     /// The first members of the set. Empty for a member that joins.
-    ///
-    /// # Errors
-    /// When one is invalid, or this member is not among them.
-    pub fn members(&self) -> Result<Vec<Member>, String> {
+    fn members(&self) -> Result<Vec<Member>, String> {
         let (id, client) = (self.id()?, self.text("client_address").unwrap_or_default());
         let member = |text: &str| {
             let (id, address) =
@@ -118,6 +111,24 @@ impl Named {
             }
         };
         Ok(self.adjust()?(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment))
+    }
+
+    /// The directory, the id and the members for a restore.
+    ///
+    /// # Errors
+    /// When a start with these settings would fail, or would not find the restored files and found an empty set.
+    pub fn for_restore(&self) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
+        let setup = self.settings()?.into_setup().map_err(|error| error.to_string())?;
+        if !setup.config().member_id_in_working_dir {
+            return Err("member_id_in_working_dir is off, but a restore writes into a directory with the id of the member".to_owned());
+        }
+        // All members must write the same set. Each announces its client address when it runs.
+        let members: Vec<_> =
+            self.members()?.into_iter().map(|member| member.with_client_address("")).collect();
+        if members.is_empty() {
+            return Err("members is not set: it lists the members of the new set".to_owned());
+        }
+        Ok((self.directory()?, self.id()?, members))
     }
 
     /// What they change in the settings of a test set.
@@ -185,9 +196,24 @@ mod tests {
     use super::*;
 
     fn settings(more: &[(&str, &str)]) -> Result<Settings, String> {
+        named(more)?.settings()
+    }
+
+    #[test]
+    fn a_restore_is_the_same_for_all_members_and_found_by_their_start() {
+        let restore = |more| named(more).unwrap().for_restore();
+        assert_eq!(restore(&[("client_address", "http://a")]), restore(&[]));
+        assert!(
+            restore(&[("MemberIdInWorkingDir", "off")])
+                .unwrap_err()
+                .starts_with("member_id_in_working_dir is off")
+        );
+    }
+
+    fn named(more: &[(&str, &str)]) -> Result<Named, String> {
         let usual = [("Directory", "d"), ("ID", " 1"), ("members", "1@h:4000, 2@h:4002;\r\n3@h:4004\n")];
         let pairs = usual.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Named::new(pairs.collect())?.settings()
+        Named::new(pairs.collect())
     }
 
     #[test]

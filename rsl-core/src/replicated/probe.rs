@@ -63,7 +63,7 @@ impl<A: Replicable> Replicated<A> {
 
     /// Ends the replica without a handover. The result tells whether the application still exists.
     pub(crate) async fn stop_at_once(self) -> impl Fn() -> bool {
-        let (replica, machine) = (self.0.replica.clone(), Arc::downgrade(&self.0.machine));
+        let (replica, machine) = (self.0.replica.clone(), Arc::downgrade(&self.0.machine.exists));
         super::handle::blocking(move || replica.unload()).await.expect("a thread to end the replica");
         move || machine.strong_count() > 0
     }

@@ -50,8 +50,8 @@ pub(super) fn too_large() -> io::Error {
 
 /// The bytes of a request, of which there may be `limit`. A command that cannot be read again would end every replica, so it is refused.
 pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C, limit: u64) -> io::Result<Bytes> {
-    // The codec is the user's code, and may panic or write a command itself.
-    let mut space = SPACE.take();
+    // The codec is the user's code, and may panic or write a command itself. A destructor may write when its thread has no space any more.
+    let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
     if space.capacity() < PIECE / 64 {
         space = BytesMut::with_capacity(PIECE);
     }
@@ -62,7 +62,33 @@ pub(super) fn encode<C: Codec>(kind: Kind, time: Option<Time>, command: &C, limi
     space.extend_from_slice(seal);
     let request = space.split().freeze();
     if request.len() <= PIECE {
-        SPACE.set(space);
+        let _ = SPACE.try_with(|kept| kept.set(space));
     }
     Ok(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_destructor_can_write_while_its_thread_ends() {
+        struct Writer(mpsc::Sender<Bytes>);
+        impl Drop for Writer {
+            fn drop(&mut self) {
+                self.0.send(encode(Kind::Command, None, &7, 100).unwrap()).unwrap();
+            }
+        }
+        thread_local!(static LAST: Cell<Option<Writer>> = const { Cell::new(None) });
+        let (sender, requests) = mpsc::channel();
+        let write = move || {
+            // Destructors run in the opposite order of the first uses.
+            LAST.set(Some(Writer(sender.clone())));
+            drop(Writer(sender));
+        };
+        std::thread::spawn(write).join().unwrap();
+        assert_eq!(requests.recv().unwrap(), requests.recv().unwrap());
+    }
 }

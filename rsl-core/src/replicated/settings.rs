@@ -49,8 +49,8 @@ pub enum StartFailure {
     /// The state could not be restored, or the ports could not be opened.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The system has no thread left.
-    #[error("no thread for the start: {0}")]
+    /// The system has no thread left, or the creation of the application has panicked.
+    #[error("the thread of the start has failed: {0}")]
     Thread(std::io::Error),
 }
 

@@ -71,6 +71,12 @@ impl<A: Replicable> Stream<A> {
         }
     }
 
+    /// Where another stream continues this one. It also passes what has no commands, so it stays within what a member keeps.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        self.ready.front().map_or(self.next, |applied| applied.position)
+    }
+
     fn take(&mut self, decree: &AppliedDecree) {
         let time = decree.time().system();
         for (position, command) in decree.commands(self.next) {

@@ -298,7 +298,7 @@ impl<A: Replicable> TestSet<A> {
     }
 
     async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
-        let mut before = Vec::new();
+        let (mut before, end) = (Vec::new(), Instant::now() + PATIENCE);
         loop {
             let (mut decrees, mut views) = (Vec::new(), Vec::new());
             for member in self.connected() {
@@ -312,7 +312,7 @@ impl<A: Replicable> TestSet<A> {
                 return Ok(views.pop().expect("a member runs").1);
             }
             // An alarm or another writer may have come between two reads.
-            if std::mem::replace(&mut before, decrees) == before {
+            if std::mem::replace(&mut before, decrees) == before || Instant::now() > end {
                 let shown: Vec<_> =
                     views.iter().map(|(member, seen)| format!("member {member} has {seen:?}")).collect();
                 return Err(shown.join("; "));

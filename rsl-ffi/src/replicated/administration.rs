@@ -35,7 +35,10 @@ pub unsafe extern "C" fn rsl_replica_add_member(
     guard!(caught, [replica = borrow(replica), id = text(id), address = text(address)] {
         let added = Member::new(id, address).map_err(|error| Fail::argument(error.to_string()))?;
         let added = if is_voting == 0 { added.non_voting() } else { added };
-        replica.spawn((done, ctx), async |member| member.add_member(added).await)
+        replica.spawn((done, ctx), async |member| {
+            // It has two steps, and the member stays without a vote if the second one fails.
+            Outcome { is_not_executed: false, ..member.add_member(added).await.into() }
+        })
     })
 }
 
@@ -150,11 +153,7 @@ pub unsafe extern "C" fn rsl_replica_restore(
     ] {
         // SAFETY: as the caller promises.
         let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
-        let own = named.directory().and_then(|directory| Ok((directory, named.id()?, named.members()?)));
-        let ((directory, id, members), token) = (own.map_err(wrong_setting)?, token.unwrap_or_default().trim());
-        if members.is_empty() {
-            return Err(wrong_setting("members is not set: it lists the members of the new set".to_owned()));
-        }
+        let ((directory, id, members), token) = (named.for_restore().map_err(wrong_setting)?, token.unwrap_or_default().trim());
         let until = match (restore.until_position.decree, restore.until_time_us) {
             (0, 0) => Until::End,
             (_, 0) if logs.is_some() => Until::Position(restore.until_position.into()),

@@ -211,10 +211,8 @@ mod tests {
         let (mut bytes, mut count) = ([0_u8; 4], 0);
         let loaded = reading("load", &mut b"ab".chain(Broken), |input| {
             // SAFETY: the pointers are valid.
-            assert_eq!(
-                unsafe { rsl_input_read(input, bytes.as_mut_ptr().cast(), 4, &raw mut count) },
-                RSL_E_IO
-            );
+            let status = unsafe { rsl_input_read(input, bytes.as_mut_ptr().cast(), 4, &raw mut count) };
+            assert_eq!(status, RSL_E_IO);
             0
         });
         assert_eq!(loaded.unwrap_err().to_string(), "damaged");

@@ -150,8 +150,7 @@ pub unsafe extern "C" fn rsl_replica_next(
             {
                 commands.push(more);
             }
-            let position = commands.last().map_or(from, |last| last.position.next()).into();
-            Ok::<_, Outcome>(Outcome { commands, position, ..Outcome::default() })
+            Ok::<_, Outcome>(Outcome { commands, position: stream.position().into(), ..Outcome::default() })
         })
     })
 }

@@ -12,9 +12,10 @@ use super::application::Table;
 use super::callback::Inside;
 use super::{RSL_ENTRY_ALERT, RSL_ENTRY_DEBUG, RSL_ENTRY_ERROR, RSL_ENTRY_INFO, RSL_ENTRY_WARNING};
 use crate::fatal::c_text;
-use crate::log::{LEVEL_DEBUG, LEVEL_ERROR, LEVEL_INFO, LEVEL_WARNING};
+use crate::log::{LEVEL_DEBUG, LEVEL_ERROR, LEVEL_INFO, LEVEL_WARNING, StandardError, to_standard_error};
 
 static LOGS: RwLock<BTreeMap<u32, (Level, Weak<Table>)>> = RwLock::new(BTreeMap::new());
+static STANDARD_ERROR: StandardError = StandardError::new();
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// Gives the application a log for as long as it lives. Returns its number.
@@ -49,26 +50,28 @@ impl Table {
         match self.application.log_level {
             RSL_ENTRY_DEBUG => Level::DEBUG,
             RSL_ENTRY_INFO => Level::INFO,
-            RSL_ENTRY_ERROR.. => Level::ERROR,
+            // Some alerts are warnings to `tracing`.
             _ => Level::WARN,
         }
     }
 
-    /// Takes an entry with a level of the process's log. Returns false if the application has no callback for it.
-    pub(crate) fn write(&self, level: i32, title: &str, fields: &str) -> bool {
-        let Some(log) = self.application.log else { return false };
-        let level = match level {
+    /// Takes an entry with a level of the process's log.
+    pub(crate) fn write(&self, of_process: i32, title: &str, fields: &str) {
+        let level = match of_process {
             LEVEL_DEBUG => RSL_ENTRY_DEBUG,
             LEVEL_INFO => RSL_ENTRY_INFO,
             LEVEL_WARNING => RSL_ENTRY_WARNING,
             LEVEL_ERROR => RSL_ENTRY_ERROR,
             _ => RSL_ENTRY_ALERT,
         };
-        if Inside::now() < Inside::Log {
-            let text = c_text(format!("{title} {fields}").trim_end());
-            // SAFETY: the context lives until `release`, which the end of this table calls.
-            Inside::Log.call(|| unsafe { log(self.application.ctx, level, text.as_ptr()) });
+        if level < self.application.log_level || Inside::now() == Inside::Log {
+            return;
         }
-        true
+        let Some(log) = self.application.log else {
+            return to_standard_error(&STANDARD_ERROR, of_process, title, fields);
+        };
+        let text = c_text(format!("{title} {fields}").trim_end());
+        // SAFETY: the context lives until `release`, which the end of this table calls.
+        Inside::Log.call(|| unsafe { log(self.application.ctx, level, text.as_ptr()) });
     }
 }

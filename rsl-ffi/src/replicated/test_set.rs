@@ -21,7 +21,8 @@ use crate::codes::rsl_status;
 use crate::guard::{self, Fail};
 
 /// Members in this process, on loopback and in a temporary directory. They are numbered from 0, and those numbers are their ids. Its
-/// functions block, for a minute at most in each step, and no callback may call them. RSL_E_FAILED means that the test has failed.
+/// functions block, for a minute at most in each step, and no callback may call them. A step that stops members
+/// waits for all other steps, so one that needs it to end first must use a handle of a member. RSL_E_FAILED means that the test has failed.
 pub struct rsl_test_set {
     set: RwLock<TestSet<Foreign>>,
     /// What the handles of the members refer to.
