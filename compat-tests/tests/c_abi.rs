@@ -239,8 +239,9 @@ fn every_exported_function_is_guarded() {
         "rsl_last_error",
     ];
     let mut exported = 0;
-    for entry in std::fs::read_dir(root().join("rsl-ffi/src")).unwrap() {
-        let path = entry.unwrap().path();
+    let entries = ["rsl-ffi/src", "rsl-ffi/src/replicated"].map(|at| root().join(at).read_dir().unwrap());
+    for path in entries.into_iter().flatten().map(|entry| entry.unwrap().path()).filter(|path| path.is_file())
+    {
         let text = std::fs::read_to_string(&path).unwrap();
         for function in text.split("#[unsafe(no_mangle)]").skip(1) {
             let end = function.find("\n}\n").unwrap();
@@ -248,6 +249,11 @@ fn every_exported_function_is_guarded() {
             let name = function.split("fn ").nth(1).unwrap().split('(').next().unwrap();
             let guarded = function.contains("guard!(") || function.contains("stream!(");
             assert!(guarded || plain.contains(&name), "{}: {name} is not guarded", path.display());
+            let may_end_process = !function.contains("guard!(caught");
+            assert!(
+                !may_end_process || !path.parent().unwrap().ends_with("replicated"),
+                "{name} may end the process"
+            );
             exported += 1;
         }
     }

@@ -13,7 +13,7 @@ rm -rf $stage
 mkdir -p $pages
 cp docs/book/book.toml docs/book/book.css $stage
 cp -R README.md CONTRIBUTING.md docs $pages
-for page in README.md csharp-bindings/README.md migration/benches/peers/README.md docs/*.md docs/*/*.md; do
+for page in README.md csharp-bindings/README.md csharp-bindings/Replicated/README.md migration/benches/peers/README.md docs/*.md docs/*/*.md; do
     grep -o ']([^)#]*' "$page" | sed "s,^](,$(dirname "$page")/,"
 done | sort -u | while read -r file; do
     if [ -f "$file" ]; then
@@ -32,7 +32,7 @@ sed 's,](,](docs/,; s,docs/\.\./,,' docs/SUMMARY.md | while IFS= read -r line; d
     case $line in
     *adr/README.md*) chapters adr ;;
     *spec/README.md*) chapters spec ;;
-    *csharp-bindings*) echo '- [API of C, C++ and C#](api.md)' ;;
+    *csharp-bindings/README.md*) echo '- [API of C, C++ and C#](api.md)' ;;
     esac
 done >$pages/SUMMARY.md
 printf '\n[All pages](docs/SUMMARY.md)\n[Benchmarks](migration/benches/peers/README.md)\n' >>$pages/SUMMARY.md

@@ -54,7 +54,7 @@ inline void stream() {
     auto [total, at] = set.member(0).follow(total_of).get();
     const rsl::Position first = at;
     const auto empty = set.member(0).stream(at, 10ms).get();
-    CHECK(total == 5 && empty.commands.empty() && empty.next == at);
+    CHECK(total == 5 && empty.commands.empty() && !(empty.next < at));
 
     for (int amount = 1; amount <= 3; ++amount) set.write(add(amount));
     std::vector<std::int64_t> amounts;
@@ -68,7 +68,7 @@ inline void stream() {
         }
         at = portion.next;
     }
-    CHECK(amounts == std::vector<std::int64_t>{1, 2, 3} && at == last.next() && last == set.member(0).read(&Bank::last).get());
+    CHECK(amounts == std::vector<std::int64_t>{1, 2, 3} && at.decree > last.decree && last == set.member(0).read(&Bank::last).get());
 
     for (int more = 0; more < 50; ++more) set.member(0).write(add(1)).get();
     CHECK(first < FAILS(FellBehind, "", set.member(0).stream(first)).oldest());

@@ -157,6 +157,7 @@ pub(crate) fn try_samples(program: impl Fn(&str) -> Command, data: &Path) -> Res
 
 /// The service over `rsl_replicated.h`, and its test.
 fn try_replicated(program: &impl Fn(&str) -> Command, data: &Path) -> Result<()> {
+    fs::create_dir_all(data)?;
     let ports = lease(1)?;
     let members = format!("1@127.0.0.1:{}", ports[0].first());
     let mut store = Sample::start(program("store").arg(data).args(["1", &members]))?;

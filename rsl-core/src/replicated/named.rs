@@ -61,13 +61,21 @@ impl Named {
         directory.ok_or_else(|| "directory is not set: it names where the member keeps its files".to_owned())
     }
 
-    /// The directory for a state on disk.
+    /// Makes the directory for a state on disk, unless it exists.
     ///
     /// # Errors
-    /// When it is not set, and has no default.
-    pub fn store(&self) -> Result<PathBuf, String> {
-        let usual = || Ok(self.directory()?.join(format!("{}.store", self.id()?)));
-        self.text("store").map_or_else(usual, |store| Ok(store.into()))
+    /// When its parent is missing, or that of `directory`: a volume may not be mounted yet.
+    pub fn make_store(&self) -> Result<PathBuf, String> {
+        let (directory, id) = (self.directory()?, self.id()?);
+        let store = self.text("store").map_or_else(|| directory.join(format!("{id}.store")), PathBuf::from);
+        for path in [&directory, &store] {
+            if let Err(error) = std::fs::create_dir(path)
+                && !path.is_dir()
+            {
+                return Err(format!("{}: {error}", path.display()));
+            }
+        }
+        Ok(store)
     }
 
     fn id(&self) -> Result<MemberId, String> {
@@ -214,6 +222,15 @@ mod tests {
         let usual = [("Directory", "d"), ("ID", " 1"), ("members", "1@h:4000, 2@h:4002;\r\n3@h:4004\n")];
         let pairs = usual.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         Named::new(pairs.collect())
+    }
+
+    #[test]
+    fn no_store_is_made_on_a_volume_that_is_missing() {
+        let place = tempfile::tempdir().unwrap();
+        let make =
+            |name| named(&[("directory", place.path().join(name).to_str().unwrap())]).unwrap().make_store();
+        assert!(make("volume/data").unwrap_err().contains("volume"));
+        assert_eq!([make("data"), make("data")], [(); 2].map(|()| Ok(place.path().join("data/1.store"))));
     }
 
     #[test]

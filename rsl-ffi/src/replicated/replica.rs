@@ -66,11 +66,7 @@ pub(super) fn starting<T>(
 fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let log = super::logs::open(table);
     let settings = bindings::with_log(named.settings().map_err(wrong_setting)?, log);
-    let mut store = PathBuf::new();
-    if table.is_on_disk() {
-        store = named.store().map_err(wrong_setting)?;
-        std::fs::create_dir_all(&store).map_err(|error| failed(format!("{}: {error}", store.display())))?;
-    }
+    let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
     let (caller, first, again) = (Caller::start(table)?, table.create(&store), Arc::clone(table));
     first.state().map_err(failed)?;
     let create = (!table.is_on_disk()).then(|| Arc::new(move || again.create(&store)) as _);
@@ -156,13 +152,12 @@ pub unsafe extern "C" fn rsl_replica_stop(replica: *const rsl_replica) -> rsl_st
 /// `replica` is NULL or a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_replica_free(replica: *mut rsl_replica) {
-    if !replica.is_null() {
+    guard!(caught, [handle = borrow(replica)] {
+        handle.stop();
         // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
-        unsafe {
-            rsl_replica_stop(replica);
-            drop(Box::from_raw(replica));
-        }
-    }
+        drop(unsafe { Box::from_raw(replica) });
+        Ok(())
+    });
 }
 
 /// Fills in what the replica does, without waiting.

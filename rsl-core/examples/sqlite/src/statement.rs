@@ -102,7 +102,9 @@ impl Transaction {
             return Err(refusal(format!("only a select may contain {name}")));
         }
         if ["create", "alter"].iter().any(|kind| text.starts_with(kind)) && text.contains("deferred") {
-            return Err(refusal("a foreign key cannot be deferred, because each statement is a transaction of its own"));
+            return Err(refusal(
+                "a foreign key cannot be deferred, because each statement is a transaction of its own",
+            ));
         }
         let answer = run_limited(&self.db, sql);
         // This comes first, because the answer may depend on a random id.

@@ -27,7 +27,10 @@ const SCHEMA: [&str; 12] = [
 const REFUSED: &[(&str, &str)] = &[
     ("insert into book values (7)", "FOREIGN KEY"),
     ("insert or fail into book values (7), (abs(-9223372036854775808))", "overflow"),
-    ("create table late (author references author (id) deferrable initially/**/DEFERRED)", "cannot be deferred"),
+    (
+        "create table late (author references author (id) deferrable initially/**/DEFERRED)",
+        "cannot be deferred",
+    ),
     ("pragma defer_foreign_keys = on", "begins with"),
     ("delete from book; pragma query_only = on", "not authorized"),
     ("delete from author; commit", "Multiple statements"),
