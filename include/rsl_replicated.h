@@ -182,12 +182,15 @@ template <class T> class [[nodiscard]] Result {
 
 public:
     Result(Value held) : value_(std::in_place, std::move(held)) {}
-    Result(Error failure) : error_(std::move(failure)) {}
+    Result(Error failure) : error_(std::make_shared<const Error>(std::move(failure))) {}
 
     bool ok() const noexcept { return value_.has_value(); }
     explicit operator bool() const noexcept { return ok(); }
     // The reason. It throws std::bad_optional_access if there is a value.
-    const Error& error() const { return error_.value(); }
+    const Error& error() const {
+        if (!error_) throw std::bad_optional_access();
+        return *error_;
+    }
     // The value. Without one it throws, as Error::rethrow does; so do * and ->.
     std::add_lvalue_reference_t<T> value() & { return static_cast<std::add_lvalue_reference_t<T>>(checked(*this)); }
     decltype(auto) value() const& { return static_cast<std::add_lvalue_reference_t<const T>>(checked(*this)); }
@@ -206,7 +209,8 @@ private:
 
     // A variant would take much longer to compile, for each type of a result.
     std::optional<Value> value_;
-    std::optional<Error> error_;
+    // It is large and rare, and every call in flight has a result.
+    std::shared_ptr<const Error> error_;
 };
 
 // ---- Formats

@@ -62,6 +62,10 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
 pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     let (size, own) = (size_at(pointer)?, size_of::<T>());
+    if size == own {
+        // SAFETY: as the caller promises.
+        return Ok(unsafe { pointer.read_unaligned() });
+    }
     // SAFETY: valid with all bytes zero, as the trait says.
     let mut value: T = unsafe { std::mem::zeroed() };
     // SAFETY: the source has `size` bytes as the caller promises, the target `own`; they do not overlap.

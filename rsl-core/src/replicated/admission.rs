@@ -57,7 +57,7 @@ impl<A: Replicable> Replicated<A> {
                     TooEarly::Clocks => WriteError::NotTaken,
                 });
             }
-            before(limit.min(now + pause), pending::<()>()).await;
+            Box::pin(before(limit.min(now + pause), pending::<()>())).await;
             pause = LOOKS.1.min(2 * pause);
         }
     }

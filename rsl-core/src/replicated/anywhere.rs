@@ -81,7 +81,8 @@ impl<A: Replicable> Replicated<A> {
                     let mut progress = self.watch();
                     let next_run = progress.wait_for(|progress| progress.has_ended || progress.run != run);
                     let look_at = if is_restoring { until.min(Instant::now() + LOOK) } else { until };
-                    before(look_at, next_run).await;
+                    // Rare waits are boxed, or every call would carry their room through the caches.
+                    Box::pin(before(look_at, next_run)).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }
                 Err(refused) => {

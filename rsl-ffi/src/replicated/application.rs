@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::{Condvar, Mutex};
 use rsl_core::node::replicated::Store;
 use rsl_core::replicated::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest, StoreResult, bindings};
+use smallvec::SmallVec;
 
 use super::callback::{Inside, Opaque, checked, reading, writing, written};
 use super::{rsl_application, rsl_command, rsl_note};
@@ -149,9 +150,12 @@ impl Drop for Transaction<'_> {
     }
 }
 
+/// A command up to this length needs no memory of its own.
+pub(super) const SHORT: usize = 128;
+
 /// A command, with the version of the set that it needs.
 pub(super) struct Command {
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: SmallVec<[u8; SHORT]>,
     pub(super) required_version: u32,
 }
 
@@ -161,12 +165,26 @@ impl Codec for Command {
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Command> {
-        Ok(Command { bytes: bytes.to_vec(), required_version: 0 })
+        Ok(Command { bytes: SmallVec::from_slice(bytes), required_version: 0 })
     }
 
     /// Only the wrapper can tell whether the bytes can be read.
     fn seal_command(_: &[u8]) -> io::Result<&'static [u8]> {
         Ok(&[])
+    }
+}
+
+/// A short one needs no memory of its own, which another thread would have to free.
+#[derive(Default)]
+pub(super) struct Answer(pub(super) SmallVec<[u8; 32]>);
+
+impl Codec for Answer {
+    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(&self.0)
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Answer> {
+        Ok(Answer(SmallVec::from_slice(bytes)))
     }
 }
 
@@ -208,7 +226,7 @@ fn with_notes<T>(notes: Notes, call: impl FnOnce(&[rsl_note]) -> T) -> T {
 
 impl Replicable for Foreign {
     type Command = Command;
-    type Answer = Vec<u8>;
+    type Answer = Answer;
 
     fn keeps_time(&mut self) -> bool {
         self.table.is_on_disk() || self.table.application.advance.is_some()
@@ -232,7 +250,7 @@ impl Replicable for Foreign {
         self.table.application.digest.map(|_| self as _)
     }
 
-    fn run_batch(&mut self, batch: Batch<'_, Command, Vec<u8>>) -> io::Result<()> {
+    fn run_batch(&mut self, batch: Batch<'_, Command, Answer>) -> io::Result<()> {
         let (state, version, time_us) = (self.state()?, batch.version(), microseconds(batch.time()));
         let apply = self.table.application.apply.expect("it was checked");
         call!(self, begin)?;
@@ -242,8 +260,10 @@ impl Replicable for Foreign {
         let notes = bindings::run(batch, |bytes, position| {
             let command =
                 rsl_command { bytes: bytes.as_ptr(), len: bytes.len(), position: position.into(), time_us };
+            let mut answer = Answer::default();
             // SAFETY: this batch has the state to itself, and the pointers live during the call.
-            written("apply", |answer| unsafe { apply(state, &raw const command, answer) })
+            writing("apply", &mut answer.0, |into| unsafe { apply(state, &raw const command, into) })
+                .map(|()| answer)
         })?;
         with_notes(notes, |notes| call!(self, commit, notes.as_ptr(), notes.len()))?;
         std::mem::forget(transaction);

@@ -3,15 +3,16 @@
 use std::ffi::{CString, c_void};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
+use async_task::Runnable;
 use rsl_core::replicated::{Applied, ChangeError, Leader, Position, ReadError, StreamError, WriteError};
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-use super::application::{Command, Table, microseconds};
+use super::application::{Answer, Command, Table, microseconds};
 use super::callback::{Inside, Opaque};
 use super::types::*;
 use crate::fatal::c_text;
@@ -19,7 +20,14 @@ use crate::guard::{Fail, panic_text};
 
 /// The thread ends after the last clone, and each call in flight has one.
 #[derive(Clone)]
-pub(super) struct Caller(Arc<(Handle, oneshot::Sender<()>)>);
+pub(super) struct Caller(Arc<Thread>);
+
+struct Thread {
+    runtime: Handle,
+    /// Takes the calls that can continue.
+    woken: mpsc::UnboundedSender<Runnable>,
+    _alive: oneshot::Sender<()>,
+}
 
 /// The completion of one call.
 pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Opaque);
@@ -46,8 +54,8 @@ impl Done {
             code: outcome.code,
             is_not_executed: outcome.is_not_executed.into(),
             text: lent(&text),
-            answer: outcome.answer.as_ptr(),
-            answer_len: outcome.answer.len(),
+            answer: outcome.answer.0.as_ptr(),
+            answer_len: outcome.answer.0.len(),
             commands: commands.as_ptr(),
             command_count: commands.len(),
             position: outcome.position,
@@ -67,13 +75,35 @@ fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_
     })
 }
 
+/// Continues at the next poll.
+async fn give_way() {
+    let mut has_waited = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 impl Caller {
     /// The application is not released before the thread has completed every call.
     pub(super) fn start(table: &Arc<Table>) -> Result<Caller, Fail> {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
-        let (alive, ended) = oneshot::channel();
-        let (caller, table) = (Caller(Arc::new((runtime.handle().clone(), alive))), Arc::clone(table));
+        let ((_alive, ended), (woken, mut calls)) =
+            (oneshot::channel(), mpsc::unbounded_channel::<Runnable>());
+        runtime.spawn(async move {
+            while let Some(call) = calls.recv().await {
+                call.run();
+            }
+        });
+        let (caller, table) = (
+            Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, _alive })),
+            Arc::clone(table),
+        );
         let run = move || {
             drop(runtime.block_on(ended));
             drop(runtime);
@@ -84,28 +114,56 @@ impl Caller {
     }
 
     pub(super) fn runtime(&self) -> &Handle {
-        &self.0.0
+        &self.0.runtime
+    }
+
+    /// A task of tokio could not begin on another thread. The future is made inside the task, which would otherwise have room for it twice.
+    fn task<F: Future<Output = Outcome> + Send>(
+        self,
+        call: impl FnOnce() -> F + Send + 'static,
+        done: Done,
+    ) -> Runnable {
+        let woken = self.0.woken.clone();
+        let run = async move {
+            let mut polls = 0;
+            // The call holds the member, which its completion may stop.
+            let outcome = {
+                let mut call = pin!(call());
+                poll_fn(|context| {
+                    polls += 1;
+                    poll(call.as_mut(), context)
+                })
+                .await
+            };
+            // The first poll may be inside the function that has begun the call.
+            if polls == 1 {
+                give_way().await;
+            }
+            done.complete(&outcome);
+            drop(self);
+        };
+        // The thread outlives every call, so it takes each one.
+        let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send(call)));
+        task.detach();
+        runnable
     }
 
     /// Runs a call on the thread.
-    pub(super) fn spawn(self, call: impl Future<Output = Outcome> + Send + 'static, done: Done) {
-        self.runtime().clone().spawn(async move {
-            let outcome = {
-                let mut call = std::pin::pin!(call);
-                poll_fn(|context| poll(call.as_mut(), context)).await
-            };
-            done.complete(&outcome);
-            drop(self);
-        });
+    pub(super) fn spawn<F: Future<Output = Outcome> + Send>(
+        self,
+        call: impl FnOnce() -> F + Send + 'static,
+        done: Done,
+    ) {
+        self.task(call, done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback. It begins here, so it need not wait for the thread to wake.
-    pub(super) fn begin(self, call: impl Future<Output = Outcome> + Send + 'static, done: Done) {
-        let mut call = Box::pin(call);
-        match poll(call.as_mut(), &mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(outcome) => self.spawn(std::future::ready(outcome), done),
-            Poll::Pending => self.spawn(call, done),
-        }
+    /// Like [`spawn`](Self::spawn), for a call that runs no callback. It begins here, so the thread wakes only for its end.
+    pub(super) fn begin<F: Future<Output = Outcome> + Send>(
+        self,
+        call: impl FnOnce() -> F + Send + 'static,
+        done: Done,
+    ) {
+        self.task(call, done).run();
     }
 }
 
@@ -115,11 +173,11 @@ pub(super) struct Outcome {
     pub(super) code: i32,
     pub(super) is_not_executed: bool,
     pub(super) text: String,
-    pub(super) answer: Vec<u8>,
+    pub(super) answer: Answer,
     pub(super) commands: Vec<Applied<Command>>,
     pub(super) position: rsl_position,
     pub(super) number: u64,
-    pub(super) leader: Option<Leader>,
+    pub(super) leader: Option<Box<Leader>>,
 }
 
 impl Outcome {
@@ -134,8 +192,8 @@ impl From<()> for Outcome {
     }
 }
 
-impl From<Vec<u8>> for Outcome {
-    fn from(answer: Vec<u8>) -> Outcome {
+impl From<Answer> for Outcome {
+    fn from(answer: Answer) -> Outcome {
         Outcome { answer, ..Outcome::default() }
     }
 }
@@ -170,7 +228,7 @@ impl From<WriteError> for Outcome {
         let number = if let WriteError::Forgotten { up_to, .. } = error { up_to } else { 0 };
         Outcome {
             number,
-            leader: error.leader().cloned(),
+            leader: error.leader().cloned().map(Box::new),
             ..Outcome::failure(code, &error, error.is_not_executed())
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rsl_core::replica::StopReason;
 use rsl_core::replicated::{Position, Replicated, RequestId, WriteError, bindings};
 
-use super::application::{Command, Foreign};
+use super::application::{Command, Foreign, SHORT};
 use super::callback::{Inside, Opaque};
 use super::caller::{Done, Outcome};
 use super::rsl_replica;
@@ -30,7 +30,7 @@ impl rsl_replica {
     ) -> Result<(), Fail> {
         let (done, (member, caller)) = (Done::new(done, ctx)?, self.running(Inside::State)?);
         let call = call(member);
-        caller.spawn(async move { call.await.into() }, done);
+        caller.spawn(|| async move { call.await.into() }, done);
         Ok(())
     }
 }
@@ -59,16 +59,17 @@ pub unsafe extern "C" fn rsl_replica_write(
         let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
         let (is_at_leader, required_version) = (write.flags & RSL_WRITE_AT_LEADER != 0, write.required_version);
         let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // What is too large is not even copied.
-        let bytes = (bytes.len() as u64 <= bindings::longest_command(&member)).then(|| bytes.to_vec());
-        let call = async move {
-            let Some(bytes) = bytes else { return WriteError::Invalid(io::Error::other("it is too large")).into() };
-            let command = Command { bytes, required_version };
+        // What is too large is not even copied. For a short command the question would cost more than the copy.
+        let fits = bytes.len() <= SHORT || bytes.len() as u64 <= bindings::longest_command(&member);
+        let command = fits.then(|| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
+        let call = move || async move {
+            let Some(command) = &command else { return WriteError::Invalid(io::Error::other("it is too large")).into() };
             match (id, is_at_leader) {
-                (None, false) => member.write_anywhere(&command, timeout).await,
-                (Some(id), false) => member.write_once_anywhere(id, &command, timeout).await,
-                (None, true) => member.write(&command).await,
-                (Some(id), true) => member.write_once(id, &command).await,
+                (None, false) => member.write_anywhere(command, timeout).await,
+                (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
+                (None, true) => member.write(command).await,
+                // It is the largest future, whose room every write would have.
+                (Some(id), true) => Box::pin(member.write_once(id, command)).await,
             }
             .into()
         };

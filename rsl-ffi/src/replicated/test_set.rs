@@ -194,7 +194,7 @@ pub unsafe extern "C" fn rsl_test_set_write(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [set = borrow(set), write = sized(write), bytes = items(write.bytes, write.len)] {
-        let command = Command { bytes: bytes.to_vec(), required_version: write.required_version };
+        let command = Command { bytes: bytes.into(), required_version: write.required_version };
         let done = super::caller::Done::new(done, ctx)?;
         let answer = set.run(set.shared()?.write(&command));
         done.complete(&answer.into());
@@ -292,7 +292,7 @@ pub unsafe extern "C" fn rsl_test_set_shake(
             let mut required_version = 0;
             // SAFETY: the application has given both for this call, and the pointers live during it.
             let bytes = written("draw", |into| unsafe { draw(ctx, random, into, &raw mut required_version) });
-            Command { bytes: or_fail(bytes), required_version }
+            Command { bytes: or_fail(bytes).into(), required_version }
         };
         set.change(None, async |set| set.shake(seed, faults, command, view).await)?.map_err(failed)
     })
