@@ -2,10 +2,12 @@
 //! process that awaits its answers.
 
 use std::error::Error;
+use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
 use rsl_core::replicated::{Application, Member, Replicated, Settings};
 
 use crate::client::{STUCK, Sample, payload};
@@ -48,6 +50,20 @@ pub fn member(id: u64, set: u16) -> Result<Member, Box<dyn Error>> {
     Ok(Member::new(&id.to_string(), &format!("{}:{}", address(id), PORT + 2 * set))?)
 }
 
+/// Makes one certificate for all members.
+fn certify(dir: &Path) -> Result<(), Box<dyn Error>> {
+    let certified = rcgen::generate_simple_self_signed(["member".to_owned()])?;
+    fs::write(dir.join("member.pem"), certified.cert.pem() + &certified.signing_key.serialize_pem())?;
+    Ok(fs::write(dir.join("thumbprint"), Thumbprint::sha256(certified.cert.der()).to_string())?)
+}
+
+fn tls(dir: &Path) -> Result<Tls, Box<dyn Error>> {
+    let tls = Tls::plain();
+    tls.set_source(CertificateSource::File(dir.join("member.pem")))?;
+    tls.set_thumbprints(Some(&fs::read_to_string(dir.join("thumbprint"))?), None, false, false)?;
+    Ok(tls)
+}
+
 /// Starts member `id` of so many sets, with the defaults of new services. One that is not among the first members waits to be added.
 pub async fn start(
     who: Library,
@@ -63,7 +79,9 @@ pub async fn start(
             ..=NODES => Settings::new(own, &id.to_string(), &members)?,
             _ => Settings::joining(own, member(id, set)?),
         };
+        let tls = if who == Library::RslTls { tls(dir)? } else { Tls::plain() };
         let settings = settings.setup(move |setup| match who {
+            Library::RslTls => setup.tls(tls.clone()),
             Library::RslLeaseReads => setup.read_lease(LEASE),
             _ if sets > 1 => setup.journal(&journal),
             _ => setup,
@@ -98,7 +116,7 @@ impl Caller for Client {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
         let (counter, command) = (&self.counter, || payload(number, self.size));
         let written = match self.who {
-            Library::RslAsync => counter.write(&command()).await,
+            Library::RslAsync | Library::RslTls => counter.write(&command()).await,
             Library::RslForwarded => counter.write_anywhere(&command(), STUCK).await,
             Library::RslMany => {
                 let commands: Vec<_> = std::iter::repeat_with(command).take(self.many).collect();
@@ -125,6 +143,9 @@ pub fn run(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn E
 
 /// Measures writes, or linearizable reads. An election meanwhile is an error.
 pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
+    if who == Library::RslTls {
+        certify(dir)?;
+    }
     let others = Processes::others(who, dir)?;
     let sample = runtime(1)?.block_on(async {
         let counter = start(who, 1, 1, dir).await?.remove(0);

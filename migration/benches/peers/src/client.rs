@@ -12,6 +12,9 @@ use crate::Load;
 /// The library counts as stuck if it acknowledges nothing for this long.
 pub const STUCK: Duration = Duration::from_secs(10);
 
+/// Before a closed loop. The disk finishes what the start of the nodes has written.
+pub const REST: Duration = Duration::from_millis(200);
+
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
@@ -112,6 +115,10 @@ pub fn closed_loop(
     if let Some(rate) = load.rate {
         return open_loop(load, rate, submit, acknowledged);
     }
+    // The election is not measured.
+    submit(payload(0, load.size))?;
+    acknowledged.recv_timeout(STUCK).map_err(|error| format!("nothing is acknowledged: {error}"))?;
+    std::thread::sleep(REST);
     let mut starts = VecDeque::with_capacity(load.inflight);
     let mut number = 0;
     let mut recorder = Recorder::start()?;

@@ -1,4 +1,4 @@
-//! The fail-over of three etcd processes with their defaults, as a client of a follower sees it.
+//! Three etcd processes with their defaults, and their fail-over as a client of a follower sees it.
 
 use std::error::Error;
 use std::io::{self, Read as _, Write as _};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::mesh::{NODES, Processes, address};
 use crate::pauses::{Failure, LONGEST, SETTLE};
 
-const CLIENTS: u16 = 23_300;
+pub const CLIENTS: u16 = 23_300;
 const PEERS: u16 = 23_301;
 /// etcd loses a write that it has forwarded to a failed leader, and says so only after seconds. So the client tries anew this often.
 const ATTEMPT: Duration = Duration::from_millis(20);
@@ -43,8 +43,8 @@ fn leads(id: u64) -> bool {
     field("leader").is_some_and(|leader| field("member_id") == Some(leader))
 }
 
-/// The time from the failure of the leader until a write is answered.
-pub fn measure(program: &Path, failure: Failure, dir: &Path) -> Result<Duration, Box<dyn Error>> {
+/// Returns the members when they work, and the one that leads.
+pub fn start(program: &Path, dir: &Path) -> Result<(Processes, u64), Box<dyn Error>> {
     let url = |id, port| format!("http://{}:{port}", address(id));
     let members: Vec<_> = (1..=NODES).map(|id| format!("{id}={}", url(id, PEERS))).collect();
     let mut nodes = Processes::default();
@@ -58,7 +58,12 @@ pub fn measure(program: &Path, failure: Failure, dir: &Path) -> Result<Duration,
     }
     (1..=NODES).try_for_each(write)?;
     sleep(SETTLE);
-    let leader = (1..=NODES).find(|id| leads(*id)).ok_or("etcd has no leader")?;
+    Ok((nodes, (1..=NODES).find(|id| leads(*id)).ok_or("etcd has no leader")?))
+}
+
+/// The time from the failure of the leader until a write is answered.
+pub fn measure(program: &Path, failure: Failure, dir: &Path) -> Result<Duration, Box<dyn Error>> {
+    let (nodes, leader) = start(program, dir)?;
     let follower = leader % NODES + 1;
     write(follower)?;
     let begun = Instant::now();

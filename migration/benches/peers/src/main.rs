@@ -3,15 +3,18 @@
 //!
 //! | `--who` | clients | network | persists before it acknowledges |
 //! |---|---|---|---|
-//! | `rsl` | one thread, callbacks | TCP over loopback, three processes | requests on a majority, one fdatasync per vote, written over zeroes |
+//! | `rsl` | one thread, callbacks | TCP over loopback, three processes | requests on a majority, one fdatasync per vote |
 //! | `rsl-v6` | the same | the same | the same, appended, with one vote in flight: the defaults of ported services |
 //! | `rsl-async` | tasks that await `Replicated::write` | the same | like `rsl` |
+//! | `rsl-tls` | the same | the same, with TLS | like `rsl` |
 //! | `rsl-many` | tasks that await `write_many` with 64 commands | the same | like `rsl` |
 //! | `rsl-forwarded` | tasks that await `write_anywhere` at a follower | the same | like `rsl` |
 //! | `raft`, 0.7 | one thread | the same | entries and hard state on a majority, one fdatasync per `Ready` |
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
-//! | `openraft`, 0.9 | tasks | the same | entries and votes on a majority, one fdatasync per `append`; its leader appends each request alone |
+//! | `openraft`, 0.10 | tasks | the same | entries and votes on a majority, one fdatasync for all appends that wait |
 //! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
+//!
+//! All but `rsl-v6` write their logs over zeroes.
 //!
 //! The following measure linearizable reads at the leader, which persist nothing. Each read in
 //! flight is a task that awaits the value.
@@ -21,7 +24,7 @@
 //! | `rsl-reads` | `Replicated::read`: one round of messages for all waiting reads |
 //! | `rsl-lease-reads` | the same with `read_lease`: it asks nobody |
 //! | `raft-reads` | ReadIndex with `ReadOnlyOption::Safe`: one round for all reads received in a turn |
-//! | `openraft-reads` | `ensure_linearizable`: one round for each read |
+//! | `openraft-reads` | `ensure_linearizable` with `ReadPolicy::ReadIndex` |
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
@@ -30,6 +33,7 @@ mod client;
 mod delay;
 mod etcd;
 mod floor;
+mod http;
 mod mesh;
 mod omnipaxos_peer;
 mod openraft_peer;
@@ -46,6 +50,7 @@ use std::error::Error;
 use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
@@ -94,6 +99,9 @@ struct Args {
     /// The program of etcd, for the summary.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
+    /// The program of the example http-store, optimised, for the summary.
+    #[arg(long, default_value = "rsl-core/examples/http-store/target/release/http-store")]
+    http_store: PathBuf,
 }
 
 /// The parameters of a closed-loop or open-loop load with one request size.
@@ -130,6 +138,7 @@ enum Library {
     Rsl,
     RslV6,
     RslAsync,
+    RslTls,
     RslMany,
     RslForwarded,
     RslReads,
@@ -146,6 +155,14 @@ impl Display for Library {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(self.to_possible_value().expect("no variant is hidden").get_name())
     }
+}
+
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// Reports a measurement that has failed. The others continue, and the exit code shows it.
+fn fail(what: fmt::Arguments<'_>) {
+    eprintln!("peers: {what}");
+    HAS_FAILED.store(true, Ordering::Relaxed);
 }
 
 fn main() -> ExitCode {
@@ -172,7 +189,7 @@ fn main() -> ExitCode {
     match if args.summary { summary::run(&args) } else { run(&args) } {
         Ok(table) => {
             println!("{table}");
-            ExitCode::SUCCESS
+            if HAS_FAILED.load(Ordering::Relaxed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
         }
         Err(error) => {
             eprintln!("peers: {error}");
@@ -205,7 +222,10 @@ fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
     let mut rows: Vec<Row> = args.loads().into_iter().flat_map(of_load).collect();
     for round in 1..=args.rounds {
         for row in &mut rows {
-            row.samples.push(row.who.measure(row.load, args.directory()?.path())?);
+            match row.who.measure(row.load, args.directory()?.path()) {
+                Ok(sample) => row.samples.push(sample),
+                Err(error) => fail(format_args!("{}, {:?}: {error}", row.who, row.load)),
+            }
         }
         eprintln!("round {round} of {}: done", args.rounds);
     }
@@ -227,15 +247,19 @@ impl Library {
             Library::Rsl | Library::RslV6 => Ok(rsl_peer::run(id, self, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::run(id, dir),
             Library::Raft | Library::RaftReads | Library::Omnipaxos | Library::Floor => {
-                Ok(self.run(Mesh::join(id, ports)?, dir, channel().0)?)
+                let wal = self.wal(id, dir)?;
+                Ok(self.run(Mesh::join(id, ports)?, wal, channel().0)?)
             }
             _ => async_peer::run(self, id, sets, dir),
         }
     }
 
+    fn wal(self, id: u64, dir: &Path) -> Result<Wal, String> {
+        Wal::create(&dir.join(format!("{self}-{id}"))).map_err(|error| error.to_string())
+    }
+
     /// Runs a node on a mesh until it stops.
-    fn run(self, mesh: Mesh, dir: &Path, acknowledged: Sender<usize>) -> Result<(), String> {
-        let wal = Wal::create(&dir.join(format!("{self}-{}", mesh.id))).map_err(|error| error.to_string())?;
+    fn run(self, mesh: Mesh, wal: Wal, acknowledged: Sender<usize>) -> Result<(), String> {
         let ran = match self {
             Library::Raft | Library::RaftReads => raft_peer::run(mesh, wal, acknowledged),
             Library::Omnipaxos => omnipaxos_peer::run(mesh, wal, &acknowledged),
@@ -258,10 +282,11 @@ impl Library {
     }
 
     fn measure_on_mesh(self, load: Load, dir: &Path) -> Result<Sample, String> {
+        let wal = self.wal(1, dir)?;
         let (mesh, submit, others) = Mesh::found(self, dir).map_err(|error| error.to_string())?;
         let (acknowledged, acks) = channel();
         std::thread::scope(|scope| {
-            let node = scope.spawn(move || self.run(mesh, dir, acknowledged));
+            let node = scope.spawn(move || self.run(mesh, wal, acknowledged));
             let sample = if self.reads() {
                 read(load, &submit)
             } else {

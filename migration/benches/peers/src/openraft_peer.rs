@@ -1,16 +1,18 @@
-//! openraft 0.9 in three processes, with a log that it syncs.
+//! openraft 0.10 in three processes, with a log that it syncs.
 
 mod network;
 mod store;
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::io::{self, Cursor, Read as _};
+use std::fmt;
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use openraft::{Config, EmptyNode, ReadPolicy, SnapshotPolicy};
+use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use self::network::Network;
@@ -21,9 +23,20 @@ use crate::tasks::{Caller, runtime, tasks};
 use crate::wal::Wal;
 use crate::{Library, Load};
 
-openraft::declare_raft_types!(Types: D = ByteBuf, R = u64, NodeId = u64, Node = EmptyNode);
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Command(ByteBuf);
 
-async fn start(id: u64, dir: &Path) -> Result<(Raft<Types>, Arc<AtomicU64>), Box<dyn Error>> {
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+openraft::declare_raft_types!(pub Types: D = Command, R = u64, Node = EmptyNode);
+
+type Raft = openraft::Raft<Types, Counter>;
+
+async fn start(id: u64, dir: &Path) -> Result<(Raft, Arc<AtomicU64>), Box<dyn Error>> {
     let config = Config {
         snapshot_policy: SnapshotPolicy::Never,
         // The first node stays the leader. The interval is also the timeout of its calls, which a long queue must not exceed.
@@ -31,11 +44,11 @@ async fn start(id: u64, dir: &Path) -> Result<(Raft<Types>, Arc<AtomicU64>), Box
         heartbeat_interval: 1000,
         election_timeout_min: 2000,
         election_timeout_max: 4000,
+        max_payload_entries: 4096,
         ..Config::default()
     };
-    let listener = network::listen(id).await?;
     let (log, counter) = (Log::new(Wal::create(&dir.join(format!("openraft-{id}")))?), Counter::default());
-    let count = Arc::clone(&counter.count);
+    let (count, listener) = (Arc::clone(&counter.count), network::listen(id).await?);
     let network = if id == 1 { Network::connect(2..=NODES).await? } else { Network::default() };
     let raft = Raft::new(id, Arc::new(config.validate()?), network, log, counter).await?;
     tokio::spawn(network::serve(listener, raft.clone()));
@@ -44,7 +57,7 @@ async fn start(id: u64, dir: &Path) -> Result<(Raft<Types>, Arc<AtomicU64>), Box
 
 /// A task that writes, or reads at the leader.
 struct Client {
-    leader: Raft<Types>,
+    leader: Raft,
     count: Arc<AtomicU64>,
     size: usize,
     reads: bool,
@@ -53,10 +66,13 @@ struct Client {
 impl Caller for Client {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
         if self.reads {
-            self.leader.ensure_linearizable().await.map_err(|error| error.to_string())?;
+            self.leader
+                .ensure_linearizable(ReadPolicy::ReadIndex)
+                .await
+                .map_err(|error| error.to_string())?;
             return Ok(self.count.load(Ordering::Acquire));
         }
-        let written = self.leader.client_write(payload(number, self.size).into()).await;
+        let written = self.leader.client_write(Command(payload(number, self.size).into())).await;
         written.map(|written| written.data).map_err(|error| error.to_string())
     }
 }

@@ -8,6 +8,8 @@ const PANELS: [(&str, usize); 3] = [
     ("Linearizable reads per second (longer is better)", 1),
     ("Pause in ms after the leader ... (shorter is better)", 1),
 ];
+const LEGEND: &str = "Each group has a linear scale of its own, from zero. A bar and its number are the median of the rounds. The line \
+                      runs from the lowest round to the highest.";
 const COLUMN: usize = 460;
 const LINE: usize = 17;
 /// The length of the longest bar of a group.
@@ -31,7 +33,8 @@ pub fn draw(figures: &[Figure], values: &Values) -> String {
             }
         }
     }
-    let (width, height) = (2 * COLUMN, bottoms[0].max(bottoms[1]) + 16);
+    let (width, height) = (2 * COLUMN, bottoms[0].max(bottoms[1]) + 44);
+    parts.push(format!(r##"<text x="16" y="{}" fill="#555">{LEGEND}</text>"##, height - 14));
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" font-family=\"sans-serif\" \
          font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{}\n</svg>\n",

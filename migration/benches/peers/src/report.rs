@@ -3,7 +3,7 @@
 use crate::client::Sample;
 use crate::{Library, Load};
 
-/// All rounds of one library under one load; there is at least one.
+/// All rounds of one library under one load, but for those that have failed.
 pub struct Row {
     pub load: Load,
     pub who: Library,
@@ -18,11 +18,12 @@ impl Row {
     }
 }
 
-/// The lowest, median and highest of at least one value.
+/// The lowest, median and highest value. NaN stands for a round that has failed, and is the result if all have.
 pub fn range(values: impl Iterator<Item = f64>) -> [f64; 3] {
-    let mut values: Vec<f64> = values.collect();
+    let mut values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
     values.sort_by(f64::total_cmp);
-    [0, values.len() / 2, values.len() - 1].map(|place| values[place])
+    [values.first(), values.get(values.len() / 2), values.last()]
+        .map(|value| value.copied().unwrap_or(f64::NAN))
 }
 
 /// A table of the rows of each load.

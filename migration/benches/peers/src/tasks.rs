@@ -6,7 +6,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use crate::Load;
-use crate::client::{Recorder, STUCK, Sample};
+use crate::client::{REST, Recorder, STUCK, Sample};
 
 /// The operation that a task repeats.
 pub trait Caller: Send + 'static {
@@ -23,6 +23,7 @@ pub fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, String> {
 /// Measures calls with one task per call in flight. `caller` creates the caller for each task
 /// number.
 pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
+    tokio::time::sleep(REST).await;
     let mut recorder = Recorder::start()?;
     let end = Instant::now() + load.duration;
     let clients: Vec<_> = (0..load.inflight).map(|task| tokio::spawn(repeat(caller(task), end))).collect();

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
-use openraft::error::{Infallible, InstallSnapshotError, RPCError, RaftError, Unreachable};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use futures_util::{StreamExt as _, stream};
+use openraft::EmptyNode;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{EmptyNode, Raft};
+use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter};
@@ -18,19 +20,29 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 
-use super::Types;
+use super::{Raft, Types};
 use crate::client::STUCK;
 use crate::mesh::address;
 
 const PORT: u16 = 23_400;
 
-type Failure<E = Infallible> = RPCError<u64, EmptyNode, RaftError<u64, E>>;
+/// A node works on so many calls at a time.
+const WINDOW: usize = 256;
+
+type Failure = RPCError<Types>;
 type Halves = (BufReader<OwnedReadHalf>, BufWriter<OwnedWriteHalf>);
 
 #[derive(Serialize, Deserialize)]
 enum Call {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<u64>),
+    Vote(VoteRequest<Types>),
+}
+
+/// An `AppendError`, which has no encoding of its own.
+#[derive(Serialize, Deserialize)]
+enum Refusal {
+    Conflict(LogIdOf<Types>),
+    HigherVote(VoteOf<Types>),
 }
 
 /// The connections of the leader.
@@ -62,18 +74,33 @@ pub async fn listen(id: u64) -> io::Result<TcpListener> {
     TcpListener::bind((address(id), PORT)).await
 }
 
+async fn answer(raft: &Raft, call: Vec<u8>) -> io::Result<Vec<u8>> {
+    let answer = match postcard::from_bytes(&call).map_err(io::Error::other)? {
+        Call::Append(call) => {
+            let result = raft.append_entries(call).await.map_err(io::Error::other)?;
+            postcard::to_stdvec(&result.map_err(|error| match error {
+                AppendError::Conflict { log_id, .. } => Refusal::Conflict(log_id),
+                AppendError::HigherVote(vote) => Refusal::HigherVote(vote),
+            }))
+        }
+        Call::Vote(call) => postcard::to_stdvec(&raft.vote(call).await.map_err(io::Error::other)?),
+    };
+    answer.map_err(io::Error::other)
+}
+
 /// Answers the calls of the leader, in order.
-pub async fn serve(listener: TcpListener, raft: Raft<Types>) -> io::Result<()> {
-    let (mut from, mut to) = halves(listener.accept().await?.0)?;
-    loop {
-        let answer = match postcard::from_bytes(&read(&mut from).await?).map_err(io::Error::other)? {
-            Call::Append(call) => {
-                postcard::to_stdvec(&raft.append_entries(call).await.map_err(io::Error::other)?)
-            }
-            Call::Vote(call) => postcard::to_stdvec(&raft.vote(call).await.map_err(io::Error::other)?),
-        };
-        write(&mut to, &answer.map_err(io::Error::other)?, from.buffer().is_empty()).await?;
+pub async fn serve(listener: TcpListener, raft: Raft) -> io::Result<()> {
+    let (from, mut to) = halves(listener.accept().await?.0)?;
+    let calls = stream::unfold(from, async |mut from| Some((read(&mut from).await.ok()?, from)));
+    let answers = calls.map(|call| answer(&raft, call));
+    let mut answers = std::pin::pin!(answers.buffered(WINDOW).ready_chunks(WINDOW));
+    while let Some(ready) = answers.next().await {
+        for answer in ready {
+            write(&mut to, &answer?, false).await?;
+        }
+        to.flush().await?;
     }
+    Ok(())
 }
 
 impl Network {
@@ -115,7 +142,14 @@ impl Way {
         Way(way)
     }
 
-    async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable> {
+    async fn append(&self, call: AppendEntriesRequest<Types>) -> Result<AppendResult<Types>, Failure> {
+        Ok(self.call::<Result<_, Refusal>>(Call::Append(call)).await?.map_err(|refusal| match refusal {
+            Refusal::Conflict(log_id) => AppendError::Conflict { log_id, hint: None },
+            Refusal::HigherVote(vote) => AppendError::HigherVote(vote),
+        }))
+    }
+
+    async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, Unreachable<Types>> {
         let (caller, answer) = oneshot::channel();
         let call = postcard::to_stdvec(&call).map_err(|error| Unreachable::new(&error))?;
         self.0.send((call, caller)).map_err(|error| Unreachable::new(&error))?;
@@ -132,28 +166,29 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-impl RaftNetwork<Types> for Way {
+/// It keeps the default of one append at a time. With more in flight the appends are shorter, which is slower on loopback.
+impl RaftNetworkV2<Types> for Way {
+    type SnapshotData = ();
+
     async fn append_entries(
         &mut self,
         call: AppendEntriesRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failure> {
-        Ok(self.call(Call::Append(call)).await?)
+        _: RPCOption,
+    ) -> Result<AppendResult<Types>, Failure> {
+        self.append(call).await
     }
 
-    async fn install_snapshot(
-        &mut self,
-        _call: InstallSnapshotRequest<Types>,
-        _option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, Failure<InstallSnapshotError>> {
-        unreachable!("snapshots are off")
-    }
-
-    async fn vote(
-        &mut self,
-        call: VoteRequest<u64>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failure> {
+    async fn vote(&mut self, call: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, Failure> {
         Ok(self.call(Call::Vote(call)).await?)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        _: VoteOf<Types>,
+        _: SnapshotOf<Types, ()>,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        unreachable!("snapshots are off")
     }
 }

@@ -1,65 +1,109 @@
 //! The log and the application of an openraft node. As for raft, entries are read from memory and written to a [`Wal`].
 
 use std::fmt::Debug;
-use std::io::Cursor;
+use std::io;
 use std::ops::RangeBounds;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
-use openraft::{
-    EmptyNode, Entry, EntryPayload, LogId, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot,
-    SnapshotMeta, StorageIOError, StoredMembership, Vote,
+use futures_util::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::type_config::alias::{
+    EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
 };
+use openraft::{EntryPayload, LogState, RaftLogReader, RaftSnapshotBuilder, StoredMembership};
+use tokio::sync::oneshot;
 
 use super::Types;
 use crate::wal::Wal;
 
-type Stored<T> = Result<T, openraft::StorageError<u64>>;
+/// What the thread of the log makes durable.
+enum Write {
+    /// The entries from the first index to before the second.
+    Entries(usize, usize, IOFlushed<Types>),
+    Vote(VoteOf<Types>, oneshot::Sender<()>),
+}
+
+type Entries = Arc<Mutex<Vec<EntryOf<Types>>>>;
 
 #[derive(Clone)]
 pub struct Log {
     /// By their index.
-    entries: Arc<Mutex<Vec<Entry<Types>>>>,
-    vote: Option<Vote<u64>>,
-    wal: Arc<Mutex<Wal>>,
+    entries: Entries,
+    vote: Arc<Mutex<Option<VoteOf<Types>>>>,
     /// To the thread that syncs, so that the tasks of the node continue meanwhile.
-    syncs: Sender<LogFlushed<Types>>,
+    writes: Sender<Write>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nobody panics here")
 }
 
+/// All writes that wait share one sync.
+fn write_all(mut wal: Wal, entries: &Entries, writes: &Receiver<Write>) -> io::Result<()> {
+    while let Ok(first) = writes.recv() {
+        let waiting: Vec<Write> = std::iter::once(first).chain(writes.try_iter()).collect();
+        for write in &waiting {
+            match write {
+                Write::Entries(from, to, _) => {
+                    for entry in &lock(entries)[*from..*to] {
+                        let bytes = if let EntryPayload::Normal(command) = &entry.payload {
+                            &command.0[..]
+                        } else {
+                            &[]
+                        };
+                        wal.record(0, [entry.log_id.index, entry.log_id.leader_id.term], bytes);
+                    }
+                }
+                Write::Vote(vote, _) => {
+                    wal.record(1, [vote.leader_id.term, vote.leader_id.node_id], &[vote.committed.into()])
+                }
+            }
+        }
+        wal.sync()?;
+        for write in waiting {
+            match write {
+                Write::Entries(.., flushed) => flushed.io_completed(Ok(())),
+                // The node may have ended.
+                Write::Vote(_, saved) => drop(saved.send(())),
+            }
+        }
+    }
+    Ok(())
+}
+
 impl Log {
     pub fn new(wal: Wal) -> Log {
-        let (wal, (syncs, wanted)) = (Arc::new(Mutex::new(wal)), channel::<LogFlushed<Types>>());
-        let synced = Arc::clone(&wal);
-        std::thread::spawn(move || {
-            for flushed in wanted {
-                let result = lock(&synced).sync();
-                flushed.log_io_completed(result);
-            }
-        });
-        Log { entries: Arc::default(), vote: None, wal, syncs }
+        let (entries, (writes, wanted)) = (Entries::default(), channel());
+        let written = Arc::clone(&entries);
+        std::thread::spawn(move || write_all(wal, &written, &wanted).expect("the log can be written"));
+        Log { entries, vote: Arc::default(), writes }
+    }
+
+    fn write(&self, write: Write) -> io::Result<()> {
+        self.writes.send(write).map_err(|_| io::Error::other("the log has failed"))
     }
 }
 
 impl RaftLogReader<Types> for Log {
-    async fn try_get_log_entries<R>(&mut self, range: R) -> Stored<Vec<Entry<Types>>>
+    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<EntryOf<Types>>>
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
         let range = (range.start_bound().map(|at| *at as usize), range.end_bound().map(|at| *at as usize));
         Ok(lock(&self.entries).get(range).unwrap_or_default().to_vec())
     }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+        Ok(*lock(&self.vote))
+    }
 }
 
 impl RaftLogStorage<Types> for Log {
     type LogReader = Log;
 
-    async fn get_log_state(&mut self) -> Stored<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let last_log_id = lock(&self.entries).last().map(|entry| entry.log_id);
         Ok(LogState { last_purged_log_id: None, last_log_id })
     }
@@ -68,36 +112,31 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Stored<()> {
-        self.vote = Some(*vote);
-        let mut wal = lock(&self.wal);
-        wal.record(1, [vote.leader_id.term, vote.leader_id.node_id], &[vote.committed.into()]);
-        Ok(wal.sync().map_err(|error| StorageIOError::write_vote(&error))?)
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+        *lock(&self.vote) = Some(*vote);
+        let (saved, is_saved) = oneshot::channel();
+        self.write(Write::Vote(*vote, saved))?;
+        is_saved.await.map_err(io::Error::other)
     }
 
-    async fn read_vote(&mut self) -> Stored<Option<Vote<u64>>> {
-        Ok(self.vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Stored<()>
+    async fn append<I>(&mut self, more: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + Send,
+        I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
-        for entry in entries {
-            let bytes = if let EntryPayload::Normal(bytes) = &entry.payload { &bytes[..] } else { &[] };
-            lock(&self.wal).record(0, [entry.log_id.index, entry.log_id.leader_id.term], bytes);
-            lock(&self.entries).push(entry);
-        }
-        self.syncs.send(flushed).expect("the thread ends after the log");
+        let mut entries = lock(&self.entries);
+        let from = entries.len();
+        entries.extend(more);
+        let write = Write::Entries(from, entries.len(), flushed);
+        drop(entries);
+        self.write(write)
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
+        lock(&self.entries).truncate(last.map_or(0, |last| last.index as usize + 1));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Stored<()> {
-        lock(&self.entries).truncate(from.index as usize);
-        Ok(())
-    }
-
-    async fn purge(&mut self, _through: LogId<u64>) -> Stored<()> {
+    async fn purge(&mut self, _through: LogIdOf<Types>) -> io::Result<()> {
         unreachable!("snapshots are off")
     }
 }
@@ -106,54 +145,50 @@ impl RaftLogStorage<Types> for Log {
 #[derive(Clone, Default)]
 pub struct Counter {
     pub count: Arc<AtomicU64>,
-    applied: Option<LogId<u64>>,
-    members: StoredMembership<u64, EmptyNode>,
+    applied: Option<LogIdOf<Types>>,
+    members: StoredMembershipOf<Types>,
 }
 
 impl RaftStateMachine<Types> for Counter {
+    type SnapshotData = ();
     type SnapshotBuilder = Counter;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, EmptyNode>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.applied, self.members.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<u64>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + Send,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let apply = |entry: Entry<Types>| {
+        while let Some((entry, caller)) = entries.try_next().await? {
             self.applied = Some(entry.log_id);
             if let EntryPayload::Membership(members) = entry.payload {
                 self.members = StoredMembership::new(self.applied, members);
             }
-            self.count.fetch_add(1, Ordering::Release) + 1
-        };
-        Ok(entries.into_iter().map(apply).collect())
+            let count = self.count.fetch_add(1, Ordering::Release) + 1;
+            caller.into_iter().for_each(|caller| caller.send(count));
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Counter {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<Cursor<Vec<u8>>>> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
         unreachable!("snapshots are off")
     }
 
-    async fn install_snapshot(
-        &mut self,
-        _: &SnapshotMeta<u64, EmptyNode>,
-        _: Box<Cursor<Vec<u8>>>,
-    ) -> Stored<()> {
-        unreachable!("snapshots are off")
-    }
-
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
         Ok(None)
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Counter {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<Types>> {
+    type SnapshotData = ();
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
         unreachable!("snapshots are off")
     }
 }
