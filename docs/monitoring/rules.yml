@@ -4,6 +4,7 @@
 # The first group needs the metrics of the library, the second one those of `rsl monitor`.
 # A process that is down has no metrics, so a rule must not count on them: a sum over no series is no series, not 0. A job is known
 # to be a set if it had a replica within a day, or if its name contains "rsl".
+# The annotation `runbook` names the entry of the manual that says what to do.
 # `promtool test rules rules.test.yml` checks the rules.
 groups:
   - name: rsl
@@ -20,7 +21,8 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no primary and takes no requests"
-          description: "Look at the replicas that do not run, and at the logs of those that do: they say why no election succeeds."
+          description: "Start the replicas that are down. The logs of those that run say why no election succeeds."
+          runbook: "docs/RECOVERY.md#no-primary"
       - alert: RslSetNoPrimary
         expr: |
           (
@@ -33,7 +35,8 @@ groups:
           severity: critical
         annotations:
           summary: "Set {{ $labels.set }} of {{ $labels.job }} has no primary and takes no requests"
-          description: "Other sets of the job work. `rsl_replica_info` lists the replicas of this one; their logs say why no election succeeds."
+          description: "Other sets of the job work. `rsl_replica_info` lists the replicas of this set, and their logs say why no election succeeds."
+          runbook: "docs/RECOVERY.md#no-primary"
       - alert: RslReplicaDown
         expr: |
           (up{job=~".*rsl.*"} == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
@@ -45,6 +48,7 @@ groups:
         annotations:
           summary: "A replica of {{ $labels.job }} does not run: {{ $labels.instance }}"
           description: "Start it again on the same directory. One more failure can stop the set."
+          runbook: "docs/RECOVERY.md#a-member-is-down"
       - alert: RslReplicaNotReady
         expr: rsl_running == 1 unless rsl_ready == 1
         for: 1m
@@ -52,28 +56,32 @@ groups:
           severity: warning
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} runs, but its set cannot count on it"
-          description: "`/readyz` of {{ $labels.instance }} and its log say why. One more failure can stop the set."
+          description: "`/readyz` of {{ $labels.instance }} gives the reason. One more failure can stop the set."
+          runbook: "docs/RECOVERY.md#a-member-is-not-ready"
       - alert: RslHistoryDiffers
         expr: rsl_history_differs == 1
         labels:
           severity: critical
         annotations:
-          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} has executed other requests than another member"
-          description: "`/readyz` of {{ $labels.instance }} names the decrees. Keep all files, and follow 'Members that differ' in RECOVERY.md."
+          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} has applied other requests than another member"
+          description: "Keep all files, and do not restart anything before you have read the runbook. `/readyz` of {{ $labels.instance }} names the log entries."
+          runbook: "docs/RECOVERY.md#members-that-differ"
       - alert: RslStatesDiffer
         expr: rsl_states_differ == 1
         labels:
           severity: critical
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have different states"
-          description: "`rsl check` names them. Follow 'A service that is not deterministic' in RECOVERY.md."
+          description: "The same commands have had different results. `rsl check` names the members that differ."
+          runbook: "docs/RECOVERY.md#a-service-that-is-not-deterministic"
       - alert: RslAnswersDiffer
         expr: rsl_answers_differ == 1
         labels:
           severity: critical
         annotations:
           summary: "Replica {{ $labels.replica }} at {{ $labels.address }} knows that members of its set have given different answers"
-          description: "`rsl check` names the first position. Follow 'A service that is not deterministic' in RECOVERY.md."
+          description: "The same command has had different results. `rsl check` names the members and the first such command."
+          runbook: "docs/RECOVERY.md#a-service-that-is-not-deterministic"
       - alert: RslClockSkew
         expr: abs(rsl_clock_skew_seconds) > 2
         for: 1m
@@ -81,7 +89,8 @@ groups:
           severity: warning
         annotations:
           summary: "The clock of replica {{ $labels.replica }} at {{ $labels.address }} differs from those of a majority"
-          description: "The set does not use it. Correct it before a second clock goes wrong; see 'A wrong clock' in RECOVERY.md."
+          description: "The set does not use this clock. Correct it before a second clock goes wrong."
+          runbook: "docs/RECOVERY.md#a-wrong-clock"
       - alert: RslSetTimeAhead
         expr: rsl_set_time_ahead_seconds > 2
         for: 1m
@@ -89,22 +98,25 @@ groups:
           severity: critical
         annotations:
           summary: "The time of the set of replica {{ $labels.replica }} at {{ $labels.address }} is ahead of the clocks"
-          description: "Nothing expires until the clocks reach it. Follow 'A wrong clock' in RECOVERY.md."
+          description: "The time of the set stands still, so nothing expires until the clocks reach it or you reset it."
+          runbook: "docs/RECOVERY.md#a-wrong-clock"
       - alert: RslFilesMissing
         expr: rsl_files_missing == 1
         labels:
           severity: critical
         annotations:
           summary: "Files of replica {{ $labels.replica }} at {{ $labels.address }} were deleted while it runs"
-          description: "Do not stop it until a new checkpoint has replaced them and this alert has ended. Find out what deletes them."
+          description: "Do not stop the replica until this alert has ended, because its process may have the last copy. Find out what deletes the files."
+          runbook: "docs/RECOVERY.md#deleted-files-or-a-replaced-volume"
       - alert: RslMemberSilent
         expr: rsl_peer_acknowledging == 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "Member {{ $labels.peer }} acknowledges no vote of the primary {{ $labels.replica }} at {{ $labels.address }}"
-          description: "It does not count for a majority, whatever it says of itself. Look at the logs of both."
+          summary: "Member {{ $labels.peer }} acknowledges no log entry of the primary {{ $labels.replica }} at {{ $labels.address }}"
+          description: "The member counts for no majority, even if it calls itself ready. Read its log and that of the primary."
+          runbook: "docs/RECOVERY.md#a-member-is-not-ready"
       - alert: RslExecutionLags
         expr: rsl_execution_lag_seconds > 5
         for: 1m
@@ -112,15 +124,17 @@ groups:
           severity: warning
         annotations:
           summary: "The application of replica {{ $labels.replica }} at {{ $labels.address }} is {{ $value | humanizeDuration }} behind"
-          description: "It hangs, or executes more slowly than the set commits. Its reads wait, and it cannot take over soon."
+          description: "The application hangs, or applies log entries more slowly than the set commits them. Reads at this replica wait, and it cannot become primary soon."
+          runbook: "docs/RECOVERY.md#the-application-is-slow-or-hangs"
       - alert: RslReplicaBehind
         expr: rsl_peer_lag_decrees > 1000 and deriv(rsl_peer_lag_decrees[5m]) >= 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Replica {{ $labels.peer }} lags by {{ $value }} decrees and does not catch up"
+          summary: "Replica {{ $labels.peer }} is {{ $value }} log entries behind and does not catch up"
           description: "Check its disk, and its connection to the learn ports of the others."
+          runbook: "docs/RECOVERY.md#a-member-falls-behind"
       - alert: RslDiskHangs
         expr: rsl_log_write_running_seconds > 5
         for: 30s
@@ -129,6 +143,7 @@ groups:
         annotations:
           summary: "The disk of replica {{ $labels.replica }} hangs"
           description: "A write to its log has been running for {{ $value }} s."
+          runbook: "docs/RECOVERY.md#a-disk-hangs"
       - alert: RslDiskFull
         expr: rsl_disk_free_bytes < 3 * rsl_checkpoint_bytes or rsl_disk_free_bytes < 1e9
         for: 5m
@@ -137,20 +152,23 @@ groups:
         annotations:
           summary: "Little space is left for replica {{ $labels.replica }}"
           description: "{{ $value | humanize1024 }}B are free. A full disk ends the replica."
+          runbook: "docs/RECOVERY.md#a-disk-is-full"
       - alert: RslCertificateExpires
         expr: rsl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
           summary: "The TLS certificate of replica {{ $labels.replica }} expires in {{ $value | humanizeDuration }}"
-          description: "Put a new one beside it, whose thumbprint or subject every member accepts. Replicas change to it by themselves before the date."
+          description: "Put a new certificate beside it, with a thumbprint or subject that every member accepts. The replica switches to the new one before the date."
+          runbook: "docs/RECOVERY.md#a-certificate-expires"
       - alert: RslDamagedFiles
         expr: rsl_damaged_files > 0
         labels:
           severity: warning
         annotations:
           summary: "Files of replica {{ $labels.replica }} are damaged"
-          description: "Its log names them. Replace the disk: it returns other bytes than were written."
+          description: "The replica's messages name the files. Leave it running, so that it can replace them. Then replace the disk."
+          runbook: "docs/RECOVERY.md#a-damaged-log"
       - alert: RslCheckpointOld
         expr: rsl_log_bytes > 1e9 unless time() - rsl_checkpoint_timestamp_seconds <= 86400
         for: 1h
@@ -158,14 +176,16 @@ groups:
           severity: warning
         annotations:
           summary: "Replica {{ $labels.replica }} has no checkpoint from the last day"
-          description: "Its log grows, and a restart takes longer. Its own log says why saving fails."
+          description: "Its log keeps growing, and a restart takes longer. The replica's messages say why it cannot save."
+          runbook: "docs/RECOVERY.md#checkpoints-fail"
       - alert: RslCheckpointsFail
         expr: increase(rsl_checkpoints_total{result="failed"}[1h]) > 0
         labels:
           severity: warning
         annotations:
           summary: "Replica {{ $labels.replica }} cannot save its checkpoint"
-          description: "Its log names the reason: the disk, or the application."
+          description: "The replica's messages name the cause, which is an error of the disk or of the application."
+          runbook: "docs/RECOVERY.md#checkpoints-fail"
       - alert: RslElections
         expr: |
           sum by (job, set) (
@@ -176,7 +196,8 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} {{ $labels.set }} elects a primary again and again"
-          description: "Look for a slow disk or a bad connection at the replicas that lead in turn."
+          description: "Look for a slow disk or a bad connection at the replicas that have been primary."
+          runbook: "docs/RECOVERY.md#frequent-elections"
   - name: rsl-monitor
     rules:
       - alert: RslLegacyNoPrimary
@@ -186,6 +207,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }} has no primary and takes no requests"
+          runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"
       - alert: RslMonitorDown
         expr: group by (job) (last_over_time(rsl_monitor_up[1d])) unless on (job) rsl_monitor_up
         for: 2m
@@ -194,6 +216,7 @@ groups:
         annotations:
           summary: "The monitor of {{ $labels.job }} does not answer"
           description: "Start `rsl monitor --listen` again. Until then no alert tells whether the set works."
+          runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"
       - alert: RslLegacyReplicaDown
         expr: rsl_monitor_up == 0
         for: 2m
@@ -201,10 +224,12 @@ groups:
           severity: warning
         annotations:
           summary: "The replica at {{ $labels.address }} does not answer"
+          runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"
       - alert: RslLegacyReplicaBehind
         expr: rsl_monitor_lag_decrees > 1000
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "The replica at {{ $labels.address }} lags by {{ $value }} decrees"
+          summary: "The replica at {{ $labels.address }} is {{ $value }} log entries behind"
+          runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"

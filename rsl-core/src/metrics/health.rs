@@ -71,24 +71,31 @@ fn state(reading: &Reading) -> State {
             return State::Waits("it was unloaded".to_owned());
         }
         Life::Ended { reason, .. } => {
-            return State::Fails(format!("it has ended and must be started again ({reason:?})"));
+            return State::Fails(format!(
+                "it has ended and must be started again ({reason:?}; see docs/RECOVERY.md#a-member-is-down)"
+            ));
         }
         Life::Running => {}
     }
     if reading.writing_for >= STUCK {
         let seconds = reading.writing_for.as_secs();
-        return State::Fails(format!("a write to the log has been running for {seconds} s"));
+        return State::Fails(format!(
+            "a write to the log has been running for {seconds} s (see docs/RECOVERY.md#a-disk-hangs)"
+        ));
     }
     if reading.execution_stands_for >= APPLICATION_STUCK {
         let seconds = reading.execution_stands_for.as_secs();
-        return State::Fails(format!("its application has finished no decree for {seconds} s"));
+        return State::Fails(format!(
+            "its application has finished no decree for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
+        ));
     }
     match reading.of_loop.as_ref().map(|part| &part.unready) {
         Some(None) => State::Ready,
         Some(Some(why)) => State::Waits(why.clone()),
-        None if reading.silent_for >= STUCK => {
-            State::Fails(format!("it has not answered for {} s", reading.silent_for.as_secs()))
-        }
+        None if reading.silent_for >= STUCK => State::Fails(format!(
+            "it has not answered for {} s (see docs/RECOVERY.md#a-member-is-down)",
+            reading.silent_for.as_secs()
+        )),
         None => State::Waits("it does not answer".to_owned()),
     }
 }

@@ -293,6 +293,8 @@ impl<A: Replicable> StateMachine for Machine<A> {
                 if ended.is_panic
                     && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>
             {
+                // The panic's own message has no position, and the service may never print why its replica has ended.
+                tracing::error!(why = ended.why, "the application cannot continue: the replica stops");
                 std::panic::resume_unwind(Box::new(ended.why))
             }
             Err(ended) => self.fail(&ended),

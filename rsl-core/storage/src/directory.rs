@@ -58,11 +58,11 @@ fn journal_advice(error: &io::Error) -> &'static str {
         }
         io::ErrorKind::ResourceBusy => "Stop that process, or give each process a journal of its own",
         io::ErrorKind::InvalidData => {
-            "With repair_damage the replica learns its records from the other members (RECOVERY.md, \"A damaged journal\")"
+            "With repair_damage the replica fetches the lost entries from the other members (see docs/RECOVERY.md#a-damaged-journal)"
         }
         _ => {
-            "Check that the journal's volume is mounted and that its directory is writable. If it is lost, see RECOVERY.md, \
-             \"A damaged journal\""
+            "Check that the journal's volume is mounted and that its directory is writable. If it is lost, see \
+             docs/RECOVERY.md#a-damaged-journal"
         }
     }
 }

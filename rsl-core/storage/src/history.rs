@@ -146,9 +146,7 @@ impl History {
             _ => matches!(note, Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. }),
         };
         let note = self.notes.iter().find(holds_more)?;
-        Some(format!(
-            "{note}; a new set would lack what follows. See \"A majority is gone\" in docs/RECOVERY.md"
-        ))
+        Some(format!("{note}; a new set would lack what follows (see docs/RECOVERY.md#a-majority-is-gone)"))
     }
 }
 

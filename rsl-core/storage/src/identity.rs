@@ -98,8 +98,7 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     let ((first, last), what, section) =
         (record.differs?, record.differs_in.difference(), record.differs_in.section());
     Some(format!(
-        "its replica has {what} than a majority, in the decrees {first} to {last}, and has stopped (see docs/RECOVERY.md, \
-         \"{section}\")"
+        "its replica has {what} than a majority, in the decrees {first} to {last}, and has stopped (see {section})"
     ))
 }
 

@@ -37,8 +37,8 @@ pub enum LogUpdateError {
     },
     /// A record looks torn, but complete records follow it. They may have been acknowledged [HARD-374].
     #[error(
-        "{}: the record at offset {offset} is damaged, and complete records follow it; they may have been acknowledged. \
-         See \"A damaged log\" in docs/RECOVERY.md",
+        "{}: the record at offset {offset} is damaged, and complete records follow it; they may have been acknowledged \
+         (see docs/RECOVERY.md#a-damaged-log)",
         path.display()
     )]
     RecordsFollow {

@@ -233,8 +233,7 @@ pub enum RestoreReason {
     #[error(
         "{error}, and nothing in this directory can take its place: {without}. An empty start would forget what this replica \
          has accepted. Copy the newest .codex file of another member to {0}, check it with `rsl verify {0}`, \
-         and start again. If no member has one, see docs/RECOVERY.md. Keep these files, and start on another, empty directory only under a new member \
-         id, or when no member of the set has ever served a request",
+         and start again. Keep these files. If no member has a checkpoint, see docs/RECOVERY.md#a-damaged-checkpoint",
         directory.display()
     )]
     Irreplaceable {

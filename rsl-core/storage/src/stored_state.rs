@@ -88,7 +88,7 @@ impl StoredPosition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the application's state is at {stored}, and the log at {log}: {}. Give the replica its own state. If there is none, move this one \
-     aside and keep it, because it may have requests that nobody else has",
+     aside and keep it, because it may have requests that nobody else has (see docs/RECOVERY.md#a-refused-store)",
     if *is_foreign { "the state belongs to another set" } else { "the state is ahead of the log" }
 )]
 pub struct Mismatch {

@@ -299,7 +299,14 @@ impl Files {
             );
         }
         if too_little_space {
-            tracing::warn!(alert = true, decree, size = info.size, free, "little disk space is left");
+            tracing::warn!(
+                alert = true,
+                decree,
+                size = info.size,
+                free,
+                see = "docs/RECOVERY.md#a-disk-is-full",
+                "little disk space is left"
+            );
         }
     }
 
@@ -339,7 +346,13 @@ impl Files {
     ) -> Saved {
         self.try_save(request, next_vote, write).unwrap_or_else(|error| {
             self.checkpoints.lock().failed += 1;
-            tracing::error!(alert = true, decree = request.at.0, %error, "the checkpoint could not be saved");
+            tracing::error!(
+                alert = true,
+                decree = request.at.0,
+                %error,
+                see = "docs/RECOVERY.md#checkpoints-fail",
+                "the checkpoint could not be saved"
+            );
             Saved::Failed
         })
     }

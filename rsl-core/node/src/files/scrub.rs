@@ -125,7 +125,13 @@ impl Files {
         let damaged = self.find_damage(is_running);
         self.checkpoints.lock().damaged_files = damaged.len() as u64;
         for (path, reason) in &damaged {
-            tracing::error!(alert = true, path = %path.display(), reason, "a file is damaged; check the disk");
+            tracing::error!(
+                alert = true,
+                path = %path.display(),
+                reason,
+                see = "docs/RECOVERY.md#a-damaged-log",
+                "a file is damaged; check the disk"
+            );
         }
         !damaged.is_empty()
     }

@@ -96,13 +96,18 @@ impl Absences {
 
     fn cause(&self, now: Instant, member: MemberId, ballot: Ballot) -> &'static str {
         match self.excuses.get(&member).filter(|excuse| now.since(excuse.at) < self.patience) {
-            None => "it does not answer: it is down, stands still, or cannot be reached",
-            Some(excuse) if excuse.promised > ballot => "it has promised a higher ballot",
+            None => {
+                "it does not answer: it is down, is frozen, or cannot be reached (see docs/RECOVERY.md#a-member-is-down)"
+            }
+            Some(excuse) if excuse.promised > ballot => {
+                "it has promised a higher ballot to another candidate (see docs/RECOVERY.md#a-member-is-not-ready)"
+            }
             Some(Excuse { follows: false, .. }) => {
-                "it catches up, or waits for the right to vote; its own log says which"
+                "it catches up, or waits for the right to vote; its own messages say which (see docs/RECOVERY.md#a-member-is-not-ready)"
             }
             Some(_) => {
-                "it answers, but acknowledges no vote: its disk hangs, or its application does not let it"
+                "it answers, but acknowledges no log entry: its disk hangs, or its application declines the entries \
+                 (see docs/RECOVERY.md#a-member-is-not-ready)"
             }
         }
     }

@@ -84,7 +84,7 @@ impl fmt::Display for Finding {
             ),
             Difference::Own(_) => write!(f, "this replica has {what} than a majority, {place}"),
         }?;
-        write!(f, " (see docs/RECOVERY.md, \"{}\")", self.subject.section())
+        write!(f, " (see {})", self.subject.section())
     }
 }
 

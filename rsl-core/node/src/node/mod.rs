@@ -229,7 +229,7 @@ impl<C: Consensus> ReplicaNode<C> {
             NodeEvent::Reset(member) => self.links.ended(now, member),
             NodeEvent::Written(Ok(written)) => self.written(written, actions),
             NodeEvent::Written(Err(error)) => {
-                tracing::error!(%error, "the log cannot be written: the replica stops");
+                tracing::error!(%error, see = "docs/RECOVERY.md#a-disk-is-full", "the log cannot be written: the replica stops");
                 actions.push(Action::Stop(StopReason::LogFailed(error.to_string())));
             }
             NodeEvent::IdentityStored(written) => {

@@ -27,7 +27,8 @@ impl Presence {
         self.has_lost().then(|| {
             let names: Vec<String> = self.lost.iter().map(ToString::to_string).collect();
             format!(
-                "its files {} were deleted or cut while it runs: it starts another log and needs a new checkpoint, so do not stop it while its set serves",
+                "its files {} were deleted or cut while it runs: it starts another log and needs a new checkpoint, so do not stop it \
+                 while its set serves (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)",
                 names.join(", ")
             )
         })
@@ -43,7 +44,13 @@ impl<C: Consensus> ReplicaNode<C> {
         self.presence.look_at = now + INTERVAL;
         let directory = self.files.directory();
         if let Err(error) = directory.reclaim() {
-            tracing::error!(alert = true, path = %directory.path().display(), %error, "the data directory is gone: the replica stops");
+            tracing::error!(
+                alert = true,
+                path = %directory.path().display(),
+                %error,
+                see = "docs/RECOVERY.md#deleted-files-or-a-replaced-volume",
+                "the member directory is gone: the replica stops"
+            );
             return Some(StopReason::LogFailed(format!("{}: {error}", directory.path().display())));
         }
         let (had_lost, lost) = (self.presence.has_lost(), self.files.lost());

@@ -32,7 +32,11 @@ impl<C: Consensus> ReplicaNode<C> {
         own.or_else(|| self.core.unready(now).map(|why| why.to_string())).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
-                format!("its execution lags: {} chosen decrees wait for the application", progress.pending())
+                format!(
+                    "its execution lags: {} committed log entries wait for the application \
+                     (see docs/RECOVERY.md#the-application-is-slow-or-hangs)",
+                    progress.pending()
+                )
             })
         })
     }

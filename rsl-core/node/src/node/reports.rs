@@ -35,7 +35,8 @@ impl Reports {
             && self.said.allows(now, ("legacy member", MemberId::EMPTY)).is_some()
         {
             tracing::error!(
-                "a legacy member is connected, but cannot participate: the set has several votes in flight; start this member \
+                see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
+                "a legacy member is connected, but cannot participate: the set has several log entries in flight; start this member \
                  with this release"
             );
         }
@@ -45,6 +46,7 @@ impl Reports {
         if self.said.allows(now, ("stranded", member)).is_some() {
             tracing::error!(
                 alert = true,
+                see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
                 "member {member} runs the legacy library or an earlier release: it {obstacles}. Start it with this release"
             );
         }
@@ -67,8 +69,9 @@ impl Reports {
         if self.said.allows(now, ("outdated", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
-                "this directory is an old one: member {member} knows that this member has voted from another directory, or has had more \
-                 in this one. Check which volume is mounted. The replica learns from the others before it votes"
+                "this directory is an old one: member {member} knows that this member has voted from another directory, or that its \
+                 log was once longer. Check which volume is mounted. The replica catches up with the others before it votes \
+                 (see docs/RECOVERY.md#an-old-directory)"
             );
         }
     }
@@ -90,7 +93,7 @@ impl Reports {
                 alert = true,
                 seconds_ahead,
                 "the clock of this machine differs from those of a majority, whose time is used in its place (see \
-                 docs/RECOVERY.md, \"A wrong clock\")"
+                 docs/RECOVERY.md#a-wrong-clock)"
             );
         }
     }
@@ -101,7 +104,7 @@ impl Reports {
                 alert = true,
                 seconds = ahead.as_secs(),
                 "the time of the set is ahead of a majority of the clocks, and stands still until they reach it (see \
-                 docs/RECOVERY.md, \"A wrong clock\")"
+                 docs/RECOVERY.md#a-wrong-clock)"
             );
         }
     }
@@ -139,21 +142,25 @@ impl Reports {
     pub(super) fn tell(&mut self, now: Instant, report: &Report) {
         let (text, from) = report.text();
         let Some(left_out) = self.said.allows(now, (text, from.unwrap_or(MemberId::EMPTY))) else { return };
-        let from = from.map(|from| from.to_string());
+        let (from, see) = (from.map(|from| from.to_string()), report.entry());
         match report {
-            Report::NoSuccessor | Report::NoSuccessorNear => tracing::warn!("{text}"),
+            Report::NoSuccessor | Report::NoSuccessorNear => tracing::warn!(see, "{text}"),
             Report::VotesStall(time) | Report::SaveStalls(time) => {
-                tracing::warn!(seconds = time.as_secs(), left_out, "{text}")
+                tracing::warn!(seconds = time.as_secs(), left_out, see, "{text}")
             }
-            Report::CannotGain(_) | Report::CopiesAgain => tracing::warn!(member = from, left_out, "{text}"),
+            Report::CannotGain(_) | Report::CopiesAgain => {
+                tracing::warn!(member = from, left_out, see, "{text}")
+            }
             Report::Contradicted { claim, .. } | Report::Unproved { claim, .. } => {
-                tracing::warn!(from, %claim, left_out, "{text}");
+                tracing::warn!(from, %claim, left_out, see, "{text}");
             }
-            Report::VoteOutstandingTooLong(decree) => tracing::error!(decree = decree.0, left_out, "{text}"),
+            Report::VoteOutstandingTooLong(decree) => {
+                tracing::error!(decree = decree.0, left_out, see, "{text}")
+            }
             Report::MajorityLost(time) | Report::LogHangs(time) | Report::ExecutionStalls(time) => {
-                tracing::error!(alert = true, seconds = time.as_secs(), left_out, "{text}");
+                tracing::error!(alert = true, seconds = time.as_secs(), left_out, see, "{text}");
             }
-            _ => tracing::error!(from, left_out, "{text}"),
+            _ => tracing::error!(from, left_out, see, "{text}"),
         }
     }
 }

@@ -195,12 +195,15 @@ impl<A: Application> Core<A> {
             Err(payload) => Ended::of_panic(&*payload),
         };
         let Some(unfinished) = unfinished else {
-            tracing::error!("the application has failed before any command of decree {decree}");
+            tracing::error!(
+                see = "docs/RECOVERY.md#a-poison-command",
+                "the application has failed before any command of decree {decree}"
+            );
             return Err(failure);
         };
         service.breadcrumb.lock().fail(unfinished, &failure.why);
         let why = format!(
-            "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md, \"A poison command\")"
+            "{failure}, in {unfinished} (if that ends every member, see docs/RECOVERY.md#a-poison-command)"
         );
         Err(Ended { why, ..failure })
     }

@@ -59,7 +59,8 @@ pub fn load_head(from: &mut dyn Read) -> io::Result<(Rules, Clients, Time)> {
 /// The set has a version that the application of this member does not know.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "the set has version {set} of its service, and this member has version {own}: start it with version {set} or a later one"
+    "the set has version {set} of its service, and this member has version {own}: start it with version {set} or a later one \
+     (see docs/RECOVERY.md#a-member-is-too-old)"
 )]
 pub(super) struct TooOld {
     set: u32,

@@ -43,7 +43,7 @@ impl Breadcrumb {
         if let Some(unfinished) = note.unfinished {
             tracing::warn!(
                 why = note.why,
-                "the last run has ended in {unfinished} (see docs/RECOVERY.md, \"A poison command\")"
+                "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
             );
         }
         Breadcrumb {

@@ -77,7 +77,7 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
     if !(is_damage && start.repair_damage && give_up_damaged_journal(disk, &path, start.members)?) {
         return Err(error);
     }
-    tracing::error!(alert = true, %error, "the replica starts without its journal, and learns before it votes");
+    tracing::error!(alert = true, %error, "the replica starts without its journal, and catches up before it votes");
     open()
 }
 
@@ -147,8 +147,9 @@ pub(super) fn open_identity(
             return Err(StartError::OtherMember(Box::new(other)));
         }
         tracing::warn!(
-            "this directory comes from member {}, and lacks whatever this member has promised: the replica learns from the others \
-             before it votes. If it is no copy, check which volume is mounted",
+            "this directory comes from member {}, and lacks whatever this member has promised: the replica catches up with the \
+             others before it votes. Unless you have copied it on purpose, check which volume is mounted \
+             (see docs/RECOVERY.md#an-old-directory)",
             known.member
         );
         // The mark comes first, because only the old identity shows the need for it.
@@ -166,7 +167,7 @@ pub(super) fn open_identity(
             before = %SocketAddrV4::new(known.ip, known.rsl_port),
             now = %SocketAddrV4::new(node.ip, node.rsl_port),
             "the directory was last used at another address: if this is a copy, stop this replica; if the member has moved, \
-             the configuration has to name its new address"
+             the configuration has to name its new address (see docs/RECOVERY.md#a-member-has-moved)"
         );
         record.identity = file;
         write_identity(directory, &record);

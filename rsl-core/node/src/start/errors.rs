@@ -9,7 +9,7 @@ use rsl_core_storage::{DirectoryError, Mismatch, ReadBackError, RestoreError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The data directory or its journal cannot be used.
+    /// The member directory or its journal cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The directory belongs to another member [V7-25].
@@ -19,14 +19,15 @@ pub enum StartError {
     #[error("the application has failed: {0}")]
     Application(String),
     /// The files do not allow a safe start.
-    #[error(transparent)]
+    #[error("{}", with_entry(.0))]
     Restore(#[from] RestoreError),
     /// The state on disk does not belong to the log.
     #[error(transparent)]
     Mismatch(#[from] Mismatch),
     /// The state on disk of a sole member is too old.
     #[error(
-        "the application's state is older than the checkpoint, and there is no other member to copy it from"
+        "the application's state is older than the checkpoint, and there is no other member to copy it from \
+         (see docs/RECOVERY.md#a-refused-store)"
     )]
     NoSource,
     /// The votes after the last executed decree cannot be read.
@@ -37,11 +38,22 @@ pub enum StartError {
     Progress(io::Error),
 }
 
-/// The data directory belongs to a member that is not among the given ones.
+/// The text of an error, with the entry of the runbook that says what to do.
+fn with_entry(error: &RestoreError) -> String {
+    let text = error.to_string();
+    // An error that names an entry itself knows its cause better.
+    if text.contains("docs/RECOVERY.md") {
+        text
+    } else {
+        format!("{text} (see docs/RECOVERY.md#a-replica-does-not-start)")
+    }
+}
+
+/// The member directory belongs to a member that is not among the given ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{} says that this directory belongs to member {found}, not to {own}: start {own} on its own directory. If this one is \
-     to be its directory from now on, remove that file first",
+     to be its directory from now on, remove that file first (see docs/RECOVERY.md#a-replica-does-not-start)",
     path.display()
 )]
 pub struct OtherMember {

@@ -46,23 +46,33 @@ impl fmt::Display for Unready {
             Unready::Waits(wait) => wait.fmt(f),
             Unready::NoMajority { silent } => {
                 let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
-                write!(f, "it reaches no majority: check that {} run and can be reached", silent.join(", "))
+                write!(
+                    f,
+                    "it reaches no majority: check that {} run and can be reached (see docs/RECOVERY.md#no-primary)",
+                    silent.join(", ")
+                )
             }
             Unready::CatchesUp => Wait::Learning.fmt(f),
-            Unready::LacksState => f.write_str("it copies the application's state from another member"),
-            Unready::Election => f.write_str("it tries to become primary"),
-            Unready::NoVotes => f.write_str(
-                "it has acknowledged no vote lately: the set has no primary, or the primary cannot reach its packet port",
+            Unready::LacksState => f.write_str(
+                "it copies the application's state from another member (see docs/RECOVERY.md#a-member-falls-behind)",
             ),
-            Unready::LogHangs => f.write_str("its disk hangs: a write to its log does not end"),
+            Unready::Election => f.write_str("it tries to become primary (see docs/RECOVERY.md#no-primary)"),
+            Unready::NoVotes => f.write_str(
+                "it has acknowledged no log entry lately: the set has no primary, or the primary cannot reach its packet port \
+                 (see docs/RECOVERY.md#a-member-is-not-ready)",
+            ),
+            Unready::LogHangs => f.write_str("its disk hangs: a write to its log does not end (see docs/RECOVERY.md#a-disk-hangs)"),
             Unready::HigherPromise => f.write_str(
-                "it refuses the votes of the primary, because it has promised a higher ballot; a primary of this release ends that \
-                 by itself",
+                "it refuses the log entries of the primary, because it has promised a higher ballot to another candidate; a primary of \
+                 this release ends that by itself (see docs/RECOVERY.md#a-member-is-not-ready)",
             ),
             Unready::NoConsent => {
-                f.write_str("its application declines the messages of the primary, or does not say whether it accepts them")
+                f.write_str("its application declines the messages of the primary, or does not say whether it accepts them \
+                 (see docs/RECOVERY.md#a-member-is-not-ready)")
             }
-            Unready::NothingChosen => f.write_str("it is primary, but no majority has accepted a vote lately"),
+            Unready::NothingChosen => f.write_str(
+                "it is primary, but no majority has accepted a log entry lately (see docs/RECOVERY.md#no-primary)",
+            ),
         }
     }
 }

@@ -59,18 +59,43 @@ pub enum Report {
 }
 
 impl Report {
+    /// The entry of the runbook that says what to do, if the operator can do something.
+    #[must_use]
+    pub const fn entry(&self) -> Option<&'static str> {
+        match self {
+            Report::VoteOutstandingTooLong(_) | Report::MajorityLost(_) | Report::VotesStall(_) => {
+                Some("docs/RECOVERY.md#no-primary")
+            }
+            Report::LogHangs(_) => Some("docs/RECOVERY.md#a-disk-hangs"),
+            Report::ExecutionStalls(_) | Report::SaveStalls(_) | Report::NoSuccessorNear => {
+                Some("docs/RECOVERY.md#the-application-is-slow-or-hangs")
+            }
+            Report::CannotGain(_) | Report::CopiesAgain => Some("docs/RECOVERY.md#a-member-falls-behind"),
+            Report::AbsurdBallot(_) | Report::Contradicted { .. } | Report::Unproved { .. } => {
+                Some("docs/RECOVERY.md#a-member-reports-wrong-values")
+            }
+            Report::BadVoteChecksum(_)
+            | Report::ConflictingVote(_)
+            | Report::BallotsExhausted
+            | Report::CannotEncode(_)
+            | Report::BadDecision(_)
+            | Report::NoSuccessor => None,
+        }
+    }
+
     /// Its text for the operator, and the peer that caused it.
     #[must_use]
     pub const fn text(&self) -> (&'static str, Option<MemberId>) {
         match self {
             Report::VoteOutstandingTooLong(_) => {
-                ("no majority accepted a vote in time: the primary steps down", None)
+                ("no majority accepted a log entry in time: the primary steps down", None)
             }
             Report::MajorityLost(_) => ("no majority of the members answers: the primary steps down", None),
             Report::LogHangs(_) => ("the disk hangs: the primary steps down", None),
-            Report::VotesStall(_) => {
-                ("no majority accepts the votes of this primary: it lets the others elect a successor", None)
-            }
+            Report::VotesStall(_) => (
+                "no majority accepts the log entries of this primary: it lets the others elect a successor",
+                None,
+            ),
             Report::ExecutionStalls(_) => (
                 "the application on this primary has stopped executing, and that of another member has not: it lets the others elect \
                  a successor",
@@ -84,9 +109,9 @@ impl Report {
                 "every secondary executes more slowly than this primary: it slows the writes, so that one of them can take over",
                 None,
             ),
-            Report::BadVoteChecksum(from) => ("a vote with a wrong checksum was dropped", Some(*from)),
+            Report::BadVoteChecksum(from) => ("a log entry with a wrong checksum was dropped", Some(*from)),
             Report::ConflictingVote(from) => (
-                "a vote was dropped: the accepted vote of this decree and ballot has another value",
+                "a log entry was dropped: the accepted entry of this decree and ballot has another value",
                 Some(*from),
             ),
             Report::AbsurdBallot(from) => (
@@ -101,9 +126,10 @@ impl Report {
                 "a message was dropped: the answer cannot be encoded in the version of the message",
                 Some(*from),
             ),
-            Report::BadDecision(from) => {
-                ("a ReconfigurationDecision was dropped: its vote is not a reconfiguration", Some(*from))
-            }
+            Report::BadDecision(from) => (
+                "a ReconfigurationDecision was dropped: its log entry does not change the members",
+                Some(*from),
+            ),
             Report::Contradicted { member, .. } => (
                 "the status that this member reports contradicts a majority and is ignored; stop the member and run `rsl \
              verify` on its directory",
@@ -121,7 +147,7 @@ impl Report {
             ),
             Report::CopiesAgain => (
                 "the others no longer serve the log after this replica's checkpoint, so it copies a newer one; if that repeats, it \
-                 cannot gain: raise checkpoint_rate here, or max_logs at the others",
+                 falls further behind: raise checkpoint_rate here, or max_logs at the others",
                 None,
             ),
             Report::NoSuccessor => ("relinquishing was ignored: no other member can take over", None),

@@ -152,12 +152,12 @@ impl Subject {
         }
     }
 
-    /// The section of the manual on recovery.
+    /// The entry of the runbook that says what to do.
     #[must_use]
     pub const fn section(self) -> &'static str {
         match self {
-            Subject::Requests => "Members that differ",
-            Subject::Answers | Subject::State => "A service that is not deterministic",
+            Subject::Requests => "docs/RECOVERY.md#members-that-differ",
+            Subject::Answers | Subject::State => "docs/RECOVERY.md#a-service-that-is-not-deterministic",
         }
     }
 }

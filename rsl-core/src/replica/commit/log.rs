@@ -292,7 +292,12 @@ impl Log {
         state.reported = Some(now);
         drop(state);
         let seconds = now.since(since).as_secs();
-        tracing::error!(alert = true, seconds, "the disk hangs: a write to the log is not finished");
+        tracing::error!(
+            alert = true,
+            seconds,
+            see = "docs/RECOVERY.md#a-disk-hangs",
+            "the disk hangs: a write to the log is not finished"
+        );
         limit.into_iter().chain([now + REPORT_INTERVAL]).min()
     }
 

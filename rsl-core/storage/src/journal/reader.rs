@@ -221,6 +221,6 @@ fn damaged(path: &Path, offset: u64) -> io::Error {
 
 /// The error for a journal that lacks records.
 pub(super) fn invalid(path: &Path, fault: &str) -> io::Error {
-    let text = format!("{}: {fault}; see \"A damaged journal\" in docs/RECOVERY.md", path.display());
+    let text = format!("{}: {fault} (see docs/RECOVERY.md#a-damaged-journal)", path.display());
     io::Error::new(io::ErrorKind::InvalidData, text)
 }

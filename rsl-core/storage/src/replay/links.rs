@@ -106,7 +106,7 @@ impl Replay<'_> {
         let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
         adjacent.or(oldest).map_or(Ok(()), |needed| {
             Err(RestoreReason::Damaged(format!(
-                "without {}, nothing proves that the votes before {} were chosen; see \"A damaged checkpoint\" in docs/RECOVERY.md",
+                "without {}, nothing proves that the log entries before {} were committed (see docs/RECOVERY.md#a-damaged-checkpoint)",
                 FileName::Checkpoint(needed),
                 vote.position()
             )))

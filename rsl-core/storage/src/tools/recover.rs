@@ -43,7 +43,7 @@ pub enum NoChoice {
     #[error("the directories belong to different sets, {0} and {1}")]
     DifferentSets(SetId, SetId),
     /// There is none.
-    #[error("no directory can be used: restore a backup (docs/RECOVERY.md)")]
+    #[error("no directory can be used: restore a backup (see docs/RECOVERY.md#all-members-are-gone)")]
     NoSurvivor,
 }
 

@@ -59,8 +59,8 @@ pub fn order_skip(
         // A log does not show what was executed. A member may even answer before its own log has the command.
         None => {
             return refused(format!(
-                "this member has not ended at position {position}, so it may have applied the command (see docs/RECOVERY.md, \"A \
-                 poison command\")"
+                "this member has not ended at position {position}, so it may have applied the command \
+                 (see docs/RECOVERY.md#a-poison-command)"
             ));
         }
     }

@@ -49,10 +49,10 @@ impl<C: Consensus> ReplicaNode<C> {
             self.summaries.members.contains(source) || self.core.status().state_members.contains(source);
         let pending = &mut self.state.service.repairs.lock().pending;
         if source == self.settings.engine.member || !is_member {
-            return Err(format!("{source} is no other member of its set"));
+            return Err(format!("{source} is not another member of its set"));
         } else if self.has_other_history() {
             return Err(format!(
-                "it has executed other requests, which another state does not mend (see docs/RECOVERY.md, \"{}\")",
+                "it has executed other requests, and the state of another member does not repair its log (see {})",
                 Subject::Requests.section()
             ));
         }
@@ -83,14 +83,15 @@ impl<C: Consensus> ReplicaNode<C> {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
             return Some(format!(
                 "it waits to skip the command at position {position}, and these members do not wait for that yet: {} (see \
-                 docs/RECOVERY.md, \"A poison command\")",
+                 docs/RECOVERY.md#a-poison-command)",
                 members.join(", ")
             ));
         }
         match self.state.service.repairs.lock().pending {
-            Some(Repair::TakeState(source)) if self.state.progress.lacks_state() => {
-                Some(format!("it copies the state of member {source}, as an operator has ordered"))
-            }
+            Some(Repair::TakeState(source)) if self.state.progress.lacks_state() => Some(format!(
+                "it copies the state of member {source}, as an operator has ordered \
+                     (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
+            )),
             _ => None,
         }
     }

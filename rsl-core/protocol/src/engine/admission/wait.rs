@@ -44,6 +44,20 @@ impl Wait {
     pub const fn ends_by_itself(&self) -> bool {
         matches!(self, Wait::Membership | Wait::Learning)
     }
+
+    /// The entry of the runbook that says what to do.
+    const fn entry(&self) -> &'static str {
+        match self {
+            Wait::Membership => "docs/RECOVERY.md#a-replica-is-not-a-member",
+            Wait::Learning => "docs/RECOVERY.md#a-member-falls-behind",
+            Wait::Founders { .. } => "docs/RECOVERY.md#a-new-set-does-not-begin",
+            Wait::OtherSet => "docs/RECOVERY.md#a-replica-would-begin-a-second-set",
+            Wait::Answers { .. } => "docs/RECOVERY.md#a-replica-waits-for-other-members",
+            Wait::SoundMembers { .. } => "docs/RECOVERY.md#too-many-members-have-lost-data",
+            Wait::History { .. } => "docs/RECOVERY.md#log-entries-are-missing",
+            Wait::Change => "docs/RECOVERY.md#a-change-of-the-members-is-undecided",
+        }
+    }
 }
 
 impl fmt::Display for Wait {
@@ -51,35 +65,47 @@ impl fmt::Display for Wait {
         let list =
             |members: &[MemberId]| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         match self {
-            Wait::Membership => return f.write_str("it is not a member, or knows no members"),
-            Wait::Learning => return f.write_str("it catches up with the others"),
-            Wait::Founders { silent } => {
-                return write!(f, "it waits for the other founders of its set: {}", list(silent));
-            }
+            Wait::Membership => f.write_str("it is not a member, or knows no members"),
+            Wait::Learning => f.write_str("it catches up with the others"),
+            Wait::Founders { silent } => write!(
+                f,
+                "it waits for the other founders of its set: {}. The set seems to be new, so start these members",
+                list(silent)
+            ),
             Wait::OtherSet => f.write_str(
-                "it would found a set, but a member of an existing set has called it; start it with the members of that set",
+                "it was started to begin a new set, but a member of an existing set has contacted it; start it without a list of \
+                 members, or with the present members of that set",
             ),
             Wait::Answers { silent } => write!(
                 f,
-                "its directory is new or has lost something, so it needs a primary that serves without it, or an answer from every other member; it waits for {}",
+                "its directory is new or has lost data, so it has to hear from a primary that works without it, or from every other \
+                 member; it waits for {}",
                 list(silent)
             ),
             Wait::SoundMembers { lost } if lost.is_empty() => {
-                f.write_str("its directory has lost something, and there is no other member to learn it from")
+                f.write_str("its directory has lost data, and there is no other member to copy the data from")
             }
             Wait::SoundMembers { lost } => write!(
                 f,
-                "its directory is new or has lost something, and so are those of {}: acknowledged requests may be missing at all \
-                 members",
+                "its directory is new or has lost data, and the same is true of these members: {}. Acknowledged requests may be \
+                 missing at all members",
                 list(lost)
             ),
-            Wait::History { decree } => {
-                write!(f, "its directory has held decree {decree}, and no member has delivered the history up to there")
-            }
+            Wait::History { decree } => write!(
+                f,
+                "its directory once held the log up to decree {decree}, and no other member has delivered all of those entries"
+            ),
             Wait::Change => f.write_str(
-                "its directory is new or has lost something, and a majority of sound members has to decide a change of members first",
+                "its directory is new or has lost data, and a change of the members is undecided; a majority of members with complete \
+                 logs has to decide the change first",
             ),
         }?;
-        f.write_str(" (see docs/RECOVERY.md; `rsl vouch DIR` lets it vote as it is)")
+        let last_resort = match self {
+            Wait::Membership | Wait::Learning | Wait::Founders { .. } | Wait::OtherSet => "",
+            Wait::Answers { .. } | Wait::SoundMembers { .. } | Wait::History { .. } | Wait::Change => {
+                "; as a last resort, `rsl vouch DIR` lets it vote as it is"
+            }
+        };
+        write!(f, " (see {}{last_resort})", self.entry())
     }
 }

@@ -60,20 +60,21 @@ impl fmt::Display for IdentityAlert {
             IdentityAlert::OtherSet { member, address, theirs, own } => write!(
                 f,
                 "member {member} at {address} runs on the directory of another replica set: its messages are dropped. Its \
-                 set is {theirs}, this one is {own}. Stop it and start it on its own directory; if that is lost, move \
-                 this one aside"
+                 set is {theirs}, and this replica's set is {own}. Stop that member and start it on its own directory \
+                 (see docs/RECOVERY.md#a-member-of-another-set)"
             ),
             IdentityAlert::Outsider { member, theirs, own } => write!(
                 f,
-                "this replica takes no part: its directory belongs to replica set {own}, member {member} and the set it \
-                 works in to {theirs}. If the set is being restored, continue with the other members. Otherwise stop this \
-                 replica and keep its directory: it may have requests that the set lacks (see docs/RECOVERY.md)"
+                "this replica takes no part: its directory belongs to replica set {own}, but member {member} works in \
+                 set {theirs}. If the set is being restored, continue with the other members. Otherwise stop this \
+                 replica and keep its directory: it may have requests that the set lacks \
+                 (see docs/RECOVERY.md#a-member-of-another-set)"
             ),
             IdentityAlert::Elsewhere { member, listens, configured } => write!(
                 f,
                 "a process at {listens} claims to be member {member}, which the set knows at port {configured}: its \
                  messages are dropped. If it runs on a copy of the member's directory, stop it; if the member has moved, \
-                 change the configuration to its new address"
+                 change the configuration to its new address (see docs/RECOVERY.md#a-member-has-moved)"
             ),
         }
     }
