@@ -12,7 +12,7 @@ pages=$stage/pages
 rm -rf $stage
 mkdir -p $pages
 cp docs/book/book.toml docs/book/book.css $stage
-cp -R README.md CONTRIBUTING.md docs $pages
+cp -R README.md CHANGELOG.md CONTRIBUTING.md docs $pages
 for page in README.md csharp-bindings/README.md csharp-bindings/Replicated/README.md migration/benches/peers/README.md docs/*.md docs/*/*.md; do
     grep -o ']([^)#]*' "$page" | sed "s,^](,$(dirname "$page")/,"
 done | sort -u | while read -r file; do
