@@ -110,19 +110,19 @@ impl LegacyBarrier {
     pub const fn texts(self) -> (&'static str, &'static str) {
         match self {
             LegacyBarrier::Journal => (
-                "acknowledged votes may be only in the journal (`journal.dat`)",
-                "end the replica in order, or run `rsl convert DIR --leave-journal`",
+                "acknowledged log entries may be only in the journal (`journal.dat`)",
+                "start this library again and shut it down cleanly, or run `rsl convert DIR --leave-journal`",
             ),
             LegacyBarrier::Learning => (
                 "the replica has not learned all that it may have lost (`promise.dat`)",
-                "let this library run until it votes",
+                "keep this library running until the replica votes again",
             ),
             LegacyBarrier::LinkedCheckpoint(_) => (
-                "the newest checkpoint has a vote of version 7, which legacy cannot read",
+                "the newest checkpoint uses protocol version 7, which the legacy library cannot read",
                 "there is no way back from version 7",
             ),
             LegacyBarrier::NonVoting => (
-                "the set has non-voting members, which legacy would count for a majority",
+                "the set has non-voting members, which the legacy library would count for a majority",
                 "promote or remove them while this library runs here",
             ),
             LegacyBarrier::StateOnDisk => (
