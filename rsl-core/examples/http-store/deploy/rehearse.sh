@@ -1,8 +1,8 @@
 #!/bin/bash
 # Tests what store.yaml relies on, in network namespaces of its own: names that resolve late, certificates from a secret, new
-# addresses, SIGTERM, and a rolling restart that /readyz paces.
+# addresses, SIGTERM, and a rolling restart that is paced as rollout.sh does it.
 #
-# Usage: rehearse.sh HTTP_STORE RSL. It needs unshare, ip, curl and openssl.
+# Usage: rehearse.sh HTTP_STORE RSL. It needs unshare, nsenter, ip, curl and openssl.
 set -euo pipefail
 if [[ -z ${INSIDE:-} ]]; then
     # Every process ends with the namespace.
@@ -54,6 +54,9 @@ start() {
 }
 publish() { for each in 0 1 2; do echo "${address[each]} store-$each.store"; done >hosts; }
 probe() { curl --silent --fail --max-time 2 --output /dev/null "http://${address[$1]}:9464/$2"; }
+can_spare_one() {
+    nsenter --target "${pid[$1]}" --net "$rsl" monitor --ready-for-swap localhost:4101 --tls-thumbprints "$STORE_THUMBPRINTS" >/dev/null
+}
 put() { curl --silent --fail --max-time 2 --output /dev/null -X PUT -d "$2" "http://${address[$1]}:8000/keys/colour"; }
 
 for pod in 0 1 2; do start $pod; done
@@ -71,10 +74,12 @@ curl --silent "http://${address[0]}:9464/metrics" | grep '^rsl_tls{.* 1$' >/dev/
 
 for pod in 2 1 0; do
     until_true put $(((pod + 1) % 3)) "before $pod"
+    until_true can_spare_one $pod
     kill -TERM "${pid[pod]}"
     wait "${pid[pod]}" || fail "store-$pod has ended with code $?"
     # The other two are a majority only if the last restarted one counts.
     until_true put $(((pod + 1) % 3)) "without $pod"
+    ! can_spare_one $(((pod + 1) % 3)) || fail "a rollout would take a second member"
     start $pod
     publish
     SECONDS=0
@@ -83,6 +88,6 @@ for pod in 2 1 0; do
     [[ $(curl --silent --max-time 10 "http://${address[pod]}:8000/keys/colour") == "without $pod" ]] || fail "store-$pod has an old value"
 done
 cd volume-0
-"$rsl" member list data/store-0 --ssl-thumbs "$STORE_THUMBPRINTS"
-"$rsl" backup data/store-0 ../backup --on store-0 --ssl-thumbs "$STORE_THUMBPRINTS"
+"$rsl" member list data/store-0 --tls-thumbprints "$STORE_THUMBPRINTS"
+"$rsl" backup data/store-0 ../backup --on store-0 --tls-thumbprints "$STORE_THUMBPRINTS"
 echo passed

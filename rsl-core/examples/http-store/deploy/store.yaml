@@ -5,7 +5,9 @@
 #   kubectl create secret generic store-tls --from-file=tls.key --from-file=tls.crt \
 #       --from-literal=thumbprints="$(openssl x509 -in tls.crt -noout -fingerprint -sha256 | tr -d : | cut -d= -f2)"
 #   kubectl apply -f store.yaml
-#   kubectl exec store-0 -- sh -c 'rsl member list data/store-0 --ssl-thumbs "$STORE_THUMBPRINTS"'
+#   kubectl exec store-0 -- sh -c 'rsl member list data/store-0 --tls-thumbprints "$STORE_THUMBPRINTS"'
+#
+# To update the pods, change this file, apply it, and run rollout.sh. Applying it alone restarts no pod.
 #
 # `replicas` does not change the members of the set: see docs/ADMINISTRATION.md.
 apiVersion: v1
@@ -46,8 +48,11 @@ metadata:
 spec:
   serviceName: store
   replicas: 3
-  # The first member is not ready without a second one. Updates still go one by one, and wait for /readyz.
+  # The first member is not ready without a second one.
   podManagementPolicy: Parallel
+  # A rolling update ignores the disruption budget, and may delete a working pod while another one is down. That would remove the
+  # majority. rollout.sh replaces a pod only while the set can spare it.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: store}
   template:
