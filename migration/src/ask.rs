@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
-use std::net::{SocketAddr, SocketAddrV4, ToSocketAddrs as _};
+use std::net::SocketAddrV4;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use migration::text_input::values::resolve;
 use rsl_core::format::{CheckpointHeader, PAGE};
 use rsl_core::net::address::{real, stand_in};
 use rsl_core::net::admin::{self, Way};
@@ -55,9 +56,7 @@ pub(crate) fn ask_all(names: &[String], timeout: Duration) -> Vec<Result<Answer,
 /// Queries the replica at `HOST:PORT`, and returns its learn port too. The port may be its packet port, if the learn port is the
 /// next one.
 pub(crate) fn find(name: &str, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
-    let mut addresses: Vec<SocketAddr> =
-        name.to_socket_addrs().map_err(|error| format!("{name}: {error}"))?.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
+    let addresses = resolve(name)?;
     let addresses = addresses.iter().map(|address| SocketAddrV4::new(stand_in(address.ip()), address.port()));
     find_among(addresses, timeout).unwrap_or_else(|| Err(format!("{name} has no address")))
 }

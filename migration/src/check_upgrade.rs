@@ -29,13 +29,13 @@ const LEGACY_BATCH: u64 = 10 * MIB;
 /// The maximum overhead of a PrepareAccepted around its vote, including the packet header.
 const ENVELOPE: u64 = ProtocolVersion::V6.base_size() as u64 + 16;
 
-/// Check whether this library can take over a legacy replica's working directory, and whether a way back exists.
+/// Check whether this library can take over a legacy replica's member directory, and whether a way back exists.
 ///
 /// Reads only; stop the process first. Exit code 0: it can, and there is no danger; 1: it cannot, or there is a
 /// danger, with one line for each reason; 2: the directory cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The working directory.
+    /// The member directory.
     dir: PathBuf,
     /// The message limit of the replicas in MiB (m_maxMessageSizeMB), the smallest if they differ.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=4095))]
@@ -224,8 +224,9 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
     }
     let (accepted, theirs) = (start.accepted.decree().0, legacy.state.accepted.decree.0);
     if theirs != accepted {
-        reasons
-            .push(format!("a legacy replica finds votes through decree {theirs}, this library {accepted}"));
+        reasons.push(format!(
+            "a legacy replica finds log entries through decree {theirs}, this library {accepted}"
+        ));
     }
     if legacy.state.promised != start.promised {
         reasons.push(format!(

@@ -18,6 +18,7 @@ use crate::inspect::legacy::is_host_directory;
 use crate::inspect::restart::is_usable;
 use crate::inspect::survey::require_directory;
 use crate::output;
+use crate::text_input::values::warn_about;
 
 /// Change the files of a stopped replica for another version, other members or a legacy replica.
 ///
@@ -29,7 +30,7 @@ use crate::output;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
 pub struct Args {
-    /// The working directory.
+    /// The member directory.
     dir: PathBuf,
     /// Cut every log after its last record, before a legacy replica takes over. This removes zeroes, an incomplete
     /// page or a torn record.
@@ -66,17 +67,7 @@ impl FromStr for List {
 
     fn from_str(text: &str) -> Result<List, String> {
         let members = Member::parse_list(text).map_err(|error| error.to_string())?;
-        let node = |member: Member| {
-            Ok(Node {
-                id: member.id.parse().map_err(|error| format!("{}: {error}", member.id))?,
-                ip: *member.address.ip(),
-                rsl_port: member.address.port(),
-                learn_port: member.learn_port.unwrap_or(0),
-                app_port: 0,
-                host_name: member.host_name.unwrap_or_default().into(),
-            })
-        };
-        members.into_iter().map(node).collect::<Result<_, String>>().map(List)
+        members.iter().map(Member::node).collect::<Result<_, _>>().map(List)
     }
 }
 
@@ -89,7 +80,7 @@ impl FromStr for Reconfiguration {
 
     fn from_str(text: &str) -> Result<Reconfiguration, String> {
         let (decree, list) = text.split_once('=').ok_or("expected DECREE=LIST")?;
-        let decree = decree.parse().map_err(|_| format!("{decree} is no decree"))?;
+        let decree = decree.trim().parse().map_err(|_| format!("{decree} is no decree"))?;
         Ok(Reconfiguration(Decree(decree), list.parse()?))
     }
 }
@@ -112,6 +103,7 @@ impl Args {
         require_directory(&self.dir)?;
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
         let mut conversion = Conversion::new(&disk, &self.dir);
+        self.members.iter().for_each(|List(nodes)| warn_about(nodes));
         conversion.truncate = self.truncate;
         conversion.members = self.members.clone().map(|list| list.0);
         conversion.checkpoint_version = self.checkpoint_version.and_then(ProtocolVersion::from_number);

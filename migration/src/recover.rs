@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rsl_core::format::{PROGRESS_FILE, Progress, Promise};
+use rsl_core::replica::{PrivateDisk, make_private};
 use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
 use rsl_core::storage::{Disk, OsDisk, PlannedStart, Survivor};
 use rsl_core::types::{Decree, Node};
@@ -20,6 +21,7 @@ use crate::inspect::restart::is_usable;
 use crate::inspect::store;
 use crate::inspect::survey::require_directory;
 use crate::output;
+use crate::text_input::values::warn_about;
 
 /// Make a new replica set from the directories that are left after a majority was lost for good.
 ///
@@ -31,10 +33,10 @@ use crate::output;
 /// cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The working directories that are left.
+    /// The member directories that are left.
     #[arg(required = true, value_name = "DIR")]
     directories: Vec<PathBuf>,
-    /// The members of the new set: id@ip:port[:learnport][/hostname],...
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
     #[arg(long, value_name = "LIST", requires = "into")]
     members: Option<List>,
     /// Where the new directories are made, one for each member, named after its id. It must not contain them yet.
@@ -109,6 +111,7 @@ impl Args {
             output::print_line(format_args!("problem  {problem}"));
             return Ok(false);
         }
+        warn_about(nodes);
         self.warn_about_old_addresses(best.start(), nodes);
         if self.dry_run {
             output::print_line("Nothing was written, because of --dry-run.");
@@ -126,7 +129,7 @@ impl Args {
             if old.iter().any(|other| other.id == node.id) || old.iter().find(same_address).is_some() {
                 output::print_line(format_args!(
                     "Warning: member {} has the id or the address of an old member. A legacy replica that returns there, or \
-                     still has it in its configuration, is not recognised as a stranger: make sure that none can start.",
+                     still has it in its configuration, is not recognised as a member of another set: make sure that none can start.",
                     node.id
                 ));
             }
@@ -148,7 +151,7 @@ fn warn_about_losses(survivor: &Survivor, last: Decree) {
         fs::read(survivor.path().join(PROGRESS_FILE)).ok().and_then(|bytes| Progress::decode(&bytes.into()));
     if let Some(held) = missing.max(progress.map(|progress| progress.chosen)).filter(|held| *held > last) {
         output::print_line(format_args!(
-            "Lost: votes up to decree {held}, which {path} had accepted and no longer has."
+            "Lost: votes up to decree {held}, which are log entries that {path} had accepted and no longer has."
         ));
     }
 }
@@ -168,13 +171,14 @@ fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
 
 /// Creates the new members' directories.
 fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
     create_directories(&*disk, into)?;
     let stage = tempfile::Builder::new().prefix("recover-").tempdir_in(into)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let (set, directories) =
         NewSet { nodes, into, stage: stage.path(), now }.make(&disk, from, &mut random)?;
     for directory in directories {
+        make_private(&directory);
         output::print_line(format_args!("done     {}", directory.display()));
     }
     output::print_line("");

@@ -7,6 +7,7 @@ use std::time::Duration;
 use comfy_table::{Table, presets};
 use migration::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 use migration::output;
+use migration::text_input::values::duration;
 use migration::tls::TlsArgs;
 use rsl_core::types::{Ballot, Escaped};
 use serde_json::{Value, json};
@@ -21,11 +22,11 @@ use crate::ask::{Answer, ask_all, role, version};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The replicas.
-    #[arg(required = true, value_name = "HOST:PORT")]
+    #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
     replicas: Vec<String>,
-    /// Timeout for each replica, in seconds.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    timeout: u64,
+    /// How long to wait for each replica, such as 5s or 500ms.
+    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=Duration::from_secs(3600)))]
+    timeout: Duration,
     /// Print one JSON object: {"replicas": [...]}.
     #[arg(long)]
     json: bool,
@@ -36,12 +37,11 @@ pub(crate) struct Args {
 impl Args {
     /// Queries all replicas and prints the answers.
     pub(crate) fn run(self) -> ExitCode {
-        if let Err(why) = self.tls.apply() {
+        if let Err(why) = self.tls.apply_with_environment() {
             output::print_error(format_args!("rsl status: {why}"));
             return ExitCode::from(2);
         }
-        let timeout = Duration::from_secs(self.timeout);
-        let answers = ask_all(&self.replicas, timeout);
+        let answers = ask_all(&self.replicas, self.timeout);
         let all_answered = answers.iter().all(Result::is_ok);
         let named = self.replicas.iter().zip(&answers);
         if self.json {

@@ -1,58 +1,103 @@
 //! TLS for the tools: the options that all of them share, and certificates for rehearsals.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::{Arg, ArgMatches, Command, FromArgMatches, value_parser};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use rsl_core::net::tls::Thumbprint;
 use rsl_core::replica::{CertificateSource, Tls};
+use rsl_core::settings::{ALL, Setting, configure_tls, unknown_variables};
 
-/// How connections to replicas are protected.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub struct TlsArgs {
-    /// Use TLS: the thumbprints of the accepted certificates. The first one that is here is shown to the others.
-    #[arg(long, value_name = "A[,B]")]
-    ssl_thumbs: Option<String>,
-    /// With TLS, also check that certificates are valid now and lead to a trusted root.
-    #[arg(long)]
-    ssl_validate_ca: bool,
-    /// Where certificates and private keys are: dir:/path or file:/path. Default: the environment variable
-    /// RSL_TLS_CERTS, else /etc/rsl/certs.
-    #[arg(long, value_name = "SOURCE")]
-    ssl_certificates: Option<String>,
-    /// With TLS, accept a member only if its certificate names it: the alternative name URI:rsl:member:ID.
-    #[arg(long)]
-    ssl_member_names: bool,
-    /// With TLS, end open connections when changed certificates or revocation lists no longer accept the peer.
-    #[arg(long)]
-    ssl_end_refused: bool,
+use crate::output;
+
+/// How connections to replicas are protected: a flag for each setting for TLS, in the order of the command line.
+#[derive(Clone, Debug, Default)]
+pub struct TlsArgs(Vec<(String, OsString)>);
+
+fn settings() -> impl Iterator<Item = &'static Setting> {
+    ALL.iter().filter(|setting| setting.is_for_tls())
+}
+
+fn flag(setting: &Setting) -> String {
+    setting.name.replace('_', "-")
 }
 
 impl TlsArgs {
-    /// Sets TLS up for this process.
+    /// Sets TLS up for this process from the flags alone, as the host contract wants it.
     ///
     /// # Errors
-    /// When a thumbprint is malformed or matches no certificate.
+    /// When a value is malformed, or no certificate fits.
     pub fn apply(&self) -> Result<(), String> {
-        let tls = Tls::process();
-        tls.set_member_names(self.ssl_member_names);
-        tls.set_end_refused(self.ssl_end_refused);
-        if let Some(source) = &self.ssl_certificates {
-            let source: CertificateSource = source.parse().map_err(|error| format!("{error}"))?;
-            tls.set_source(source).map_err(|error| error.to_string())?;
+        self.apply_after(Vec::new())
+    }
+
+    /// Like [`apply`](Self::apply), but a setting without a flag comes from its environment variable. So the tool works without
+    /// flags in the environment of a service.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn apply_with_environment(&self) -> Result<(), String> {
+        let read = |name: String| {
+            std::env::var_os(&name).filter(|value| !value.is_empty()).map(|value| (name, value))
+        };
+        self.apply_after(settings().map(Setting::variable).filter_map(read).collect())
+    }
+
+    fn apply_after(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
+        unknown_variables()
+            .iter()
+            .for_each(|warning| output::print_error(format_args!("warning: {warning}")));
+        // A script whose variable is not set must not get plain text.
+        if let Some((flag, _)) = self.0.iter().find(|(_, value)| value.to_string_lossy().trim().is_empty()) {
+            return Err(format!("{flag} is empty"));
         }
-        let Some(thumbprints) = &self.ssl_thumbs else {
-            let wanted = self.ssl_validate_ca
-                || self.ssl_certificates.is_some()
-                || self.ssl_member_names
-                || self.ssl_end_refused;
-            return if wanted { Err("--ssl-thumbs is missing".to_owned()) } else { Ok(()) };
-        };
-        let (a, b) = match thumbprints.split_once(',') {
-            Some((a, b)) => (a, Some(b)),
-            None => (thumbprints.as_str(), None),
-        };
-        tls.set_thumbprints(Some(a), b, self.ssl_validate_ca, self.ssl_validate_ca)
-            .map_err(|error| error.to_string())
+        let all = variables.iter().chain(&self.0).map(|(name, value)| (name.as_str(), value.as_os_str()));
+        configure_tls(&Tls::process(), all).map_err(|error| error.to_string())
+    }
+}
+
+impl FromArgMatches for TlsArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<TlsArgs, clap::Error> {
+        let mut flags: Vec<String> = settings()
+            .flat_map(|setting| setting.other_name.map(str::to_owned).into_iter().chain([flag(setting)]))
+            .collect();
+        flags.sort_by_key(|flag| matches.index_of(flag));
+        let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
+        Ok(TlsArgs(flags.iter().filter_map(value).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = TlsArgs::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl clap::Args for TlsArgs {
+    fn augment_args(mut command: Command) -> Command {
+        for setting in settings() {
+            let arg = |flag: String| {
+                let arg = Arg::new(flag.clone())
+                    .long(flag)
+                    .value_name("VALUE")
+                    .value_parser(value_parser!(OsString));
+                arg.default_missing_values(setting.alone).help_heading("TLS")
+            };
+            let is_switch = setting.alone.is_some();
+            let also = setting.other_name.map(|other| format!(" Also --{other}.")).unwrap_or_default();
+            let help = format!("{} VALUE is {}.{also}", setting.about(), setting.form);
+            command = command.arg(arg(flag(setting)).num_args(usize::from(!is_switch)..=1).help(help));
+            // A switch under its earlier name takes no value, so an address may follow it.
+            let earlier = setting
+                .other_name
+                .map(|other| arg(other.to_owned()).num_args(usize::from(!is_switch)).hide(true));
+            command = command.args(earlier);
+        }
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        TlsArgs::augment_args(command)
     }
 }
 

@@ -1,4 +1,4 @@
-//! `rsl verify`: checks a file or a working directory, including every checksum.
+//! `rsl verify`: checks a file or a member directory, including every checksum.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -12,14 +12,14 @@ use crate::inspect::survey::{ShowNothing, Surveyed, survey};
 use crate::inspect::{identity, store, write_problems};
 use crate::output;
 
-/// Check a log, a checkpoint, defunct.txt or a whole working directory, block checksums included.
+/// Check a log, a checkpoint, defunct.txt or a whole member directory, block checksums included.
 ///
 /// Prints nothing if everything is intact, except a note for a directory whose state is on disk: its store is not checked.
 /// Exit code 0: intact; 1: damaged, or a replica would not start on the directory, or it contains no replica files, or the
 /// file only points to a state on disk and so is no backup, with one line for each problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A log or a checkpoint under any name, defunct.txt, or a working directory.
+    /// A log or a checkpoint under any name, defunct.txt, or a member directory.
     path: PathBuf,
     /// One JSON value instead of text.
     #[arg(long)]

@@ -15,7 +15,7 @@ use crate::output;
 /// return with their directories. Exit code 0: vouched; 1: the directory does not wait, or cannot be written.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The data directory of the replica, which holds its logs.
+    /// The member directory of the replica, which holds its logs.
     directory: PathBuf,
 }
 

@@ -150,7 +150,7 @@ fn failed(error: &StartError, title: &str) -> Fail {
     let code = match error {
         StartError::Config(_) => RSL_E_CONFIG,
         StartError::Restore(_) | StartError::NoMemberSet => RSL_E_CORRUPT,
-        StartError::Listen(_) | StartError::ListenLearn(_) => RSL_E_NETWORK,
+        StartError::Listen(_) | StartError::ListenLearn(_) | StartError::AdminSocket(_) => RSL_E_NETWORK,
         StartError::Directory(_) | StartError::Thread(_) => RSL_E_IO,
         _ => crate::codes::RSL_INVALID_PARAMETER,
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::node::files::Watch;
-use rsl_core::replica::{Copying, write_backup, write_state_backup};
+use rsl_core::replica::{Copying, check_backup_path, write_backup, write_state_backup};
 use rsl_core::storage::tools::Exactly;
 use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::{Decree, MemberId};
@@ -29,7 +29,7 @@ const READY: Duration = Duration::from_secs(10);
 pub(crate) struct CheckpointArgs {
     #[command(flatten)]
     common: Common,
-    /// The member that saves it. Name the primary only if its service changes no state before a request is executed.
+    /// The member that saves it. Name the primary only if its service changes no state before a request is applied.
     #[arg(long, value_name = "ID", value_parser = member_id)]
     on: Option<MemberId>,
 }
@@ -87,7 +87,9 @@ fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
             (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
             (None, None) => {
                 // The reason is usually that of the primary too, and names the next step.
-                primary.or(others.first()).map_or(Ok(()), Contact::takes_commands)?;
+                if let Some(member) = primary.or(others.first()) {
+                    member.entrance_for(&Request::Checkpoint(member.said.passed))?;
+                }
                 Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
                      replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
                     .to_owned())
@@ -145,7 +147,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     checkpoint: CheckpointArgs,
-    /// The backup.
+    /// The backup. Only its owner can read it, and it cannot be a file of a replica.
     file: PathBuf,
     /// Copy the newest checkpoint that there is. That needs no majority, and lacks the later requests.
     #[arg(long)]
@@ -155,6 +157,7 @@ pub(crate) struct BackupArgs {
 impl BackupArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
+            check_backup_path(&self.file).map_err(|error| format!("{}: {error}", self.file.display()))?;
             let source = if self.existing { self.newest(set)? } else { self.checkpoint.take(set)? };
             let (member, decree) = self.copy(set, &source)?;
             let (file, size) = (self.file.display(), std::fs::metadata(&self.file).map_or(0, |file| file.len()));
@@ -191,7 +194,7 @@ impl BackupArgs {
                 } else if copying.standstill() >= set.timeout {
                     failures.push(format!(
                         "no member has sent anything of its state for {} s",
-                        set.timeout.as_secs()
+                        set.timeout.as_secs_f64()
                     ));
                     return Err(failures.join("; "));
                 }

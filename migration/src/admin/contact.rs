@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 use std::path::{Component, Path, PathBuf, Prefix};
 use std::time::Duration;
 
+use migration::text_input::values::address;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
@@ -20,6 +21,9 @@ pub(super) const SLOW: Duration = Duration::from_secs(30);
 
 /// What messages say of a replica that does not describe itself.
 pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
+
+/// What they say of one that has taken a request and closed the connection.
+pub(super) const NO_ANSWER: &str = "has not answered, so the result is not known";
 
 /// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
@@ -40,7 +44,7 @@ fn is_on_this_machine(path: &Path) -> bool {
 type Answered = (Answer, Box<dyn Read>);
 
 #[derive(Clone, Debug)]
-enum Place {
+pub(super) enum Place {
     Port(SocketAddrV4),
     Socket(PathBuf),
 }
@@ -69,7 +73,7 @@ impl Contact {
     /// The replica that an operator has named.
     pub(super) fn open(name: &str) -> Result<Contact, String> {
         let path = Path::new(name);
-        if !path.exists() && !name.contains(['/', '\\']) {
+        if !path.exists() && (!name.contains(['/', '\\']) || address(name).is_ok()) {
             return Contact::at(name.trim());
         }
         let socket = if path.is_dir() { path.join("admin.sock") } else { path.to_owned() };
@@ -123,6 +127,11 @@ impl Contact {
         self.entrance().map(drop)
     }
 
+    /// Where it takes this request. If it takes none from here, it gets the request all the same, so that its log shows the attempt.
+    pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
+        self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUICK))))
+    }
+
     /// What it has executed, and where it knows members to differ.
     pub(super) fn findings(&self) -> Result<Findings, String> {
         match self.place.with(|way| admin::ask(way, &Request::Findings, QUICK)) {
@@ -142,10 +151,8 @@ impl Contact {
 
     /// Sends a request. `None`: it is not the primary.
     pub(super) fn command(&self, request: &Request) -> Result<Option<Answered>, String> {
-        let asked = self.entrance()?.with(|way| admin::ask(way, request, SLOW));
-        match asked.map_err(|error| {
-            format!("member {} has not answered, so the result is not known: {error}", self.id())
-        })? {
+        let asked = self.entrance_for(request)?.with(|way| admin::ask(way, request, SLOW));
+        match asked.map_err(|error| format!("member {} {NO_ANSWER}: {error}", self.id()))? {
             (Answer::Failed(why), _) => Err(why),
             (Answer::NotPrimary, _) => Ok(None),
             answered => Ok(Some(answered)),

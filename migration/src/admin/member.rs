@@ -1,18 +1,19 @@
 //! `rsl member` and `rsl transfer`.
 
-use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use migration::host::Member;
+use migration::text_input::values::warn_about;
 use rsl_core::replica::Absence;
 use rsl_core::types::{Decree, MemberId, Node};
 use rsl_core::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
-use super::contact::RUNS_LEGACY;
+use super::contact::{NO_ANSWER, RUNS_LEGACY};
+use super::relocate::check_move;
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
@@ -21,7 +22,7 @@ use crate::ask::host;
 const TRANSFER: Duration = Duration::from_secs(15);
 const ASK_AGAIN: Duration = Duration::from_secs(3);
 
-/// List, add, promote or remove the members of a running set.
+/// List, add, promote, demote, move or remove the members of a running set.
 ///
 /// Changes need the setting `admin` at the primary; see docs/ADMINISTRATION.md. Exit code 0: done; 1: refused, or not known.
 #[derive(Debug, clap::Args)]
@@ -32,7 +33,7 @@ pub(crate) struct MemberArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the members, their votes and their state. It needs no permission.
+    /// Show the members, whether they vote, and their state. It needs no permission.
     List(Common),
     /// Add a member. It joins without a vote, and gets one when it has caught up.
     ///
@@ -54,6 +55,21 @@ enum Command {
     },
     /// Give a non-voting member its vote, when it has caught up.
     Promote(Change),
+    /// Take a member's right to vote. It keeps applying requests and serving reads, but counts for no majority and never leads.
+    Demote(Change),
+    /// Give a member another address.
+    ///
+    /// Stop its replica, move its directory if the machine changes, and start it at the new address. Then run this command, while a
+    /// majority of the other members runs. It waits until the member has caught up.
+    Move {
+        #[command(flatten)]
+        common: Common,
+        /// The member with its new address: ID@HOST:PORT[:LEARNPORT].
+        #[arg(value_name = "MOVED", value_parser = new_member)]
+        node: Node,
+        #[command(flatten)]
+        force: Force,
+    },
     /// Remove a member. Its replica stays inactive until it is ended.
     Remove(Change),
 }
@@ -76,17 +92,7 @@ struct Force {
     force: bool,
 }
 
-/// Takes the form of `--members`, and a host name in the place of the address.
 fn new_member(text: &str) -> Result<Node, String> {
-    let text = text.trim();
-    let parts = text.split_once('@').and_then(|(id, rest)| Some((id, rest.split_once(':')?)));
-    let is_name = |host: &str| {
-        host.parse::<Ipv4Addr>().is_err() && host.contains(char::is_alphabetic) && !host.starts_with('[')
-    };
-    let text = match parts {
-        Some((id, (host, ports))) if is_name(host) => format!("{id}@0.0.0.0:{ports}/{host}"),
-        _ => text.to_owned(),
-    };
     text.parse::<Member>().map_err(|error| error.to_string())?.node()
 }
 
@@ -117,6 +123,7 @@ impl MemberArgs {
             Command::Promote(Change { common, id, force: Force { force } }) => {
                 common.run("member promote", |set| {
                     set.primary()?;
+                    let id = set.meant(id);
                     if !set.node(id)?.is_voting() {
                         if !force {
                             catch_up(set, id)?;
@@ -126,8 +133,34 @@ impl MemberArgs {
                     Ok(changed(set, format_args!("member {id} votes")))
                 })
             }
+            Command::Demote(Change { common, id, force: Force { force } }) => {
+                common.run("member demote", |set| {
+                    set.primary()?;
+                    let id = set.meant(id);
+                    if set.node(id)?.is_voting() {
+                        change(set, Edit::Demote(id), force)?;
+                    }
+                    Ok(changed(set, format_args!("member {id} is a non-voting member")))
+                })
+            }
+            Command::Move { common, node, force: Force { force } } => common.run("member move", |set| {
+                set.primary()?;
+                let old = set.node(set.meant(node.id))?.clone();
+                let new = Node { id: old.id, app_port: old.app_port, ..node.voting(old.is_voting()) };
+                if new != old {
+                    if !force {
+                        check_move(&old, &new)?;
+                    }
+                    change(set, Edit::Move(new.clone()), force)?;
+                }
+                if !force {
+                    catch_up(set, new.id).map_err(|why| format!("the address is changed, but {why}"))?;
+                }
+                Ok(changed(set, format_args!("member {} is at {}:{}", new.id, host(&new), new.rsl_port)))
+            }),
             Command::Remove(Change { common, id, force: Force { force } }) => {
                 common.run("member remove", |set| {
+                    let id = set.meant(id);
                     change(set, Edit::Remove(id), force)?;
                     Ok(changed(set, format_args!("member {id} is removed, and its replica can be ended")))
                 })
@@ -161,10 +194,24 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
             format!("adding member {}{}", node.id, if node.is_voting() { "" } else { " without a vote" })
         }
         Edit::Promote(id) => format!("giving member {id} its vote"),
+        Edit::Demote(id) => format!("taking the right to vote from member {id}"),
+        Edit::Move(node) => format!("changing the address of member {}", node.id),
         _ => "removing the member".to_owned(),
     };
     set.progress(what);
-    set.command_primary(&Request::Change { edit, force })?;
+    if let Edit::Add(node) | Edit::Move(node) = &edit {
+        let others = set.members.nodes.iter().filter(|other| other.id != node.id);
+        warn_about(&others.chain([node]).cloned().collect::<Vec<_>>());
+    }
+    // A release that does not know a request closes the connection.
+    let is_new = matches!(edit, Edit::Demote(_) | Edit::Move(_));
+    set.command_primary(&Request::Change { edit, force }).map_err(|why| {
+        if is_new && why.contains(NO_ANSWER) {
+            format!("{why}; a primary of an earlier release does not know this change")
+        } else {
+            why
+        }
+    })?;
     set.survey();
     if force {
         Ok(())

@@ -6,6 +6,7 @@ mod backup;
 mod check;
 mod contact;
 mod member;
+mod relocate;
 mod repair;
 mod restore;
 mod set;
@@ -15,8 +16,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use migration::output;
+use migration::text_input::values::{duration, member_id};
 use migration::tls::TlsArgs;
-use rsl_core::types::{Escaped, MemberId};
+use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
 pub(crate) use backup::{BackupArgs, CheckpointArgs};
@@ -27,15 +29,17 @@ pub(crate) use restore::RestoreArgs;
 use set::Set;
 pub(crate) use skip::SkipArgs;
 
+const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// The arguments that every command for a running set has.
 #[derive(Debug, clap::Args)]
 struct Common {
-    /// Any member: HOST:PORT (its packet port or its learn port), its local socket, or its data directory.
+    /// Any member: HOST:PORT (its packet port or its learn port), its local socket, or its member directory.
     #[arg(value_name = "MEMBER")]
     member: String,
-    /// Give up when a step takes longer, in seconds. What was begun continues in the set.
-    #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=604_800))]
-    timeout: u64,
+    /// Give up when a step takes longer than this, such as 30s or 10m. What was begun continues in the set.
+    #[arg(long, default_value = "10m", value_name = "TIME", value_parser = duration(Duration::from_millis(1)..=WEEK))]
+    timeout: Duration,
     /// Print one JSON object with "ok", and no progress.
     #[arg(long)]
     json: bool,
@@ -48,8 +52,8 @@ struct Done(String, Value);
 
 impl Common {
     fn run(&self, name: &str, command: impl FnOnce(&mut Set) -> Result<Done, String>) -> ExitCode {
-        let open = || Set::open(&self.member, Duration::from_secs(self.timeout), !self.json);
-        finish(name, self.json, self.tls.apply().and_then(|()| command(&mut open()?)))
+        let open = || Set::open(&self.member, self.timeout, !self.json);
+        finish(name, self.json, self.tls.apply_with_environment().and_then(|()| command(&mut open()?)))
     }
 }
 
@@ -70,8 +74,4 @@ fn finish(name: &str, as_json: bool, result: Result<Done, String>) -> ExitCode {
 
 fn line(text: impl std::fmt::Display) -> String {
     Escaped(text).to_string()
-}
-
-fn member_id(text: &str) -> Result<MemberId, String> {
-    text.trim().parse().map_err(|error| format!("{error}"))
 }

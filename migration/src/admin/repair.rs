@@ -82,7 +82,7 @@ impl ResetTimeArgs {
                 now if now.said.passed >= asked.said.accepted.max(before.said.passed.next()) => {
                     Ok(Step::Done(()))
                 }
-                _ => Ok(Step::Waits("the new time is not chosen yet".to_owned())),
+                _ => Ok(Step::Waits("the new time is not committed yet".to_owned())),
             })?;
             Ok(Done("the time of the set is that of a majority of its clocks".to_owned(), json!({})))
         })

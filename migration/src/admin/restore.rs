@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use migration::host::{Member, MemberList};
 use migration::text_input::Moment;
+use migration::text_input::values::warn_about;
 use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
-use rsl_core::storage::tools::{Until, restored_members};
-use rsl_core::storage::{CheckpointReader, OsDisk, data_directory};
+use rsl_core::storage::tools::{Until, member_directory, restored_members};
+use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::{MemberId, MemberSet, Node, SetId};
 use serde_json::json;
 
@@ -23,14 +24,14 @@ use super::{Done, finish, line, member_id};
 pub(crate) struct RestoreArgs {
     /// A file of `rsl backup`, or any checkpoint.
     file: PathBuf,
-    /// The members of the new set: id@ip:port[:learnport][/hostname],...
+    /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
     #[arg(long, value_name = "LIST")]
     members: MemberList,
-    /// Where the directories are made. They must be empty or missing.
+    /// Where the directories are made. They must be empty or missing, and become private to their owner.
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
-    /// The data directory of an old member, or a copy of it. It is only read. Without --until, the set gets all that its logs prove
-    /// to be chosen.
+    /// The member directory of an old member, or a copy of it. It is only read. Without --until, the set gets all that its logs prove
+    /// to be committed.
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
     /// Leave out this and all that follows: a command (17.3), a decree (17), or the batches from a time on (2026-03-14T14:02:00Z).
@@ -104,12 +105,33 @@ impl RestoreArgs {
         if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
             return Err(format!("--id {id} is not among --members"));
         }
+        warn_about(&members.nodes);
+        let wanted = members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id));
+        // All are checked before the first one is written.
+        let directories =
+            wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
         let (mut made, mut set) = (Vec::new(), String::new());
-        for node in members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id)) {
-            let own = data_directory(&self.into, node.id, true).map_err(|error| error.to_string())?;
-            set = make(&own, node.id).map_err(|error| error.to_string())?.to_string();
+        for (own, id) in directories {
+            set = make(&own, id).map_err(|error| error.to_string())?.to_string();
             made.push(own.display().to_string());
         }
         Ok((made, set))
+    }
+
+    /// The directory of a member, which neither its id nor a symbolic link may lead out of `--into`.
+    fn directory(&self, id: MemberId) -> Result<PathBuf, String> {
+        let own = member_directory(&self.into, id).map_err(|error| format!("{error} below --into"))?;
+        let leaves = |link: &&Path| {
+            let places = link.canonicalize().ok().zip(self.into.canonicalize().ok());
+            link.is_symlink() && places.is_none_or(|(target, into)| !target.starts_with(into))
+        };
+        let link = own.ancestors().take_while(|above| *above != self.into).find(leaves);
+        match link {
+            Some(link) => Err(format!(
+                "{} is a symbolic link that leads out of --into: restore beside its target, and move the files",
+                link.display()
+            )),
+            None => Ok(own),
+        }
     }
 }

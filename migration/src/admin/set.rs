@@ -95,6 +95,13 @@ impl Set {
         })
     }
 
+    /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member an id that has some.
+    pub(super) fn meant(&self, typed: MemberId) -> MemberId {
+        let mut ids = self.members.nodes.iter().map(|node| node.id);
+        let spaced = ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes());
+        spaced.filter(|_| !self.members.contains(typed)).unwrap_or(typed)
+    }
+
     /// What a member says now.
     pub(super) fn contact(&self, id: MemberId) -> Result<Contact, String> {
         let contact = if id == self.named.id() {
@@ -193,7 +200,7 @@ impl Set {
         self.wait(ELECTION, |set| {
             let primary = set.primary()?;
             primary
-                .takes_commands()
+                .entrance_for(request)
                 .map_err(|why| format!("{why}; or make a member here the primary with `rsl transfer`"))?;
             let answer = primary.command(request)?;
             Ok(answer.map_or_else(|| Step::Waits("the primary changes".to_owned()), |_| Step::Done(())))
@@ -212,7 +219,7 @@ impl Set {
             match step(self)? {
                 Step::Done(result) => return Ok(result),
                 Step::Waits(why) if begun.elapsed() >= limit => {
-                    return Err(format!("after {} s: {why}", limit.as_secs()));
+                    return Err(format!("after {} s: {why}", limit.as_secs_f64()));
                 }
                 Step::Waits(why) if shown.elapsed() >= PROGRESS => {
                     self.progress(format_args!("waiting: {why}"));

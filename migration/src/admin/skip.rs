@@ -19,7 +19,7 @@ use super::{Done, finish, line, member_id};
 /// member runs, the others take its state and skip nothing. Exit code 0: done; 1: refused.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SkipArgs {
-    /// The data directory of the member, which holds its logs.
+    /// The member directory, which holds its logs.
     directory: PathBuf,
     /// The position of the command, such as 17.3.
     position: Option<CommandPosition>,

@@ -12,6 +12,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use migration::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
+use migration::text_input::values::{milliseconds, seconds};
 
 use checkpoint::{Checkpoint, Piece};
 use measure::{Measured, Sample, Setting};
@@ -43,8 +44,8 @@ pub(crate) struct Args {
     /// The number of rounds per measurement, interleaved. The median and the spread are printed.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=99))]
     rounds: u32,
-    /// Seconds per measurement.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
+    /// The duration of each measurement, such as 5s.
+    #[arg(long, value_name = "TIME", default_value_t = 5, value_parser = seconds(1..=600))]
     seconds: u64,
     /// After the measurement, save and copy a checkpoint of this many MiB under each load, as a full log would
     /// trigger it. Each phase takes `--seconds`; latency and memory are printed beside the values without a
@@ -53,8 +54,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     checkpoint_mb: Option<u64>,
     /// Delay everything between the replicas by this many milliseconds in each direction, as a network would.
-    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1000))]
-    delay_ms: u64,
+    #[arg(long, value_name = "MS", default_value = "0", value_parser = milliseconds(Duration::from_secs(1)))]
+    delay_ms: Duration,
     /// Number of replicas.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     replicas: u16,
@@ -70,7 +71,7 @@ pub(crate) struct Args {
     /// `--execlog` and its value are removed.
     #[arg(long, value_name = "COMMAND")]
     host: Vec<String>,
-    /// Ask the application about every message (AcceptMessageFromReplica), which costs two thread switches per vote.
+    /// Ask the application about every message (AcceptMessageFromReplica), which costs two thread switches per log entry.
     /// By default the hosts run with the legacy parameter useGlobalAcceptMessagesFlag, which avoids the question.
     #[arg(long)]
     ask_accept: bool,
@@ -78,7 +79,7 @@ pub(crate) struct Args {
     /// replica` does.
     #[arg(long)]
     zeroed_log: bool,
-    /// Have several votes in flight (version 7).
+    /// Have several log entries in flight (version 7).
     #[arg(long)]
     pipelining: bool,
     /// Let the application read only the beginning of each request. Hashing long ones takes more processor time than replicating
@@ -250,7 +251,7 @@ impl Bench {
         extra.extend(args.zeroed_log.then(|| "--zeroed-log".to_owned()));
         extra.extend(args.pipelining.then(|| "--pipelining".to_owned()));
         extra.extend(args.short_hash.then(|| "--short-hash".to_owned()));
-        let delay = Duration::from_millis(args.delay_ms);
+        let delay = args.delay_ms;
         let mut network = (!delay.is_zero()).then(Network::default);
         let mut settings = |(place, member): (usize, &Member)| {
             let lease = &leases[count + place];

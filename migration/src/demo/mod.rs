@@ -61,7 +61,7 @@ pub(crate) struct Args {
     /// makes a mixed set; the word `rsl` alone stands for this binary.
     #[arg(long, value_name = "COMMAND")]
     host: Vec<String>,
-    /// Have several votes in flight (version 7).
+    /// Have several log entries in flight (version 7).
     #[arg(long, conflicts_with_all = ["from", "scenario"])]
     pipelining: bool,
     /// Protect all connections with TLS. The replicas share a certificate that is made for the demo.

@@ -1,15 +1,16 @@
-//! A replica set member in the hosts' command-line syntax: `id@ip:port[:learnport][/hostname]`.
+//! A replica set member as every command takes it: `ID@HOST:PORT[:LEARNPORT][/NAME]`.
 
 use std::fmt;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::str::FromStr;
 
-use rsl_core::types::{NON_VOTING, Node};
+use rsl_core::settings::forms::Address;
+use rsl_core::types::Node;
 
 use super::HostError;
 use crate::text_input;
 
-const FORM: &str = "expected id@ip:port[:learnport][/hostname]";
+const FORM: &str = "expected id@ip:port[:learnport][/hostname], or id@hostname:port[:learnport]";
 
 /// A member of the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,34 +101,12 @@ impl FromStr for Member {
         if let Some(why) = text_input::explain(text) {
             return Err(wrong(&why));
         }
-        let (id, rest) = text.split_once('@').ok_or_else(|| wrong("no `@`"))?;
-        let (addresses, host_name) = match rest.split_once('/') {
-            Some((addresses, name)) => (addresses, Some(name.to_owned())),
-            None => (rest, None),
-        };
-        // The formats have no field for an IPv6 address, so it stands in the place of the host name.
-        let ipv6 = addresses.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-        let (addresses, host_name) = match (ipv6, host_name) {
-            (None, name) => (addresses.to_owned(), name),
-            (Some(_), Some(name)) if name != NON_VOTING => {
-                return Err(wrong("an IPv6 address takes no host name"));
-            }
-            (Some((ip, ports)), mark) => {
-                let ip: Ipv6Addr = ip.parse().map_err(|_| wrong("no IPv6 address"))?;
-                (format!("0.0.0.0{ports}"), Some(format!("{ip}{}", mark.unwrap_or_default())))
-            }
-        };
-        let mut parts = addresses.split(':');
-        let ip = parts.next().and_then(|ip| ip.parse().ok()).ok_or_else(|| wrong("no IPv4 address"))?;
-        let port = parts.next().and_then(|port| port.parse().ok()).ok_or_else(|| wrong("no port"))?;
-        let learn_port = match parts.next() {
-            Some(port) => Some(port.parse().map_err(|_| wrong("bad learn port"))?),
-            None => None,
-        };
-        if id.is_empty() || parts.next().is_some() {
+        let (id, rest) = text.split_once('@').ok_or_else(|| wrong(&format!("no `@`; {FORM}")))?;
+        let Address { ip, port, learn_port, host_name } = rest.parse().map_err(wrong)?;
+        if id.trim().is_empty() {
             return Err(wrong(FORM));
         }
-        Ok(Self { id: id.to_owned(), address: SocketAddrV4::new(ip, port), learn_port, host_name })
+        Ok(Self { id: id.trim().to_owned(), address: SocketAddrV4::new(ip, port), learn_port, host_name })
     }
 }
 
@@ -140,21 +119,15 @@ mod tests {
         for text in ["a@127.0.0.1:1", "a@127.0.0.1:1:9", "a-b.c@0.0.0.0:1/host", "7@10.0.0.1:65535:1/h"] {
             assert_eq!(text.parse::<Member>().unwrap().to_string(), text);
         }
+        assert_eq!(" a @ localhost:1 ".parse::<Member>().unwrap().to_string(), "a@0.0.0.0:1/localhost");
         let learn = |text: &str| text.parse::<Member>().unwrap().learn_address().port();
         assert_eq!(
             (learn("a@127.0.0.1:10"), learn("a@127.0.0.1:10:0"), learn("a@127.0.0.1:10:5")),
             (11, 11, 5)
         );
-        for text in [
-            "",
-            "a",
-            "a@",
-            "a@localhost:1",
-            "a@127.0.0.1",
-            "a@127.0.0.1:x",
-            "@127.0.0.1:1",
-            "a@127.0.0.1:1:2:3",
-        ] {
+        for text in
+            ["", "a", "a@", "a@10.0.0:1", "a@127.0.0.1", "a@127.0.0.1:x", "@127.0.0.1:1", "a@127.0.0.1:1:2:3"]
+        {
             assert!(text.parse::<Member>().is_err(), "{text}");
         }
     }

@@ -22,9 +22,9 @@ pub fn claim_text(claim: &SetClaim) -> String {
 
 /// Explains a claim without a settled identity, which is no fault [V7-26].
 pub const NO_IDENTITY: [&str; 3] = [
-    "Nothing to do. The identity keeps strangers out. The members agree on one when",
-    "the primary and a majority run this library, not the legacy one. Beside legacy",
-    "members a set takes requests without it.",
+    "Nothing to do. The identity keeps members of other sets out. The members agree on",
+    "one when the primary and a majority run this library, not the legacy one. Beside",
+    "legacy members a set takes requests without it.",
 ];
 
 /// A set's identity as JSON fields. `state` is `settled`, `proposed` or `open`.

@@ -7,7 +7,7 @@
 //! | `checkpoint.rs` | header, next vote and blocks of a checkpoint file |
 //! | `app.rs` | the reference host's state in a checkpoint body |
 //! | `store.rs` | checkpoints that only point to a state on disk |
-//! | `dir.rs` | names in a working directory |
+//! | `dir.rs` | names in a member directory |
 //! | `identity.rs` | the set and member that a directory belongs to |
 //! | `commands.rs` | the commands of a `Replicated` service, with their positions and times |
 //! | `survey.rs` | the scan of all files |
@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rsl_core::format::IDENTITY_FILE;
-use rsl_core::types::{MemberSet, Node};
+use rsl_core::types::MemberSet;
 use serde_json::json;
 
 use crate::host::Member;
@@ -48,7 +48,7 @@ use show_json::ShowJson;
 use show_text::ShowText;
 use survey::{Problems, Surveyed, survey};
 
-/// Show the contents of a log, a checkpoint, defunct.txt or a whole working directory.
+/// Show the contents of a log, a checkpoint, defunct.txt or a whole member directory.
 ///
 /// Lists every record with offset, type, decree, ballot and checksum, and every checkpoint with members and blocks.
 /// For a directory it also predicts a restart with this library and with a legacy replica. Nothing is written. Exit
@@ -56,7 +56,7 @@ use survey::{Problems, Surveyed, survey};
 /// 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A log or a checkpoint under any name, defunct.txt, or a working directory.
+    /// A log or a checkpoint under any name, defunct.txt, or a member directory.
     path: PathBuf,
     /// One JSON value instead of text.
     #[arg(long)]
@@ -107,18 +107,8 @@ impl Args {
 fn parse_members(list: &str) -> io::Result<MemberSet> {
     let wrong =
         |error: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, error.to_string());
-    let node = |member: Member| {
-        Ok(Node {
-            id: member.id.parse().map_err(|error| wrong(&error))?,
-            ip: *member.address.ip(),
-            rsl_port: member.address.port(),
-            learn_port: member.learn_port.unwrap_or(0),
-            app_port: 0,
-            host_name: member.host_name.unwrap_or_default().into(),
-        })
-    };
     let members = Member::parse_list(list).map_err(|error| wrong(&error))?;
-    let nodes = members.into_iter().map(node).collect::<io::Result<_>>()?;
+    let nodes = members.iter().map(Member::node).collect::<Result<_, _>>().map_err(|error| wrong(&error))?;
     Ok(MemberSet { nodes, cookie: Bytes::new() })
 }
 

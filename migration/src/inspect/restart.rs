@@ -260,8 +260,8 @@ impl fmt::Display for Restart {
                 pair("  configuration", format!("{}, {members} members known", configuration.number))?;
                 for log in &start.logs {
                     let votes = match log.votes {
-                        Some((first, last)) => format!("votes {first} to {last}, {} bytes", log.len),
-                        None => "no votes".into(),
+                        Some((first, last)) => format!("entries {first} to {last}, {} bytes", log.len),
+                        None => "no entries".into(),
                     };
                     pair("  log", format!("{}.log, {votes}", log.name))?;
                 }

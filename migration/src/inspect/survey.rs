@@ -1,4 +1,4 @@
-//! Scans a file or a working directory once, reporting contents as it reads and collecting
+//! Scans a file or a member directory once, reporting contents as it reads and collecting
 //! problems.
 
 use std::fs;
@@ -107,7 +107,7 @@ impl Problems {
 pub enum Surveyed {
     /// A single file.
     File,
-    /// A working directory.
+    /// A member directory.
     Directory(WorkingDir),
 }
 
@@ -129,7 +129,7 @@ pub fn require_directory(path: &Path) -> io::Result<()> {
     }
     Err(io::Error::new(
         io::ErrorKind::NotADirectory,
-        "it is a file; the working directory of a replica is needed",
+        "it is a file; the member directory of a replica is needed",
     ))
 }
 

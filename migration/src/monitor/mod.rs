@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use migration::output;
+use migration::text_input::values::{duration, listen_address};
 use migration::tls::TlsArgs;
 use parking_lot::Mutex;
 use rsl_core::types::Decree;
@@ -29,13 +30,13 @@ use history::{History, Said, Sample, reason};
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Members of the set.
-    #[arg(required = true, value_name = "HOST:PORT")]
+    #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
     replicas: Vec<String>,
-    /// Seconds between two looks at the replicas.
-    #[arg(long, default_value_t = 2.0, value_name = "SECONDS", value_parser = interval)]
-    interval: f64,
+    /// The time between two looks at the replicas, such as 2s or 500ms.
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = duration(Duration::from_millis(200)..=Duration::from_secs(3600)))]
+    interval: Duration,
     /// Serve a web page and /metrics at this address, such as 127.0.0.1:9465. There is no authentication.
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
     /// Say whether one replica may be stopped now and swapped for another version: exit code 0, or 1 with the reasons.
     #[arg(long, conflicts_with = "listen")]
@@ -44,24 +45,19 @@ pub(crate) struct Args {
     tls: TlsArgs,
 }
 
-fn interval(text: &str) -> Result<f64, String> {
-    let seconds: f64 = text.trim().parse().map_err(|_| "not a number".to_owned())?;
-    if (0.2..=3600.0).contains(&seconds) { Ok(seconds) } else { Err("it has to be 0.2 to 3600".to_owned()) }
-}
-
 /// The timeout for polling one replica.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Args {
     /// Monitors the replicas until the user quits.
     pub(crate) fn run(self) -> ExitCode {
-        if let Err(why) = self.tls.apply() {
+        if let Err(why) = self.tls.apply_with_environment() {
             output::print_error(format_args!("rsl monitor: {why}"));
             return ExitCode::from(2);
         }
         let history = Arc::new(Mutex::new(History::new(self.replicas.clone())));
         let mut watcher = Watcher { history: Arc::clone(&history), source: None };
-        let interval = Duration::from_secs_f64(self.interval);
+        let interval = self.interval;
         watcher.look();
         if self.ready_for_swap {
             return judge(watcher, interval);

@@ -63,7 +63,7 @@ pub(super) fn stalls(history: &History) -> Vec<String> {
         let said = now.replicas[place].as_ref().ok().filter(|said| !said.is_described)?;
         let was_lower =
             |sample: &&Sample| sample.replicas[place].as_ref().is_ok_and(|then| then.decree < said.decree);
-        let text = "is not seen to accept votes: it may be paused, or cut off from the primary";
+        let text = "is not seen to accept log entries: it may be paused, or cut off from the primary";
         (!recent.iter().any(was_lower)).then(|| format!("{} {text}", said.member))
     };
     history.voters().filter_map(stall).collect()
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(against_swap(&watched(&[(4, 500), (4, 500), (4, 5)])), ["3 lags by 495 decrees"]);
         let paused = against_swap(&watched(&[(49, 50), (49, 50), (49, 49)]));
         assert!(
-            matches!(&paused[..], [only] if only.starts_with("3 is not seen to accept votes")),
+            matches!(&paused[..], [only] if only.starts_with("3 is not seen to accept log entries")),
             "{paused:?}"
         );
     }

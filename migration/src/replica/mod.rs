@@ -34,6 +34,7 @@ use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use tracing_subscriber::EnvFilter;
 
 use crate::host::{Dialect, Member, MemberList};
+use crate::text_input::values::{duration, listen_address};
 use crate::tls::TlsArgs;
 use crate::{output, signals, text_input};
 use commands::Commands;
@@ -58,15 +59,15 @@ pub struct Args {
     #[command(flatten)]
     given: GivenOptions,
     /// The replica's member id.
-    #[arg(long)]
+    #[arg(long, value_parser = trimmed_id)]
     id: String,
-    /// The working directory. Its parent must exist.
+    /// The data directory. Its parent must exist.
     #[arg(long)]
     dir: PathBuf,
     /// The protocol version at the start.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=6))]
     version: u16,
-    /// The members: id@ip:port[:learnport][/hostname],...
+    /// The members: ID@HOST:PORT[:LEARNPORT],...
     #[arg(long, value_name = "LIST")]
     members: Vec<MemberList>,
     /// The entry of this node, if it is not among the members.
@@ -78,14 +79,14 @@ pub struct Args {
     /// After READY, bootstrap the members and print the result.
     #[arg(long)]
     bootstrap: bool,
-    /// Timeout of the bootstrap, in seconds.
-    #[arg(long, requires = "bootstrap")]
-    bootstrap_timeout: Option<u32>,
+    /// The timeout of the bootstrap, such as 30s.
+    #[arg(long, requires = "bootstrap", value_name = "TIME", value_parser = duration(Duration::ZERO..=Duration::from_secs(u32::MAX.into())))]
+    bootstrap_timeout: Option<Duration>,
     /// The port of the control protocol on 127.0.0.1.
     #[arg(long)]
     control: Option<u16>,
     /// Serve /metrics, /healthz and /readyz at this address, such as 127.0.0.1:9464.
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     metrics: Option<SocketAddr>,
     /// A file for one line per callback.
     #[arg(long)]
@@ -121,6 +122,14 @@ pub struct Args {
     tls: TlsArgs,
     #[command(flatten)]
     settings: SettingArgs,
+}
+
+/// The ids in a list of members lose their spaces too.
+fn trimmed_id(text: &str) -> Result<String, std::convert::Infallible> {
+    if text.trim() != text {
+        output::print_error(format_args!("warning: the id {text:?} has spaces around it, which are ignored"));
+    }
+    Ok(text.trim().to_owned())
 }
 
 /// Starts a replica with one of the two consensus cores.
@@ -170,6 +179,18 @@ impl Args {
         let nodes: Result<Vec<Node>, String> = self.members().map(Member::node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
         let id = node.id;
+        // Otherwise the start would only wait for minutes for its port.
+        for (option, port) in
+            [("--control", self.control), ("--metrics", self.metrics.map(|address| address.port()))]
+        {
+            if let Some(port) =
+                port.filter(|port| [node.rsl_port, node.effective_learn_port()].contains(port))
+            {
+                output::print_error(format_args!(
+                    "warning: ports overlap: {option} has port {port}, which is the packet port or the learn port of this member"
+                ));
+            }
+        }
         let setup = match self.setup(node, members.clone()) {
             Ok(setup) => Ok(rsl_rdma::apply(setup).map_err(|error| (USAGE, format!("--rdma: {error}")))?),
             invalid => invalid,
@@ -225,7 +246,7 @@ impl Args {
         }
         output::announce("READY");
         if self.bootstrap {
-            let timeout = Duration::from_secs(self.bootstrap_timeout.unwrap_or(30).into());
+            let timeout = self.bootstrap_timeout.unwrap_or(Duration::from_secs(30));
             let result = replica.bootstrap(members, timeout);
             output::announce(format_args!("BOOTSTRAP {}", commands::result_name(result)));
         }

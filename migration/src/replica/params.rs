@@ -41,6 +41,11 @@ impl SettingArgs {
     }
 }
 
+/// The settings for TLS have their flags in [`TlsArgs`](crate::tls::TlsArgs), which all commands share.
+fn without_tls() -> impl Iterator<Item = &'static Setting> {
+    ALL.iter().filter(|setting| !setting.is_for_tls())
+}
+
 /// The flag of a setting, and that of its other name. They are separate because the other name may imply a unit.
 fn flags(setting: &Setting) -> (String, Option<String>) {
     (setting.name.replace('_', "-"), setting.other_name.map(|name| name.trim_start_matches("m_").to_owned()))
@@ -64,7 +69,7 @@ fn arg(setting: &Setting, flag: &str) -> Arg {
 
 impl FromArgMatches for SettingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingArgs, clap::Error> {
-        let all = ALL.iter().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
+        let all = without_tls().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
         let mut given: Vec<String> = all.filter(|flag| matches.contains_id(flag)).collect();
         given.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
@@ -79,7 +84,7 @@ impl FromArgMatches for SettingArgs {
 
 impl clap::Args for SettingArgs {
     fn augment_args(mut command: Command) -> Command {
-        for setting in ALL {
+        for setting in without_tls() {
             let (flag, other) = flags(setting);
             let also = other.iter().map(|other| format!(" Also --{other}.")).collect::<String>();
             let help = format!("{} VALUE is {}.{also}", setting.about().replace("**", ""), setting.form);

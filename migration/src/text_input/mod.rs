@@ -11,11 +11,13 @@
 //! | `hex.rs` | bytes in hexadecimal, as tools print them |
 //! | `moment.rs` | positions, decrees and times |
 //! | `typed.rs` | characters that word processors, chat programs and shells substitute or add |
+//! | `values.rs` | durations, addresses and ids |
 
 mod hex;
 mod moment;
 mod stream;
 mod typed;
+pub mod values;
 
 use std::path::Path;
 

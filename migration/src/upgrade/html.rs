@@ -359,7 +359,7 @@ fn directories(page: &mut String, rehearsal: &Rehearsal) {
     for found in &rehearsal.directories {
         let wrong: Vec<String> = found.refused.iter().chain(&found.problems).map(|why| escape(why)).collect();
         let result = if wrong.is_empty() {
-            "sound".to_owned()
+            "intact".to_owned()
         } else {
             format!("<span class=\"problem\">{}</span>", wrong.join("<br>"))
         };

@@ -46,6 +46,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use migration::host::Template;
+use migration::text_input::values::seconds;
 
 use crate::demo::{NO_EXEC_LOG, WorkDir};
 use fleet::Hosts;
@@ -95,7 +96,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=6))]
     protocol: Option<u16>,
     /// How long a replica is down while its program is replaced, instead of the plan's time.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(0..=3600))]
+    #[arg(long, value_name = "TIME", value_parser = seconds(0..=3600))]
     swap_seconds: Option<u64>,
     /// The directory for the files of the replicas. It must be empty or missing, and is kept. Without it: a temporary
     /// directory, removed if all checks pass.
@@ -104,8 +105,8 @@ pub(crate) struct Args {
     /// Protect all connections with TLS. The replicas share a certificate that is made for the rehearsal.
     #[arg(long)]
     tls: bool,
-    /// For `soak`: how many seconds to run random steps.
-    #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    /// For `soak`: how long to run random steps, such as 90s or 10m.
+    #[arg(long, value_name = "TIME", default_value_t = 60, value_parser = seconds(1..=1_000_000))]
     seconds: u64,
     /// For `soak`: the seed of the random steps. Without it, a random seed.
     #[arg(long, value_name = "S")]

@@ -42,6 +42,16 @@ pub enum Caller {
     Other,
 }
 
+/// The sender of a request: its rights, and what the log says about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// What it may do.
+    pub caller: Caller,
+    /// Its address and its certificate, or its user. It is the same for all connections of one sender. The sender has chosen parts of
+    /// this text.
+    pub name: String,
+}
+
 /// Sends a request. Returns the answer, and the stream with what follows it. No step waits longer than `timeout`.
 ///
 /// # Errors

@@ -272,6 +272,11 @@ pub fn edited(present: &MemberSet, edit: &Edit) -> Result<MemberSet, String> {
         }
         Edit::Add(node) => members.nodes.push(node.clone()),
         Edit::Promote(id) => members.nodes[place(*id)?] = present.nodes[place(*id)?].voting(true),
+        Edit::Demote(id) => members.nodes[place(*id)?] = present.nodes[place(*id)?].voting(false),
+        Edit::Move(node) => {
+            let old = &present.nodes[place(node.id)?];
+            members.nodes[place(node.id)?] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
+        }
         Edit::Remove(id) => drop(members.nodes.remove(place(*id)?)),
         _ => return Err("this release does not know that change".to_owned()),
     }

@@ -15,7 +15,7 @@ use crate::replica::{
     BackupError, MachineHost, Replica, find_restore_point, restore_to_point, restore_with_token,
     write_backup, write_state_backup,
 };
-use crate::storage::data_directory;
+use crate::storage::tools::member_directory;
 use crate::types::{Decree, MemberId};
 
 /// The pause between two questions whether a checkpoint has arrived.
@@ -49,7 +49,7 @@ impl<A: Replicable> Replicated<A> {
 
     /// Takes a checkpoint and copies it to `path`. [`restore_backup`] makes new members from it. An earlier backup at `path` is
     /// replaced only when the new one is complete, verified and durable, so its directory needs room for both. A state on disk is
-    /// written from its snapshot, at any member.
+    /// written from its snapshot, at any member. Only its owner can read a new backup.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and when the file cannot be written.
@@ -119,11 +119,11 @@ pub fn restore_backup_with_token(
     members: &[Member],
     token: &str,
 ) -> Result<(), BackupError> {
-    restore_with_token(backup, &data_directory(directory, id, true)?, member_set(members), token).map(drop)
+    restore_with_token(backup, &member_directory(directory, id)?, member_set(members), token).map(drop)
 }
 
 /// Like [`restore_backup_with_token`], and the new set also has the commands after the backup, up to a cut. That undoes a wrong
-/// command, and everything after it. `logs` is the data directory of an old member, or a copy of it, and is only read.
+/// command, and everything after it. `logs` is the member directory of an old member, or a copy of it, and is only read.
 ///
 /// Returns the first position that is left out. Members form one set if that is the same for all, whichever old member their logs
 /// come from. With [`Until::End`] it may differ, so restore the other members up to the position of the first.
@@ -140,6 +140,6 @@ pub fn restore_backup_until(
     token: &str,
 ) -> Result<Position, BackupError> {
     let point = find_restore_point(backup, logs, until)?;
-    restore_to_point(&point, &data_directory(directory, id, true)?, id, member_set(members), token)?;
+    restore_to_point(&point, &member_directory(directory, id)?, id, member_set(members), token)?;
     Ok(point.cut())
 }

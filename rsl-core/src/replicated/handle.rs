@@ -178,10 +178,10 @@ impl<A: Replicable> Replicated<A> {
         let setup = settings.into_setup()?;
         // The thread makes the handle too, so that a start which is given up drops it, and thereby ends the replica.
         let start = move || {
-            let (tls, machine) = (setup.tls.clone(), Arc::new(within(runtime.as_ref(), machine)));
+            let machine = Arc::new(within(runtime.as_ref(), machine));
             let replica = Replica::start(setup, Arc::clone(&machine) as _)?;
             let reads = within(runtime.as_ref(), || Reads::new(replica.clone(), read_timeout));
-            let members = Mutex::new(replica.configuration().1);
+            let (tls, members) = (replica.shared().tls.clone(), Mutex::new(replica.configuration().1));
             let inner = Inner { replica, machine, reads, tls, changing: Arc::default(), members };
             let start_alarm = |alarm: &Arc<AlarmTimer>| alarm.start(inner.replica.clone());
             inner.machine.alarm.iter().try_for_each(start_alarm).map_err(StartFailure::Thread)?;

@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use super::{Member, Settings};
-use crate::net::tls::Tls;
 use crate::replica::ByteSize;
 use crate::settings::{check, letters, parse};
 use crate::types::MemberId;
@@ -12,8 +11,7 @@ use crate::types::MemberId;
 /// Those of the member. A test set chooses them itself.
 const OWN: [&str; 6] = ["directory", "store", "id", "members", "address", "client_address"];
 /// The others that are not in the table of settings.
-const MORE: [&str; 5] =
-    ["read_timeout", "stream_memory", "tls_thumbprints", "tls_certificates", "tls_validate_chain"];
+const MORE: [&str; 2] = ["read_timeout", "stream_memory"];
 
 /// Settings by name. Of two with the same name the later one counts. Each error begins with the name as it was written.
 #[derive(Clone, Debug)]
@@ -151,49 +149,20 @@ impl Named {
     }
 
     fn adjust(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
-        let (read_timeout, tls) = (self.get("read_timeout", parse)?, self.tls()?);
+        let read_timeout = self.get("read_timeout", parse)?;
         let memory = self.get("stream_memory", parse::<ByteSize>)?;
         let of_table: Vec<_> = self.of_table().cloned().collect();
         Ok(move |mut settings: Settings| {
             settings.read_timeout = read_timeout.unwrap_or(settings.read_timeout);
             settings.stream_memory = memory
                 .map_or(settings.stream_memory, |size| size.as_bytes().try_into().unwrap_or(usize::MAX));
-            let (of_table, tls) = (of_table.clone(), tls.clone());
+            let of_table = of_table.clone();
             settings.setup(move |setup| {
-                let setup = tls.iter().fold(setup, |setup, tls| setup.tls(tls.clone()));
                 of_table
                     .iter()
                     .fold(setup, |setup, (name, value)| setup.set(name, value).expect("it was checked"))
             })
         })
-    }
-
-    /// `None`: that of the process counts.
-    #[cfg(feature = "tls")]
-    fn tls(&self) -> Result<Option<Tls>, String> {
-        let (tls, validates) = (Tls::plain(), self.get("tls_validate_chain", parse::<bool>)?);
-        let source =
-            self.get("tls_certificates", |source| source.parse().and_then(|source| tls.set_source(source)))?;
-        let switch_on = |list: &str| {
-            let (a, b) = list.split_once(',').map_or((list, None), |(a, b)| (a.trim(), Some(b.trim())));
-            let validates = validates.unwrap_or(false);
-            tls.set_thumbprints(Some(a), b, validates, validates)
-        };
-        match self.get("tls_thumbprints", switch_on)? {
-            Some(()) => Ok(Some(tls)),
-            // The service expects TLS, and must not run in plain text.
-            None if source.is_some() || validates.is_some() => {
-                Err("tls_thumbprints is not set, and without it the other settings for TLS have no effect"
-                    .to_owned())
-            }
-            None => Ok(None),
-        }
-    }
-
-    #[cfg(not(feature = "tls"))]
-    fn tls(&self) -> Result<Option<Tls>, String> {
-        let asked = self.0.iter().find(|(name, _)| letters(name).starts_with("tls"));
-        asked.map_or(Ok(None), |(name, _)| Err(format!("{name}: the library was built without TLS")))
     }
 }
 
@@ -268,8 +237,5 @@ mod tests {
             assert!(error.contains(name), "{name}: {error}");
         }
         assert!(settings(&[("Address", "h:4000")]).unwrap_err().starts_with("set either members"));
-        assert!(
-            settings(&[("tls_certificates", "dir:d")]).unwrap_err().starts_with("tls_thumbprints is not set")
-        );
     }
 }

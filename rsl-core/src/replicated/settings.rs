@@ -1,7 +1,6 @@
 //! The members of a set, and the settings of one replica.
 
 use std::fmt;
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::replica::{ConfigBuilder, ConfigError, Setup, StartError};
+use crate::settings::forms::Address;
 use crate::types::{MemberId, MemberIdError, MemberSet, Node};
 
 /// A member of the set.
@@ -56,7 +56,8 @@ pub enum StartFailure {
 
 impl Member {
     /// A member with an id of your choice, and an address `HOST:PORT` where the other members reach it. It also uses the
-    /// next port. Every member needs an id and ports of its own. An IPv6 address stands in brackets.
+    /// next port, or the second one of `HOST:PORT:LEARNPORT`. Every member needs an id and ports of its own. An IPv6 address stands
+    /// in brackets.
     ///
     /// The replica listens on that address, or on loopback for `localhost`. With another name it listens on all IPv4 addresses,
     /// unless the setting `listen` says otherwise.
@@ -66,22 +67,12 @@ impl Member {
     pub fn new(id: &str, address: &str) -> Result<Member, SettingsError> {
         let wrong = || SettingsError::Address(address.to_owned());
         let id = id.trim().parse().map_err(|error| SettingsError::Id { id: id.to_owned(), error })?;
-        let (host, port) = address.trim().rsplit_once(':').ok_or_else(wrong)?;
-        let rsl_port: u16 =
-            port.parse().ok().filter(|port| (1..u16::MAX).contains(port)).ok_or_else(wrong)?;
-        let ip = host.parse::<Ipv4Addr>().ok();
-        let ipv6 = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok());
-        let ipv6 = ipv6.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
-        if host.is_empty()
-            || (host.contains(':') && ipv6.is_none())
-            || ip.is_some_and(|ip| ip.is_unspecified())
-        {
+        let address: Address = address.parse().map_err(|_| wrong())?;
+        let node = address.node(id);
+        let is_nowhere = address.known_ip().is_some_and(|ip| ip.is_unspecified());
+        if node.rsl_port == 0 || node.effective_learn_port() == 0 || is_nowhere {
             return Err(wrong());
         }
-        let host = ipv6.as_deref().unwrap_or(host);
-        let host_name = if ip.is_some() { Bytes::new() } else { Bytes::copy_from_slice(host.as_bytes()) };
-        let ip = ip.unwrap_or(Ipv4Addr::UNSPECIFIED);
-        let node = Node { id, ip, rsl_port, learn_port: 0, app_port: 0, host_name };
         Ok(Member { node, client: String::new() })
     }
 
@@ -236,6 +227,8 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]

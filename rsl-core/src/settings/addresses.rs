@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
+use super::forms::Address;
 use super::value::{Bad, Value};
 use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
@@ -31,9 +32,16 @@ impl Value for Listen {
     const FORM: &str = "an address, such as 10.0.0.1, :: or [::1]:4000";
 
     fn parse(text: &str) -> Result<Option<Listen>, Bad> {
-        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-        let address = text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, 0)));
-        address.map(|address| Some(Listen(address))).map_err(|_| Bad::Form)
+        if let Ok(address) = text.parse() {
+            return Ok(Some(Listen(address)));
+        }
+        let without_port = match text.parse() {
+            Ok(IpAddr::V6(ip)) => format!("[{ip}]:0"),
+            _ => format!("{text}:0"),
+        };
+        let address: Address = text.parse().or_else(|_| without_port.parse()).map_err(|_| Bad::Form)?;
+        let ip = address.known_ip().filter(|_| address.learn_port.is_none()).ok_or(Bad::Form)?;
+        Ok(Some(Listen(SocketAddr::new(ip, address.port))))
     }
 }
 
@@ -104,6 +112,8 @@ impl Config {
 
 impl Value for MemberId {
     const FORM: &str = "the id of a member";
+    // A member may well be called `no`.
+    const UNSET: &[&str] = &["off"];
 
     fn parse(text: &str) -> Result<Option<MemberId>, Bad> {
         text.parse().map(Some).map_err(|_| Bad::Form)
@@ -140,5 +150,8 @@ mod tests {
         assert_eq!(listens([0; 4], "fd00::1#non-voting", ""), "[fd00::1]:4000 4005");
         assert_eq!(listens([0; 4], "a.example", "[::]"), "[::]:4000 4005");
         assert_eq!(listens([10, 0, 0, 1], "", " 0.0.0.0:5000 "), "0.0.0.0:5000 5005");
+        assert_eq!(listens([10, 0, 0, 1], "", "LocalHost:5000"), "127.0.0.1:5000 5005");
+        assert_eq!(listens([10, 0, 0, 1], "", "::1"), "[::1]:4000 4005");
+        assert_eq!(listens([10, 0, 0, 1], "", "Off"), "10.0.0.1:4000 4005");
     }
 }

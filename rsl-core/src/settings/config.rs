@@ -49,6 +49,9 @@ pub enum ConfigError {
         /// The range.
         allowed: String,
     },
+    /// The settings for TLS do not fit together, or no certificate fits them.
+    #[error("the settings for TLS cannot be used: {0}")]
+    Tls(String),
     /// A setting needs special hardware, and nobody has passed the setup to the function that opens it.
     #[error("{setting} is set: call {function} with the setup")]
     NotApplied {

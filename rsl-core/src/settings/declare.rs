@@ -10,6 +10,16 @@ macro_rules! optional {
     };
 }
 
+/// The group that a row names, or the one for all others.
+macro_rules! group {
+    () => {
+        Group::Tuning
+    };
+    ($name:ident) => {
+        Group::$name
+    };
+}
+
 /// The method of `Setup` for an option, if the table names its argument.
 macro_rules! setter {
     ($(#[$doc:meta])* $name:ident) => {};
@@ -29,14 +39,15 @@ macro_rules! settings {
     (
         parameters { $(
             $(#[doc = $about:literal])+ $name:ident: $type:ty = $default:literal
-            $(, new $new:literal)? $(, in $low:literal ..= $high:literal)? $(, legacy $legacy:literal)?;
+            $(, new $new:literal)? $(, in $low:literal ..= $high:literal)? $(, legacy $legacy:literal)?
+            $(, under $group:ident)?;
         )* }
         options { $(
             $(#[doc = $o_about:literal])+ $o_name:ident: $o_type:ty = $o_default:literal
-            $(, new $o_new:literal)? $(, also $also:literal)? $(, by $argument:ty)?;
+            $(, new $o_new:literal)? $(, also $also:literal)? $(, by $argument:ty)? $(, under $o_group:ident)?;
         )* }
     ) => {
-        use super::declare::{optional, setter};
+        use super::declare::{group, optional, setter};
         use super::new_service::NewDefaults;
         use super::value::{Value, declared, within};
         use super::{ConfigBuilder, ConfigError, Setting, Setup};
@@ -103,6 +114,7 @@ macro_rules! settings {
                 other_name: optional!($($legacy)?),
                 form: <$type>::FORM,
                 alone: <$type>::ALONE,
+                group: group!($($group)?),
                 is_parameter: true,
                 store: |config, text, range| Value::store(&mut config.$name, text, range),
                 show: |config| config.$name.shown(),
@@ -116,6 +128,7 @@ macro_rules! settings {
                 other_name: optional!($($also)?),
                 form: <$o_type>::FORM,
                 alone: <$o_type>::ALONE,
+                group: group!($($o_group)?),
                 is_parameter: false,
                 store: |config, text, range| Value::store(&mut config.$o_name, text, range),
                 show: |config| config.$o_name.shown(),
@@ -124,4 +137,4 @@ macro_rules! settings {
     };
 }
 
-pub(super) use {optional, setter, settings};
+pub(super) use {group, optional, setter, settings};

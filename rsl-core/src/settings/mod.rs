@@ -4,21 +4,49 @@
 mod addresses;
 mod config;
 mod declare;
+mod environment;
+#[doc(hidden)]
+pub mod forms;
 mod new_service;
 mod setup;
 mod table;
+mod tls;
 mod value;
 
 use std::ffi::OsStr;
 
 pub(crate) use addresses::{Admin, without_stand_ins};
 pub use config::{ConfigBuilder, ConfigError};
+#[doc(hidden)]
+pub use environment::unknown_variables;
 #[cfg(test)]
 pub(crate) use setup::FileSystem;
 pub use setup::Setup;
 pub use table::{ALL, Config};
+#[doc(hidden)]
+pub use tls::configure_tls;
 pub use value::ByteSize;
-use value::{Bad, Range, Value};
+use value::{Bad, OFF, Range, Value, is_among, is_blank};
+
+/// The part of the manual that lists a setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Group {
+    /// The ten that a service may need.
+    First,
+    /// Encryption, and which peers are accepted.
+    Tls,
+    /// Timeouts, limits and alerts whose defaults suit nearly every service.
+    Tuning,
+    /// For many replicas in one process.
+    Many,
+    /// For services that were written for the legacy library.
+    Ported,
+    /// For special hardware.
+    Hardware,
+    /// Accepted only because the legacy library has them.
+    NoEffect,
+}
 
 /// A row of the table of settings. Values are in the form that [`Setup::set`] takes; an empty one means "not set".
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +65,8 @@ pub struct Setting {
     pub form: &'static str,
     /// The value that a flag without one stands for.
     pub alone: Option<&'static str>,
+    /// Where the manual lists it.
+    pub group: Group,
     about: &'static str,
     /// Whether its method belongs to [`ConfigBuilder`].
     is_parameter: bool,
@@ -64,6 +94,11 @@ impl Setting {
     #[must_use]
     pub fn variable(&self) -> String {
         format!("RSL_{}", self.name.to_uppercase())
+    }
+
+    /// Whether it is a number that zero turns off, which is then its default.
+    fn is_off_at_zero(&self) -> bool {
+        self.default.split(' ').next() == Some("0")
     }
 
     fn find(name: &str) -> Option<&'static Setting> {
@@ -100,7 +135,11 @@ impl Config {
         let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
         let unit = units.into_iter().find(|(end, _)| letters(name).ends_with(end)).map(|(_, unit)| unit);
         let mut text = value.to_owned();
-        text.push(unit.unwrap_or_default());
+        if is_among(value, OFF) && setting.is_off_at_zero() {
+            text = setting.default.into();
+        } else if !is_among(value, OFF) && !is_blank(value) {
+            text.push(unit.unwrap_or_default());
+        }
         (setting.store)(self, &text, setting.range).map_err(|bad| {
             let (name, value) = (spelled.to_owned(), text.to_string_lossy().trim().to_owned());
             match bad {

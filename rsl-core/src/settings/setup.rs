@@ -1,6 +1,6 @@
 //! The arguments for starting a replica.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use super::new_service::FAST_DEFAULTS;
 use super::table::Row;
-use super::value::is_blank;
 use super::{ALL, ByteSize, Config, ConfigError, Setting};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
@@ -24,6 +23,8 @@ pub struct Setup {
     pub(crate) config: Config,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
+    /// An environment variable for TLS that makes no sense. The start fails with it, because it must not run in plain text.
+    pub(crate) wrong_variable: Option<ConfigError>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
@@ -63,6 +64,7 @@ impl Setup {
         Setup {
             config,
             named: Vec::new(),
+            wrong_variable: None,
             version,
             node,
             members: None,
@@ -134,36 +136,6 @@ impl Setup {
         Ok(self)
     }
 
-    /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
-    /// makes no sense is logged and ignored. One that changes a value is logged, as a warning if the program has chosen that value.
-    #[must_use]
-    pub fn environment(self) -> Setup {
-        self.variables(|name| std::env::var_os(name))
-    }
-
-    pub(super) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
-        let (before, defaults) = (self.config.clone(), Config::defaults(PathBuf::new()));
-        for (row, setting) in ALL.iter().enumerate() {
-            let variable = setting.variable();
-            let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };
-            if let Err(error) = self.config.set(setting.name, &variable, &text) {
-                tracing::error!(%error, "{variable} is ignored");
-                continue;
-            }
-            let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);
-            if old == new {
-                continue;
-            }
-            // A variable that was left over, or is meant for another program, must not change a service unseen.
-            if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
-                tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
-            } else {
-                tracing::info!(%old, %new, "{variable} overrides the default");
-            }
-        }
-        self
-    }
-
     /// The settings so far.
     #[must_use]
     pub const fn config(&self) -> &Config {
@@ -185,7 +157,8 @@ impl Setup {
         self
     }
 
-    /// Sets the TLS settings of this replica. Default: those of the process, [`Tls::process`].
+    /// Sets the TLS settings of this replica. Default: those of the process, [`Tls::process`]. The settings `tls_thumbprints` and
+    /// `tls_subjects` replace both.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;

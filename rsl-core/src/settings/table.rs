@@ -1,195 +1,241 @@
 //! Every setting, declared once.
 //!
 //! A row has a description, the name, the type, and the default of ported services. It may continue with the default of `new`
-//! services, the limits (`in`), the `legacy` name, and another name that is `also` known. Then use `config.NAME` where the
-//! setting matters, and run `rsl settings > docs/SETTINGS.md`. C, C++, C#, flags and environment variables need no change.
+//! services, the limits (`in`), the `legacy` name, another name that is `also` known, and the [`Group`] of the manual that it stands
+//! `under`. Then use `config.NAME` where the setting matters, and run `rsl settings > docs/SETTINGS.md`. C, C++, C#, flags and
+//! environment variables need no change.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::Group;
 use super::addresses::{Admin, Listen};
 use super::declare::settings;
+use super::tls::{Source, Subjects, Thumbprints};
 use super::value::ByteSize;
 use crate::types::MemberId;
 
 settings! {
     // `Config` has a getter for these, and `ConfigBuilder` a setter. The order is that of the legacy table [API-23].
     parameters {
-        /// The replica starts no election for this time after it accepted a new ballot of another member.
+        /// After a replica has accepted another member as the new primary, it starts no election of its own for this time.
         new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
-        /// The longest pause between the decrees of an idle primary, and the delay after a declined promotion. Without
-        /// `fast_failover`, the default of new services is at most a third of `election_delay`.
+        /// An idle primary sends a heartbeat at least this often. A member whose application has declined to lead also waits this long
+        /// before it tries again. Without `fast_failover`, the default of new services is at most a third of `election_delay`.
         heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
-        /// A secondary starts an election when it has heard nothing from the primary for this time.
-        election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec";
-        /// The upper limit of the random part of the election delay.
+        /// A secondary starts an election when it has heard nothing from the primary for this time. If you set it, `fast_failover` is off
+        /// unless you turn that on too.
+        election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec", under First;
+        /// The random time that is added to the election delay is at most this long.
         max_election_randomize: Duration = "1 s", in "0 s" ..= "2147483647 s", legacy "m_maxElectionRandomizeSec";
-        /// The interval of status queries while the replica initializes.
+        /// A replica that starts or catches up asks the other members for their status at this interval.
         initialize_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
-        /// The interval at which a Prepare is sent again to disconnected peers.
+        /// During an election, the candidate repeats its request to disconnected members at this interval.
         prepare_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
-        /// The interval at which a vote is sent again to disconnected peers.
+        /// The primary sends a log entry again to disconnected members at this interval.
         vote_retry_interval: Duration = "3 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
-        /// The primary steps down when no majority accepted a vote within this time [DEC-2].
+        /// The primary steps down when no majority has accepted a log entry within this time [DEC-2].
         vote_max_outstanding_interval: Duration = "480 s", in "1 s" ..= "1 h", legacy "m_voteMaxOutstandingIntervalSec";
-        /// The interval at which a primary searches for a checkpoint to copy.
+        /// A primary that needs a checkpoint asks the other members for one at this interval.
         checkpoint_query_interval: Duration = "5 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_cPQueryRetryIntervalSec";
-        /// The time between checkpoints; with zero, only the length of the log causes them.
+        /// A replica saves a checkpoint at this interval, even if its log is short. With `off` or zero, only the length of the log causes
+        /// checkpoints.
         max_checkpoint_interval: Duration = "0 s", in "0 s" ..= "9223372036854775807 s", legacy "m_maxCheckpointIntervalSec";
-        /// The interval at which Join messages are sent to the members of a new configuration.
+        /// After a change of the members, a replica invites the members of the new configuration at this interval.
         join_messages_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
-        /// The log length (randomized) at which the replica starts a new log file and saves a checkpoint.
-        max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB";
-        /// A packet is dropped when nothing of it could be written for this time; the same for learn sockets.
+        /// When a log file has about this size, the replica starts a new file and saves a checkpoint. A larger value means fewer
+        /// checkpoints and a longer restart.
+        max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB", under First;
+        /// A replica drops a packet, or ends a copy to another member, when it could send nothing of it for this time.
         send_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_sendTimeoutSec";
-        /// The interval at which a vote is sent again to connected peers, and how long the source of votes, a checkpoint or a state
-        /// may be silent before another one is asked.
+        /// A member that copies log entries, a checkpoint or a state asks another source when the first one is silent for this time. The
+        /// primary also sends a log entry again to connected members at this interval.
         receive_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_receiveTimeoutSec";
-        /// The size of the vote cache while the replica learns; a larger cache is dropped.
+        /// This size limits four buffers, each on its own. A replica that is catching up keeps this much of newly received log entries, and
+        /// drops them if there are more. A replica accepts and proposes no further entries while more than this waits to be written to its
+        /// log. The primary refuses requests that other members forward while this much waits in its queue. It is also the default of
+        /// `execution_queue_size`.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
-        /// Checked, otherwise unused, as in legacy.
-        max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog";
-        /// Broadcasts skip a peer that has this many packets waiting. With pipelining, a connected peer still gets the votes in flight.
+        /// The library only checks that the value is within its limits, as the legacy library does.
+        max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog", under NoEffect;
+        /// The primary skips a member for which this many packets already wait. With pipelining, a connected member still gets the log
+        /// entries that are in flight.
         max_outstanding_per_replica: u32 = "10", in "1" ..= "2147483647", legacy "m_maxOutstandingPerReplica";
-        /// The number of checkpoint files to keep.
-        max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints";
-        /// A larger checkpoint raises an alert; zero turns that off.
+        /// A replica keeps this many checkpoint files.
+        max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints", under First;
+        /// A checkpoint that is larger than this raises an alert. `off` or zero turns the alert off.
         max_checkpoint_size: ByteSize = "0 GiB", in "0 GiB" ..= "2147483647 GiB", legacy "m_maxCheckpointSizeGB";
-        /// Less free space than for this many checkpoints raises an alert; zero turns that off.
+        /// The replica raises an alert when the free space on its disk is less than this many checkpoints need. `off` or zero turns the
+        /// alert off.
         min_checkpoint_space_file_count: u32 = "0", new "3", in "0" ..= "2147483647", legacy "m_minCheckpointSpaceFileCount";
-        /// The number of log files to keep; older ones are deleted only when a kept checkpoint covers them. With a state on disk,
-        /// all of them are served.
-        max_logs: u32 = "10", in "1" ..= "2147483647", legacy "m_maxLogs";
-        /// The random part of the log length, in percent.
+        /// A replica keeps this many log files, and deletes an older one only when a checkpoint covers it. If the application keeps its
+        /// state on disk, the other members can catch up from all of these files.
+        max_logs: u32 = "10", in "1" ..= "2147483647", legacy "m_maxLogs", under First;
+        /// The size at which a log file ends varies at random by up to this percentage of `max_log_len`.
         log_len_randomize_percent: u32 = "20", in "0" ..= "100", legacy "m_logLenRandomize";
-        /// The random part of the election delay, in percent.
+        /// A random time of up to this percentage is added to `election_delay`, so that the members do not all start an election at once.
         election_randomize_percent: u32 = "10", in "0" ..= "100", legacy "m_electionRandomize";
-        /// The maximum number of decrees that a fast read may wait for.
-        fast_read_threshold: u32 = "0", in "0" ..= "2147483647", legacy "m_fastReadSeqThreshold";
-        /// The size of the chosen votes that stay in memory until their execution; zero means `max_cache_len`.
+        /// A fast read may ask for a state that is at most this many log entries ahead of the replica, and waits for it.
+        fast_read_threshold: u32 = "0", in "0" ..= "2147483647", legacy "m_fastReadSeqThreshold", under Ported;
+        /// Up to this much of committed log entries stays in memory until the application has applied them. Zero means the value of
+        /// `max_cache_len`.
         execution_queue_size: ByteSize = "0 MiB", in "0 MiB" ..= "2147483647 MiB", legacy "m_inMemoryExecutionQueueSizeMB";
-        /// The number of threads for fast reads; zero means one per logical processor.
-        reader_threads: u32 = "1", in "0" ..= "100", legacy "m_numReaderThreads";
-        /// The size of the largest packet, the same on every member: 1 KiB is added, and at most 2047 MiB count [HARD-2].
-        max_message_size: ByteSize = "100 MiB", in "1 MiB" ..= "2147483647 MiB", legacy "m_maxMessageSizeMB";
-        /// A larger packet raises an alert; zero turns that off.
+        /// This many threads serve fast reads. Zero means one thread for each logical processor.
+        reader_threads: u32 = "1", in "0" ..= "100", legacy "m_numReaderThreads", under Ported;
+        /// No packet between members, and so no request, can be larger than this. Give every member the same value. The library adds 1 KiB
+        /// for headers, and treats a value above 2047 MiB as 2047 MiB [HARD-2].
+        max_message_size: ByteSize = "100 MiB", in "1 MiB" ..= "2147483647 MiB", legacy "m_maxMessageSizeMB", under First;
+        /// A packet that is larger than this raises an alert. `off` or zero turns the alert off.
         max_message_alert_size: ByteSize = "0 MiB", in "0 MiB" ..= "2147483647 MiB", legacy "m_maxMessageAlertSizeMB";
-        /// The replica may start an election while chosen decrees wait for execution.
-        promote_while_catching_up: bool = "off", legacy "m_allowPrimaryPromotionWhileCatchingUp";
-        /// The data is in a subdirectory with the member's id as its name [API-25].
+        /// The replica may start an election although it has not applied all committed log entries yet.
+        promote_while_catching_up: bool = "off", legacy "m_allowPrimaryPromotionWhileCatchingUp", under Ported;
+        /// The replica keeps its files in a member directory, which is named after its id, below the data directory. With `off`, the files
+        /// are directly in the data directory [API-25].
         member_id_in_working_dir: bool = "on", legacy "m_addMemberIdToWorkingDir";
-        /// Has no effect, because reads are not asynchronous.
-        cancel_disk_io: bool = "on", legacy "m_cancelDiskIo";
-        /// The flag of `set_accept_messages` replaces the question to the application [API-83].
-        use_global_accept_flag: bool = "off", new "on", legacy "m_useGlobalAcceptMessagesFlag";
-        /// A Bootstrap message from a member of the proposed set can bootstrap this replica [HARD-308] [DEC-15].
-        remote_bootstrap: bool = "on";
+        /// The library has no asynchronous reads that it could cancel.
+        cancel_disk_io: bool = "on", legacy "m_cancelDiskIo", under NoEffect;
+        /// The replica looks at the flag of `set_accept_messages` instead of asking the application about each message [API-83].
+        use_global_accept_flag: bool = "off", new "on", legacy "m_useGlobalAcceptMessagesFlag", under Ported;
+        /// A replica without a set joins the set that another member bootstraps, if the list of members names both of them [HARD-308]
+        /// [DEC-15].
+        remote_bootstrap: bool = "on", under Ported;
     }
 
     // `Setup` has a setter for these, with an argument of the type after `by`.
     options {
-        /// Fast reads and execution exclude each other [API-78].
-        serialize_fast_reads: bool = "off", also "serialize-fastreads", by bool;
-        /// Has no effect: heartbeats always continue while a callback blocks the consensus questions [API-52].
-        independent_heartbeat: bool = "off", by bool;
-        /// The replica listens on all addresses, and leaves outgoing connections unbound [API-13].
-        listen_on_all: bool = "off", also "listen-all", by bool;
-        /// The address to listen on, where it is not the one that the others use; `::` takes IPv4 and IPv6. With a port, the learn
-        /// port keeps its distance from it.
-        listen: Option<Listen> = "";
-        /// With TLS, a member is known by its certificate from whatever address it calls, as behind source NAT or a sidecar. **A copy
-        /// of a member that runs elsewhere with that certificate is heard too**.
-        known_by_certificate: bool = "off", by bool;
-        /// How `rsl member`, `backup` and the other commands for a running set may reach the replica: through a local socket (`socket` is
-        /// `admin.sock` in the data directory; on Windows that file names a pipe), or with `tls` and a certificate that has the
-        /// alternative name `URI:rsl:admin`.
-        admin: Option<Admin> = "";
-        /// A change of the members is refused unless a majority of the new ones takes part at present; otherwise it is only logged.
+        /// A fast read never runs while the application executes a request [API-78].
+        serialize_fast_reads: bool = "off", also "serialize-fastreads", by bool, under Ported;
+        /// Heartbeats always continue while a callback of the application blocks [API-52].
+        independent_heartbeat: bool = "off", by bool, under NoEffect;
+        /// The replica listens on all addresses of the machine, and lets the system choose the source address of its own connections
+        /// [API-13].
+        listen_on_all: bool = "off", also "listen-all", by bool, under Ported;
+        /// The replica listens on this address instead of the one at which the other members reach it, for example behind NAT. `::` means
+        /// all IPv4 and IPv6 addresses. If you also give a port, the learn port moves by the same distance.
+        listen: Option<Listen> = "", under First;
+        /// This turns TLS on. The replica accepts the certificates with these thumbprints, and presents the first of them whose key it has.
+        /// Commas separate the thumbprints.
+        tls_thumbprints: Option<Thumbprints> = "", also "ssl-thumbs", under Tls;
+        /// This turns TLS on. The replica accepts every certificate that has one of these subjects and is signed by one of `tls_issuers`. A
+        /// subject is the common name without `CN=`. Commas separate the subjects; if a subject contains a comma, end each subject with a
+        /// semicolon.
+        tls_subjects: Option<Subjects> = "", under Tls;
+        /// These are the thumbprints of the authorities that may sign a certificate for `tls_subjects`.
+        tls_issuers: Option<Thumbprints> = "", under Tls;
+        /// The replica reads its certificates and keys from here: `dir:PATH`, `file:PATH` or `winstore:LocalMachine/NAME`. If it is not
+        /// set, the variable `RSL_TLS_CERTS` is used, and else `/etc/rsl/certs` or the store `MY` of Windows.
+        tls_certificates: Option<Source> = "", also "ssl-certificates", under Tls;
+        /// A certificate must also be valid at present and lead to a trusted root. If it is not set, it is on with `tls_subjects` and off
+        /// without.
+        tls_validate_chain: Option<bool> = "", also "ssl-validate-ca", under Tls;
+        /// While chains are validated, a certificate on a revocation list is refused.
+        tls_check_revocation: bool = "on", under Tls;
+        /// The certificate of a member must name that member, in the alternative name `URI:rsl:member:ID`. A stolen certificate then cannot
+        /// speak for another member.
+        tls_member_names: bool = "off", also "ssl-member-names", under Tls;
+        /// When changed certificates or revocation lists no longer accept a peer, its open connections end too.
+        tls_end_refused: bool = "off", also "ssl-end-refused", under Tls;
+        /// The replica recognizes a member by its TLS certificate, whatever address the connection comes from. You need this behind source
+        /// NAT or a sidecar. **A copy of a member that runs elsewhere with that certificate is then accepted too**.
+        known_by_certificate: bool = "off", by bool, under Tls;
+        /// This turns administration on, so that `rsl member`, `rsl backup` and similar commands can reach the replica. `socket` opens the
+        /// local socket `admin.sock` in the member directory, and a path opens it elsewhere; on Windows that file names a pipe. `tls`
+        /// accepts commands over the network from a certificate with the alternative name `URI:rsl:admin`.
+        admin: Option<Admin> = "", under First;
+        /// The primary refuses a change of the members unless a majority of the new members is working. With `off`, it makes the change and
+        /// logs a warning.
         check_changes: bool = "off", new "on", by bool;
-        /// A new set begins only when all its founders have answered; otherwise a majority is enough. With a majority, one founder
-        /// that loses its disk can found the set again together with one that has not run yet.
-        wait_for_all_founders: bool = "off", by bool;
-        /// The member with this id asks for leadership whenever it has followed another primary for ten seconds.
-        preferred_primary: Option<MemberId> = "", by MemberId;
-        /// Elections take milliseconds: a closed connection to the primary begins one, the primary gives signs of life that need no
-        /// disk, and a member stands only if a majority has lost the primary too. Secondaries execute a request as soon as it is
-        /// chosen, and an idle set writes nothing. **Not for services that build leases on the election delay**, so a new service that
-        /// chooses its `election_delay` has it only if it asks for it.
+        /// A new set begins only when all of its first members have answered. With `off`, a majority is enough; then a member that loses
+        /// its disk can begin the set a second time, together with a member that has never run. `Replicated` in C++ and C# turns it on.
+        wait_for_all_founders: bool = "off", by bool, under First;
+        /// The member with this id asks to become primary whenever it has followed another primary for ten seconds.
+        preferred_primary: Option<MemberId> = "", by MemberId, under First;
+        /// An election takes milliseconds. A secondary starts one as soon as its connection to the primary closes, provided that a majority
+        /// has lost the primary too. Heartbeats need no disk, so an idle set writes nothing, and secondaries apply a request as soon as it
+        /// is committed. **Do not use it if your service builds leases on the election delay**. For that reason, it is off by default when
+        /// you set `election_delay`.
         fast_failover: bool = "off", new "on", by bool;
-        /// With `fast_failover`, a primary steps down when its execution stands still for `majority_timeout` while another member's
-        /// continues, and it slows the writes when no secondary executes fast enough to take over. On any member, `/healthz` fails
-        /// when execution stands still for 30 s. Leave it off if a callback may block for long.
+        /// The replica watches whether the application keeps applying log entries. On any member, `/healthz` fails when the application
+        /// stands still for 30 s. With `fast_failover`, the primary also steps down when its application stands still for
+        /// `majority_timeout` while another member's continues, and it slows the writes when no secondary applies them fast enough to take
+        /// over. Turn it off if a callback may block for long.
         watch_execution: bool = "off", new "on", by bool;
-        /// The primary answers consistent reads by itself while a majority has promised to elect nobody else for this time, which
-        /// a fail-over then takes at least. **No clock may run a tenth too fast or too slow, or stand still**, as in a virtual
-        /// machine that is paused. Every member needs the setting; before a start with a shorter time, wait for the longer one.
-        read_lease: Option<Duration> = "", by Duration;
-        /// A member of a `Replicated` stops serving and voting when it has given other answers than a majority. Without it, that is
-        /// only reported, because the encoding of an answer may vary. A member with another digest of its state stops in any case.
+        /// The primary answers consistent reads without asking the other members, because a majority has promised to elect nobody else for
+        /// this time. A fail-over then takes at least this long. **No clock may run a tenth too fast or too slow, or stand still** as in a
+        /// paused virtual machine. Every member needs the setting. Before you restart a member with a shorter time, wait for the longer
+        /// one.
+        read_lease: Option<Duration> = "", by Duration, under First;
+        /// A member of a `Replicated` stops serving and voting when its application has given other answers than the majority. With `off`,
+        /// the difference is only reported, because equal answers may be encoded differently. A member whose state has another digest stops
+        /// in any case.
         stop_if_answers_differ: bool = "off", by bool;
-        /// Secondaries save their checkpoints one after the other, so that one of them can always lead.
+        /// The secondaries save their checkpoints one after the other, so that one of them is always free to become primary.
         save_in_turn: bool = "off", new "on", by bool;
-        /// After a copied checkpoint or a handover the replica does not end: it aborts its requests, calls
-        /// `notify_status(false)` if it was primary, and calls `load_state` [DEC-3] [DEC-13] [HARD-380] [HARD-321].
-        /// **That must then replace the whole state of a used object**, also when there is no checkpoint.
-        reload_in_place: bool = "off", new "on", by bool;
-        /// A primary that has handed over continues as a secondary with its state, without `load_state`; `Replicated` turns it
-        /// on [HARD-321].
-        step_down_in_place: bool = "off", by bool;
-        /// The replica does not call `accept_message_from_replica`, which saves two thread switches per vote [DEC-14].
-        accept_all_messages: bool = "off", new "on", by bool;
-        /// As on the main thread of legacy, the first `resolve_node` of each member comes before the next consensus question,
-        /// and a primary is silent during `notify_status(true)`; C, C++ and C# turn it on.
-        legacy_main_thread: bool = "off", by bool;
-        /// The log is written over zeroes, which saves a fifth to a third of a request's time. **Only for sets without legacy
-        /// members**, which must not serve the zeroes that a crash leaves (`rsl convert --truncate` removes them); after a power
-        /// failure the replica needs the same setting [DEC-20].
-        zeroed_log: bool = "off", new "on", by bool;
-        /// As primary, the replica begins to have several votes in flight (version 7) once all members know that version. **There
-        /// is no way back**: legacy members cannot participate then, and releases without version 7 cannot read the log.
-        pipelining: bool = "off", by bool;
-        /// A set that this replica founds has several votes in flight from its beginning. Other sets keep their version.
-        found_with_pipelining: bool = "off", new "on", by bool;
-        /// The replica starts although its log is damaged, sets the damaged files aside, and votes when it has learned from all
-        /// other members; while it runs, it looks for damage and replaces such files by a new checkpoint [HARD-375].
+        /// After the replica has copied a checkpoint or has handed leadership over, it restarts inside the process instead of ending. It
+        /// aborts its requests, calls `notify_status(false)` if it was primary, and calls `load_state`. **`load_state` must then replace
+        /// the whole state of an object that was in use**, even if there is no checkpoint [DEC-3] [DEC-13] [HARD-380] [HARD-321].
+        reload_in_place: bool = "off", new "on", by bool, under Ported;
+        /// A primary that has handed leadership over continues as a secondary and keeps its state, so `load_state` is not called.
+        /// `Replicated` turns it on [HARD-321].
+        step_down_in_place: bool = "off", by bool, under Ported;
+        /// The replica never calls `accept_message_from_replica`. That saves two thread switches for each log entry [DEC-14].
+        accept_all_messages: bool = "off", new "on", by bool, under Ported;
+        /// Callbacks keep the order that the main thread of the legacy library gives them. The first `resolve_node` of each member returns
+        /// before the replica asks the application anything else, and a new primary sends nothing during `notify_status(true)`. The legacy
+        /// interfaces for C, C++ and C# turn it on.
+        legacy_main_thread: bool = "off", by bool, under Ported;
+        /// The replica fills its log file with zeroes in advance, which makes a request a fifth to a third faster. After a power failure,
+        /// the replica must start with the same setting. **Use it only in sets without legacy members**: a legacy replica must not serve
+        /// the zeroes that a crash leaves behind. `rsl convert --truncate` removes them [DEC-20].
+        zeroed_log: bool = "off", new "on", by bool, under Ported;
+        /// As primary, the replica moves an existing set to protocol version 7 once all members know that version. The set then has several
+        /// log entries in flight at a time. **There is no way back**: legacy members cannot participate any more, and releases without
+        /// version 7 cannot read the log.
+        pipelining: bool = "off", by bool, under Ported;
+        /// A new set that this replica begins uses protocol version 7 from the start, and so has several log entries in flight at a time.
+        /// An existing set keeps its version.
+        found_with_pipelining: bool = "off", new "on", by bool, under Ported;
+        /// A replica whose log is damaged starts anyway. It sets the damaged files aside, and votes again when it has caught up from all
+        /// other members. A running replica also searches its files for damage, and replaces damaged ones by a new checkpoint [HARD-375].
         repair_damage: bool = "off", new "on", by bool;
-        /// With `repair_damage`, the time from one reading of all files to the next; they are read at 8 MiB per second.
+        /// With `repair_damage`, the replica reads all its files at this interval to find damage. It reads 8 MiB per second.
         scrub_interval: Duration = "24 h", by Duration;
-        /// The size of all waiting requests, and separately of waiting reads, of which one may have the size of a message in any
-        /// case; the default is at most a quarter of `ulimit -v` [DEC-16].
+        /// The requests that wait may have this size in total, and so may the reads that wait. A single one may always be as large as a
+        /// message. The default is lowered to a quarter of `ulimit -v` if that is less [DEC-16].
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
-        /// The bytes per second at which a checkpoint is saved or copied, so that the log keeps its share of the disk; zero means
-        /// no limit. A replica executes nothing while it saves [XFER-36].
+        /// The replica saves or copies a checkpoint at no more than this many bytes per second, so that the log keeps its share of the
+        /// disk. `off` or zero means no limit. Note that a replica applies no log entries while it saves [XFER-36].
         checkpoint_rate: ByteSize = "0 MiB", also "checkpoint-rate-mb", by ByteSize;
-        /// A primary steps down when no majority has answered, or its log has hung, for this time: at least 2 s, at most
-        /// `vote_max_outstanding_interval`, and by default the election delay [HARD-323].
+        /// A primary steps down when no majority has answered it, or a write to its log has hung, for this time. If it is not set, the
+        /// election delay is used. The time in use is at least 2 s and at most `vote_max_outstanding_interval` [HARD-323].
         majority_timeout: Option<Duration> = "", also "majority-timeout-sec", by Duration;
-        /// The replica ends when a write to its log takes longer, so that a service manager can act.
+        /// The replica ends when a write to its log takes longer than this, so that a service manager can act.
         disk_hang_limit: Option<Duration> = "", also "disk-hang-limit-sec", by Duration;
-        /// The replica shares its threads with the others of its runtime: one replica is faster without that, many are faster with
-        /// it. By default the runtime decides.
-        shared_threads: Option<bool> = "", by bool;
-        /// Callbacks run on shared threads too, even if the service supplies threads: for hundreds of replicas in C, C++ or C#.
-        /// Thread-local state does not work then.
-        shared_callbacks: bool = "off", by bool;
-        /// Packets may take one connection that all replicas of two processes share, from eight replicas with shared threads on
-        /// and without TLS or RDMA; turn it off where the network treats the ports of the sets differently.
-        trunks: bool = "on", by bool;
-        /// The directory of a journal through which all replicas of a runtime make their logs durable with one sync; they share
-        /// their threads then. After a power failure the next start needs the journal.
-        journal: Option<PathBuf> = "";
-        /// The directory of a journal in persistent memory, for this replica alone; it replaces `journal`.
-        memory_journal: Option<PathBuf> = "";
-        /// `memory_journal` is in ordinary memory, such as `/dev/shm`. For measurements only: what is acknowledged there is lost with
-        /// the power.
-        simulated_memory: bool = "off";
-        /// Packets and copies take RDMA to the members that have it too: the name of a network card, or `auto` for the one with
-        /// the member's address.
-        rdma: Option<String> = "";
-        /// `rdma` is used although TLS is on; RDMA encrypts nothing.
-        trust_rdma_network: bool = "off";
-        /// The loop and the execution thread never sleep, and **take a whole processor each**: those listed, such as `2,3`, or
-        /// `any`. A replica with shared threads ignores it.
-        polling: Option<Vec<usize>> = "";
+        /// The replica shares its threads with the other replicas of its runtime. A single replica is faster with threads of its own, and
+        /// many replicas are faster with shared ones. If it is not set, the runtime decides.
+        shared_threads: Option<bool> = "", by bool, under Many;
+        /// Callbacks also run on shared threads, even if the service supplies threads of its own. It is meant for hundreds of replicas in
+        /// C, C++ or C#. The application cannot use thread-local state then.
+        shared_callbacks: bool = "off", by bool, under Many;
+        /// The replicas of two processes may send their packets over one shared connection. They do so when at least eight replicas share
+        /// threads, and neither TLS nor RDMA is in use. Turn it off if the network treats the ports of the sets differently.
+        trunks: bool = "on", by bool, under Many;
+        /// All replicas of a runtime make their logs durable through a journal in this directory, with one sync for all of them. They then
+        /// share their threads. After a power failure, the next start needs the journal, even if this setting is off by then.
+        journal: Option<PathBuf> = "", under Many;
+        /// The replica makes its log durable through a journal of its own in this directory, which must be in persistent memory. It
+        /// replaces `journal`. A Rust program must also call `rsl_persistent_memory::apply`.
+        memory_journal: Option<PathBuf> = "", under Hardware;
+        /// `memory_journal` may be in ordinary memory, such as `/dev/shm`. Use it only for measurements, because a power failure loses
+        /// acknowledged writes.
+        simulated_memory: bool = "off", under Hardware;
+        /// The replica sends packets and copies over RDMA to the members that have it too. The value is the name of a network card, or
+        /// `auto` for the card that has the member's address. A Rust program must also call `rsl_rdma::apply`.
+        rdma: Option<String> = "", under Hardware;
+        /// The replica uses `rdma` even though TLS is on. RDMA encrypts nothing.
+        trust_rdma_network: bool = "off", under Hardware;
+        /// The two busiest threads of the replica never sleep, and **take a whole processor each**. The value lists the processors, such as
+        /// `2,3`, or is `any`. A replica with shared threads ignores it.
+        polling: Option<Vec<usize>> = "", under Hardware;
     }
 }

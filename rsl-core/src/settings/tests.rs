@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::types::{MemberId, Node, ProtocolVersion};
 
-fn setup() -> Setup {
+pub(super) fn setup() -> Setup {
     let (id, ip) = (MemberId::from_number(1), std::net::Ipv4Addr::LOCALHOST);
     let node = Node { id, ip, rsl_port: 1, learn_port: 0, app_port: 0, host_name: "".into() };
     Setup::new(Config::builder("data").build().unwrap(), ProtocolVersion::V6, node)
@@ -55,6 +55,42 @@ fn names_and_values_may_be_spelled_in_any_usual_way() {
     {
         assert_eq!(setup().set("trunks", value).unwrap().config.trunks, yes, "{value}");
     }
+}
+
+#[test]
+fn off_takes_back_every_optional_setting() {
+    let optional = [
+        ("listen", "::"),
+        ("admin", "tls"),
+        ("preferred_primary", "no"),
+        ("read_lease", "1 s"),
+        ("majority_timeout", "3 s"),
+        ("disk-hang-limit-sec", "3"),
+        ("journal", "./off"),
+        ("memory_journal", "j"),
+        ("rdma", "auto"),
+        ("polling", "any"),
+        ("tls_certificates", "dir:d"),
+        ("maxCheckpointSizeGB", "1"),
+        ("max_checkpoint_interval", "1 h"),
+        ("checkpoint_rate", "1 MiB"),
+    ];
+    for (name, value) in optional {
+        let on = setup().set(name, value).unwrap();
+        assert_ne!(on.config, setup().config, "{name}");
+        assert_eq!(on.set(name, " Off\r").unwrap().config, setup().config, "{name}");
+    }
+    for setting in ALL.iter().filter(|setting| setting.default.is_empty() && setting.form != bool::FORM) {
+        assert_eq!(setup().set(setting.name, "off").unwrap().config, setup().config, "{}", setting.name);
+    }
+    assert_eq!(setup().set("journal", "False").unwrap().config.journal, None);
+    assert_eq!(setup().set("shared_threads", "off").unwrap().config.shared_threads, Some(false));
+    assert!(check("election_delay", "off").is_err() && check("reader_threads", "off").is_err());
+}
+
+#[test]
+fn ten_settings_come_first() {
+    assert_eq!(ALL.iter().filter(|setting| setting.group == Group::First).count(), 10);
 }
 
 #[test]

@@ -59,12 +59,17 @@ pub(crate) enum Bad {
     Range(String),
 }
 
+/// The words that turn a setting off.
+pub(super) const OFF: &[&str] = &["off", "false", "no"];
+
 /// The type of a setting.
 pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     /// What a value looks like.
     const FORM: &str;
     /// The value that a flag without one stands for.
     const ALONE: Option<&str> = None;
+    /// The words that mean "not set" where the value is optional.
+    const UNSET: &[&str] = OFF;
 
     /// Reads text without space around it. `Ok(None)`: a number that the type cannot hold.
     fn parse(text: &str) -> Result<Option<Self>, Bad>;
@@ -165,11 +170,13 @@ impl Value for u32 {
 impl Value for bool {
     const FORM: &str = "on or off";
     const ALONE: Option<&str> = Some("on");
+    // Off is a value of its own here.
+    const UNSET: &[&str] = &[];
 
     fn parse(text: &str) -> Result<Option<bool>, Bad> {
         match text.to_lowercase().as_str() {
             "on" | "true" | "yes" => Ok(Some(true)),
-            "off" | "false" | "no" => Ok(Some(false)),
+            word if OFF.contains(&word) => Ok(Some(false)),
             number => number.parse::<i64>().map(|number| Some(number != 0)).map_err(|_| Bad::Form),
         }
     }
@@ -209,7 +216,7 @@ impl Value for Vec<usize> {
     }
 }
 
-/// Empty text means "not set".
+/// Empty text and `off` mean "not set". A directory named `off` is written `./off`.
 impl<T: Value> Value for Option<T> {
     const FORM: &str = T::FORM;
     const ALONE: Option<&str> = T::ALONE;
@@ -219,10 +226,15 @@ impl<T: Value> Value for Option<T> {
     }
 
     fn read(text: &OsStr) -> Result<Option<Option<T>>, Bad> {
-        if is_blank(text) { Ok(Some(None)) } else { Ok(T::read(text)?.map(Some)) }
+        if is_blank(text) || is_among(text, T::UNSET) { Ok(Some(None)) } else { Ok(T::read(text)?.map(Some)) }
     }
 }
 
 pub(super) fn is_blank(text: &OsStr) -> bool {
     text.to_str().is_some_and(|text| text.trim().is_empty())
+}
+
+/// Whether the text is one of these words, in any letter case and with any space around it.
+pub(super) fn is_among(text: &OsStr, words: &[&str]) -> bool {
+    text.to_str().is_some_and(|text| words.iter().any(|word| text.trim().eq_ignore_ascii_case(word)))
 }

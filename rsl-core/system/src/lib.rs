@@ -6,3 +6,16 @@
 
 pub mod limits;
 pub mod threads;
+
+/// The id of the user whose process has connected to a local socket. Only Linux tells it through a safe call.
+#[cfg(unix)]
+#[must_use]
+pub fn peer_user(stream: &std::os::unix::net::UnixStream) -> Option<u32> {
+    #[cfg(target_os = "linux")]
+    return rustix::net::sockopt::socket_peercred(stream).ok().map(|peer| peer.uid.as_raw());
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = stream;
+        None
+    }
+}

@@ -75,7 +75,10 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     caller.runtime().spawn(async move { sender.send(bindings::start(settings, first, create).await) });
     let member =
         started.recv().map_err(|_| failed("the start has panicked"))?.map_err(|error| match error {
-            StartFailure::Config(error) => wrong_setting(error.to_string()),
+            StartFailure::Config(error)
+            | StartFailure::Start(rsl_core::replica::StartError::Config(error)) => {
+                wrong_setting(error.to_string())
+            }
             error => failed(error),
         })?;
     member.read_local(|loaded| loaded.state().map_err(failed))?;

@@ -185,7 +185,7 @@ fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64)
     let why = entry.problem().unwrap_or_default();
     match &entry.found {
         Found::Record(record) if record.version > ProtocolVersion::V6.number() => {
-            Reading::Fails(format!("a vote of version {}, which legacy does not read", record.version))
+            Reading::Fails(format!("a log entry of version {}, which legacy does not read", record.version))
         }
         Found::Record(record) => match (&record.body, record.checksum) {
             (Body::WrongKind, _) => Reading::Fails(why),

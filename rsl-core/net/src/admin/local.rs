@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::Caller;
 use super::system::{self, Entrance, Listener, Stream};
+use super::{Caller, Requester};
 use crate::learn::{LearnSource, spawn};
 use crate::wire::admin::{Request, read_frame};
 use crate::wire::learn::MAX_REQUEST;
@@ -74,7 +74,9 @@ fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>) {
 
 fn answer(mut stream: &Stream, source: &dyn LearnSource) -> io::Result<()> {
     let request = Request::decode(&read_frame(&mut stream, MAX_REQUEST)?).map_err(io::Error::other)?;
-    source.administer(&request, Caller::Local, &mut stream)
+    let user = system::user(stream).map_or_else(|| "a user".to_owned(), |user| format!("user {user}"));
+    let sender = Requester { caller: Caller::Local, name: format!("{user} at the local socket") };
+    source.administer_for(&request, &sender, &mut stream)
 }
 
 /// Connects, and sends a request.

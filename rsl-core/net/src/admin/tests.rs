@@ -151,3 +151,14 @@ fn a_pipe_is_believed_only_by_a_file_that_is_held_and_names_its_owner() {
     write!(held, "{}", PipeNote { owner: "S-1-5-21-1-2-3-4".to_owned(), ..note }).unwrap();
     assert!(reach(&copy).unwrap_err().to_string().contains("not to the replica's account"));
 }
+
+#[test]
+#[cfg(unix)]
+fn a_path_that_is_too_long_is_named_as_that() {
+    let (directory, _) = place();
+    let path = directory.path().join("a".repeat(108));
+    let asked = ask(Way::Socket(&path), &Request::Describe, std::time::Duration::from_secs(1));
+    for error in [start(&path).unwrap_err(), asked.err().unwrap()] {
+        assert!(error.to_string().starts_with("the path is too long for a socket"), "{error}");
+    }
+}

@@ -20,11 +20,12 @@ const STOP: Token = Token(0);
 
 /// Listens at `path`, in place of what an earlier process has left there.
 pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
+    let address = address(path)?;
     if is_left_over(path) {
         fs::remove_file(path)?;
     }
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.bind(&SockAddr::unix(path)?)?;
+    socket.bind(&address)?;
     // Nobody can connect before it listens.
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     socket.listen(16)?;
@@ -33,6 +34,23 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     poll.registry().register(&mut socket, Token(1), Interest::READABLE)?;
     let entrance = Entrance { path: path.to_owned(), stop: Waker::new(poll.registry(), STOP)? };
     Ok((Listener { socket, poll }, entrance))
+}
+
+/// The system calls a path that is too long an invalid argument.
+fn address(path: &Path) -> io::Result<SockAddr> {
+    SockAddr::unix(path).map_err(|error| {
+        let limit = if cfg!(any(target_os = "linux", target_os = "android")) { 107 } else { 103 };
+        let length = path.as_os_str().len();
+        io::Error::new(
+            error.kind(),
+            format!("the path is too long for a socket: it has {length} bytes, and the limit is {limit}"),
+        )
+    })
+}
+
+/// The id of the user at the other end, where the system tells it.
+pub(super) fn user(stream: &Stream) -> Option<u32> {
+    rsl_core_system::peer_user(&stream.0)
 }
 
 fn is_left_over(path: &Path) -> bool {
@@ -91,6 +109,7 @@ impl Listener {
 
 /// Connects to the socket at `path`. Reads get `timeout`.
 pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
+    address(path)?;
     let stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(timeout))?;
     Ok(Stream(stream))

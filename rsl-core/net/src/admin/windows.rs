@@ -118,6 +118,11 @@ pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
     Ok(limited(stream, timeout))
 }
 
+/// The pipe admits only the account of the service and administrators, and does not say which of them has connected.
+pub(super) const fn user(_: &Stream) -> Option<u32> {
+    None
+}
+
 const fn limited(mut stream: Stream, timeout: Duration) -> Stream {
     stream.set_timeout(timeout);
     stream

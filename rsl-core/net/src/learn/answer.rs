@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use super::client::{nonzero_timeout, send};
 use super::server::{LearnSettings, LearnSource, Segment};
 use super::transfer_limit::TransferLimit;
-use crate::admin::Caller;
+use crate::address::real_ip;
+use crate::admin::{Caller, Requester};
 use crate::lane::{LaneStream, Lanes};
 use crate::tls::Session;
 use crate::wire::{LaneAddress, Message, admin, lane_trailer};
@@ -89,7 +90,7 @@ pub(super) fn answer(
     let message = match request {
         Request::Member(message) => message,
         Request::Tool(request) => {
-            return answer_tool(Way { stream, tls, lane: None }, request, time_limit, source);
+            return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
         }
     };
     let segments: Box<dyn Iterator<Item = Segment>> = match message {
@@ -135,14 +136,19 @@ pub(super) fn answer(
 
 fn answer_tool(
     mut way: Way<'_>,
+    remote: SocketAddrV4,
     request: &admin::Request,
     time_limit: TransferLimit,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
     let is_certified = way.tls.as_ref().is_some_and(|tls| tls.names_administrator());
     let caller = if is_certified { Caller::Certified } else { Caller::Other };
+    let certificate = way.tls.as_ref().and_then(|tls| tls.peer_certificate());
+    let shown =
+        certificate.map_or_else(|| "without TLS".to_owned(), |certificate| format!("with {certificate}"));
+    let sender = Requester { caller, name: format!("{} {shown}", real_ip(*remote.ip())) };
     let mut into = Limited { way: &mut way, time_limit, sent: 0, idle_since: Instant::now() };
-    source.administer(request, caller, &mut into)?;
+    source.administer_for(request, &sender, &mut into)?;
     way.stream.shutdown(Shutdown::Write)
 }
 

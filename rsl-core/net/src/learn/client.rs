@@ -378,7 +378,7 @@ pub fn status_with(
     let mut prefix = [0; PREFIX_SIZE];
     stream.read_exact(&mut prefix).map_err(failed)?;
     if prefix.starts_with(TLS_ALERT) {
-        let reason = "it uses TLS, and TLS is off here: give the thumbprints of the set (--ssl-thumbs)";
+        let reason = "it uses TLS, and TLS is off here: give the thumbprints of the set (--tls-thumbprints), or its subjects (--tls-subjects)";
         return Err(failed(io::Error::new(io::ErrorKind::InvalidData, reason)));
     }
     let decode = |error| LearnError::Decode { server, error };

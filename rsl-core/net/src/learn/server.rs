@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::acceptor::Acceptor;
 use crate::Waker;
-use crate::admin::Caller;
+use crate::admin::{Caller, Requester};
 use crate::lane::Lanes;
 use crate::socket::BindRetry;
 use crate::threads::event_loop::{self, Place, Turn};
@@ -110,6 +110,19 @@ pub trait LearnSource: Send + Sync + 'static {
         _into: &mut dyn io::Write,
     ) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Like [`administer`](Self::administer), which it calls by default, for a source that logs who has asked.
+    ///
+    /// # Errors
+    /// The same.
+    fn administer_for(
+        &self,
+        request: &admin::Request,
+        sender: &Requester,
+        into: &mut dyn io::Write,
+    ) -> io::Result<()> {
+        self.administer(request, sender.caller, into)
     }
 
     /// The members of the configuration with their addresses. They are served first [HARD-103].

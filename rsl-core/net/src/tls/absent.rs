@@ -39,6 +39,7 @@ impl Session {
     pub(crate) const fn server(_: &Tls) -> io::Result<Option<Session>> { Ok(None) }
     pub(crate) const fn names(&self, _: MemberId) -> bool { match *self {} }
     pub(crate) const fn names_administrator(&self) -> bool { match *self {} }
+    pub(crate) const fn peer_certificate(&self) -> Option<String> { match *self {} }
     pub(crate) const fn is_accepted(&self, _: &Mode) -> bool { match *self {} }
     pub(crate) const fn is_ready(&self) -> bool { match *self {} }
     pub(crate) const fn has_unsent(&self) -> bool { match *self {} }

@@ -161,13 +161,17 @@ impl FromStr for CertificateSource {
     /// `dir:/path`, `file:/path`, `winstore:LocalMachine/NAME`, or a path alone.
     fn from_str(text: &str) -> Result<CertificateSource, TlsError> {
         let path = |path: &str| -> PathBuf { path.into() };
-        if let Some(directory) = text.strip_prefix("dir:") {
+        let after = |kind: &str| {
+            let (start, rest) = text.trim_start().split_at_checked(kind.len())?;
+            start.eq_ignore_ascii_case(kind).then_some(rest)
+        };
+        if let Some(directory) = after("dir:") {
             return Ok(CertificateSource::Directory(path(directory)));
         }
-        if let Some(file) = text.strip_prefix("file:") {
+        if let Some(file) = after("file:") {
             return Ok(CertificateSource::File(path(file)));
         }
-        if let Some(name) = text.strip_prefix(WINDOWS_STORE) {
+        if let Some(name) = after(WINDOWS_STORE) {
             return Ok(CertificateSource::WindowsStore(name.to_owned()));
         }
         if text.is_empty() {

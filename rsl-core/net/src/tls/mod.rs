@@ -40,7 +40,7 @@ mod x509;
 pub use files::CertificateSource;
 pub(super) use session::Session;
 pub(super) use switch::Mode;
-pub use switch::{Tls, TlsError};
+pub use switch::{Accepted, Tls, TlsError};
 pub use thumbprint::{Thumbprint, ThumbprintError};
 
 #[cfg(test)]

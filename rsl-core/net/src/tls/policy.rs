@@ -1,5 +1,7 @@
 //! Which peers are accepted: by the thumbprint of their certificate, or by its subject and issuer [TLS-17].
 
+use std::iter::repeat;
+
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Thumbprint;
@@ -23,11 +25,11 @@ pub(super) struct SubjectRule {
     pub(super) issuers: Vec<Thumbprint>,
 }
 
-/// What the setters were given: A and B of each.
+/// What the setters were given: A and B of each. The settings by name may give more.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rules {
-    pub(super) thumbprints: [Option<Thumbprint>; 2],
-    pub(super) subjects: [Option<SubjectRule>; 2],
+    pub(super) thumbprints: Vec<Option<Thumbprint>>,
+    pub(super) subjects: Vec<Option<SubjectRule>>,
     pub(super) validate_chain: bool,
     pub(super) check_revocation: bool,
     /// Whether a thumbprint alone is enough.
@@ -37,8 +39,8 @@ pub(super) struct Rules {
 impl Default for Rules {
     fn default() -> Rules {
         Rules {
-            thumbprints: [None, None],
-            subjects: [None, None],
+            thumbprints: Vec::new(),
+            subjects: Vec::new(),
             validate_chain: true,
             check_revocation: true,
             consider_thumbprints: true,
@@ -128,7 +130,8 @@ impl Policy {
         now: UnixTime,
     ) -> Result<&'static str, String> {
         if self.rules.consider_thumbprints {
-            for (own, rule) in self.rules.thumbprints.iter().zip(["thumbprint A", "thumbprint B"]) {
+            let names = ["thumbprint A", "thumbprint B"].into_iter().chain(repeat("a further thumbprint"));
+            for (own, rule) in self.rules.thumbprints.iter().zip(names) {
                 if own.is_some_and(|own| own.names(certificate)) {
                     return Ok(rule);
                 }
@@ -137,7 +140,8 @@ impl Policy {
         let Some(parsed) = parse(certificate) else { return Err("malformed certificate".to_owned()) };
         let (thumbprint, subject) = (Thumbprint::sha1(certificate), display_name(&parsed));
         let mut reason = "matches no configured thumbprint or subject";
-        for (rule, name) in self.rules.subjects.iter().zip(["subject A", "subject B"]) {
+        let names = ["subject A", "subject B"].into_iter().chain(repeat("a further subject"));
+        for (rule, name) in self.rules.subjects.iter().zip(names) {
             let Some(rule) = rule.as_ref().filter(|rule| subject.as_ref() == Some(&rule.subject)) else {
                 continue;
             };

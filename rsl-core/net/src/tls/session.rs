@@ -11,7 +11,7 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 use super::Tls;
 use super::policy::{PeerRole, Policy};
 use super::switch::Mode;
-use super::x509::{named_members, names_administrator, parse};
+use super::x509::{display_name, named_members, names_administrator, parse};
 use crate::types::MemberId;
 
 /// Encrypted bytes that wait for the socket, at most.
@@ -62,6 +62,13 @@ impl Session {
     pub(crate) fn names_administrator(&self) -> bool {
         let certificate = self.connection.peer_certificates().and_then(<[_]>::first);
         self.is_ready() && certificate.and_then(parse).is_some_and(|parsed| names_administrator(&parsed))
+    }
+
+    /// The thumbprint and the subject of the peer's certificate, for the log.
+    pub(crate) fn peer_certificate(&self) -> Option<String> {
+        let certificate = self.connection.peer_certificates()?.first()?;
+        let subject = parse(certificate).and_then(|parsed| display_name(&parsed)).unwrap_or_default();
+        Some(format!("certificate {} of {subject:?}", super::Thumbprint::sha1(certificate)))
     }
 
     /// Whether a new connection would accept this peer.

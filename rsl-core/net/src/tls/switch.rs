@@ -57,6 +57,21 @@ pub enum TlsError {
     Unusable(#[from] rustls::Error),
 }
 
+/// All rules about peers at once, as the settings by name give them.
+#[derive(Clone, Copy, Debug)]
+pub struct Accepted<'a> {
+    /// The certificates that are accepted as they are. The first one that is here with its key is shown.
+    pub thumbprints: &'a [String],
+    /// The subjects that are accepted from the `issuers`.
+    pub subjects: &'a [String],
+    /// The thumbprints of their issuers.
+    pub issuers: &'a [String],
+    /// As in [`Tls::set_thumbprints`].
+    pub validate_chain: bool,
+    /// As there.
+    pub check_revocation: bool,
+}
+
 /// What a new connection uses.
 #[derive(Clone, Debug)]
 pub(crate) enum Mode {
@@ -229,10 +244,15 @@ impl Tls {
         let read = |text: Option<&str>| text.map(Thumbprint::from_setting).transpose();
         let turns_off = a.is_none() && b.is_none();
         let changed = self.change(turns_off, |rules| {
-            Ok(Rules { thumbprints: [read(a)?, read(b)?], validate_chain, check_revocation, ..rules.clone() })
+            Ok(Rules {
+                thumbprints: vec![read(a)?, read(b)?],
+                validate_chain,
+                check_revocation,
+                ..rules.clone()
+            })
         });
         // A wrong character explains a missing certificate.
-        let malformed = [a, b].into_iter().flatten().find_map(|text| text.parse::<Thumbprint>().err());
+        let malformed = [a, b].into_iter().flatten().find_map(Thumbprint::flaw);
         changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
@@ -257,8 +277,35 @@ impl Tls {
             let read = |given: Option<(&str, &str)>| {
                 given.map(|(subject, issuers)| subject_rule(subject, issuers, has_thumbprints)).transpose()
             };
-            Ok(Rules { subjects: [read(a)?, read(b)?], consider_thumbprints, ..rules.clone() })
+            Ok(Rules { subjects: vec![read(a)?, read(b)?], consider_thumbprints, ..rules.clone() })
         })
+    }
+
+    /// Replaces what [`set_thumbprints`](Self::set_thumbprints) and [`set_subjects`](Self::set_subjects) have set, by lists of any
+    /// length.
+    ///
+    /// # Errors
+    /// As with [`set_thumbprints`](Self::set_thumbprints).
+    #[doc(hidden)]
+    pub fn set_accepted(&self, accepted: &Accepted<'_>) -> Result<(), TlsError> {
+        let Accepted { thumbprints, subjects, issuers, validate_chain, check_revocation } = *accepted;
+        let read = |list: &[String]| {
+            list.iter().map(|text| Thumbprint::from_setting(text)).collect::<Result<Vec<_>, _>>()
+        };
+        let changed = self.change(false, |_| {
+            let issuers = read(issuers)?;
+            let rule =
+                |subject: &String| Some(SubjectRule { subject: subject.clone(), issuers: issuers.clone() });
+            Ok(Rules {
+                thumbprints: read(thumbprints)?.into_iter().map(Some).collect(),
+                subjects: subjects.iter().map(rule).collect(),
+                validate_chain,
+                check_revocation,
+                consider_thumbprints: true,
+            })
+        });
+        let malformed = thumbprints.iter().find_map(|text| Thumbprint::flaw(text));
+        changed.map_err(|error| malformed.map_or(error, TlsError::from))
     }
 
     /// Applies a change, or leaves everything as it is. `turns_off`: it also ends a refusal.
@@ -270,7 +317,7 @@ impl Tls {
         let mut settings = self.0.settings.lock();
         let changed = new(&settings.rules).and_then(|mut rules| {
             if turns_off && self.is_refusing() {
-                rules.subjects = [None, None];
+                rules.subjects.clear();
             }
             self.apply(&mut settings, rules, turns_off)
         });

@@ -18,8 +18,7 @@ pub enum Thumbprint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ThumbprintError {
-    /// A character is no hexadecimal digit. Text that is copied from the certificate window of Windows has an invisible
-    /// mark in front and spaces between [HARD-705].
+    /// A character is no hexadecimal digit [HARD-705].
     #[error(
         "thumbprint {text:?} has {what} at position {position}; only the digits 0 to 9 and a to f are allowed"
     )]
@@ -64,7 +63,7 @@ impl Thumbprint {
             }
     }
 
-    /// Reads a list with semicolons between the thumbprints, without spaces [TLS-6].
+    /// Reads a list with semicolons between the thumbprints [TLS-6].
     ///
     /// # Errors
     /// When an element is no thumbprint. An empty list is none either [HARD-715].
@@ -74,17 +73,34 @@ impl Thumbprint {
 
     /// Reads what a service gives a setter. The legacy library takes every text of 40 or 41 bytes: it drops the 41st, such as a
     /// line end, and reads other characters than digits as 0. So a placeholder names no certificate and does no harm [HARD-705].
-    pub(super) fn from_setting(text: &str) -> Result<Thumbprint, ThumbprintError> {
-        text.parse().or_else(|error| {
-            if !matches!(text.len(), 40 | 41) {
-                return Err(error);
-            }
-            let digit = |byte: u8| if byte.is_ascii_hexdigit() { char::from(byte) } else { '0' };
-            let thumbprint: Thumbprint = text.bytes().take(40).map(digit).collect::<String>().parse()?;
+    ///
+    /// # Errors
+    /// When a text of another length is no thumbprint.
+    #[doc(hidden)]
+    pub fn from_setting(text: &str) -> Result<Thumbprint, ThumbprintError> {
+        if !is_for_legacy(text) {
+            return text.parse();
+        }
+        let digit = |byte: u8| if byte.is_ascii_hexdigit() { char::from(byte) } else { '0' };
+        let thumbprint: Thumbprint = text.bytes().take(40).map(digit).collect::<String>().parse()?;
+        if let Some(error) = Thumbprint::flaw(text) {
             tracing::warn!(%error, %thumbprint, "a malformed thumbprint is read as the legacy library reads it");
-            Ok(thumbprint)
-        })
+        }
+        Ok(thumbprint)
     }
+
+    /// Why [`from_setting`](Self::from_setting) refuses a text, or may read another thumbprint than was meant.
+    pub(super) fn flaw(text: &str) -> Option<ThumbprintError> {
+        if is_for_legacy(text) { read(text, |_, _| false).err() } else { text.parse::<Thumbprint>().err() }
+    }
+}
+
+const fn is_for_legacy(text: &str) -> bool {
+    matches!(text.len(), 40 | 41)
+}
+
+const fn is_invisible(character: char) -> bool {
+    matches!(character, '\u{200e}' | '\u{200f}' | '\u{200b}' | '\u{feff}')
 }
 
 fn hash<const N: usize>(algorithm: &'static digest::Algorithm, bytes: &[u8]) -> [u8; N] {
@@ -95,30 +111,43 @@ fn hash<const N: usize>(algorithm: &'static digest::Algorithm, bytes: &[u8]) -> 
 impl FromStr for Thumbprint {
     type Err = ThumbprintError;
 
+    /// Takes the digits as tools print them: with colons or spaces between them, after openssl's `SHA1 Fingerprint=`, and with the
+    /// invisible mark that the certificate window of Windows puts in front.
     fn from_str(text: &str) -> Result<Thumbprint, ThumbprintError> {
-        let mut digits = Vec::with_capacity(64);
-        for (position, character) in (1..).zip(text.chars()) {
-            let digit = character.to_digit(16).ok_or_else(|| ThumbprintError::Character {
-                text: text.to_owned(),
-                what: describe(character),
-                position,
-            })?;
-            digits.push(u8::try_from(digit).expect("one digit"));
-        }
-        let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-        let wrong = || ThumbprintError::Length { text: text.to_owned(), count: digits.len() };
-        match digits.len() {
-            40 => bytes.try_into().map(Thumbprint::Sha1).map_err(|_| wrong()),
-            64 => bytes.try_into().map(Thumbprint::Sha256).map_err(|_| wrong()),
-            _ => Err(wrong()),
-        }
+        let label = text
+            .split_once('=')
+            .filter(|(label, _)| label.to_lowercase().trim_end().ends_with("fingerprint"));
+        let start = label.map_or(0, |(label, _)| label.len() + 1);
+        read(text, |at, found| at < start || found == ':' || found.is_whitespace() || is_invisible(found))
+    }
+}
+
+/// `is_skipped` gets the offset of each character, and the character.
+fn read(text: &str, is_skipped: impl Fn(usize, char) -> bool) -> Result<Thumbprint, ThumbprintError> {
+    let mut digits = Vec::with_capacity(64);
+    for (position, (_, character)) in
+        (1..).zip(text.char_indices()).filter(|(_, (at, found))| !is_skipped(*at, *found))
+    {
+        let digit = character.to_digit(16).ok_or_else(|| ThumbprintError::Character {
+            text: text.to_owned(),
+            what: describe(character),
+            position,
+        })?;
+        digits.push(u8::try_from(digit).expect("one digit"));
+    }
+    let bytes: Vec<u8> = digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect();
+    let wrong = || ThumbprintError::Length { text: text.to_owned(), count: digits.len() };
+    match digits.len() {
+        40 => bytes.try_into().map(Thumbprint::Sha1).map_err(|_| wrong()),
+        64 => bytes.try_into().map(Thumbprint::Sha256).map_err(|_| wrong()),
+        _ => Err(wrong()),
     }
 }
 
 fn describe(character: char) -> String {
     match character {
         ' ' => "a space".to_owned(),
-        '\u{200e}' | '\u{200f}' | '\u{200b}' | '\u{feff}' => {
+        _ if is_invisible(character) => {
             format!("the invisible character U+{:04X}", u32::from(character))
         }
         _ => format!("the character {character:?} (U+{:04X})", u32::from(character)),
@@ -157,12 +186,28 @@ mod tests {
             ("", "0 digits"),
             (&text[1..], "39 digits"),
             (&format!("{text}0"), "41 digits"),
-            (&format!("\u{200e}{text}"), "invisible character U+200E at position 1"),
-            (&text.replacen('2', " ", 1), "a space at position 3"),
+            (&text.replacen('2', " ", 1), "39 digits"),
+            (&format!("serial={text}"), "the character 's' (U+0073) at position 1"),
             (&text.replacen('0', "g", 1), "the character 'g'"),
         ] {
             let error = wrong.parse::<Thumbprint>().unwrap_err().to_string();
             assert!(error.contains(word), "{wrong:?}: {error}");
+        }
+    }
+
+    /// [TLS-6]
+    #[test]
+    fn a_thumbprint_is_read_as_tools_print_it() {
+        for length in [20, 32] {
+            let (plain, bytes) = ("a5".repeat(length), vec!["A5"; length]);
+            for text in [
+                bytes.join(":"),
+                format!("sha1 Fingerprint={}\r\n", bytes.join(":")),
+                format!("\u{200e}{}", bytes.join(" ")),
+                format!(" {plain} "),
+            ] {
+                assert_eq!(Thumbprint::from_setting(&text).unwrap().to_string(), plain, "{text:?}");
+            }
         }
     }
 
@@ -171,7 +216,7 @@ mod tests {
     fn a_list_has_semicolons_and_nothing_else() {
         let (a, b) = ("a0".repeat(20), "b1".repeat(20));
         assert_eq!(Thumbprint::list(&format!("{a};{b}")).unwrap().len(), 2);
-        for wrong in [String::new(), format!("{a}; {b}"), format!("{a};"), format!("{a},{b}")] {
+        for wrong in [String::new(), format!("{a};"), format!("{a},{b}")] {
             Thumbprint::list(&wrong).unwrap_err();
         }
     }

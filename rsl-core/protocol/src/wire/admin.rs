@@ -87,6 +87,10 @@ pub enum Edit {
     Promote(MemberId),
     /// Removes a member.
     Remove(MemberId),
+    /// Takes a member's right to vote.
+    Demote(MemberId),
+    /// Gives a member the address of this node. Whether the member votes does not change.
+    Move(Node),
 }
 
 /// What a replica answers.
@@ -209,6 +213,20 @@ fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     Ok(String::from_utf8_lossy(&reader.take("text", length)?).into_owned())
 }
 
+/// A node travels as a set with one member.
+fn put_node(node: &Node, out: &mut BytesMut) -> Result<(), EncodeError> {
+    encode_member_set(
+        &MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() },
+        LAYOUT,
+        CookieLimit::Enforced,
+        out,
+    )
+}
+
+fn node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
+    reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes.pop().ok_or(DecodeError::BadLength(0))
+}
+
 impl Request {
     /// A [`Copy`](Request::Copy) for a receiver with this timeout. Three keep-alives in a row may be late.
     #[must_use]
@@ -244,9 +262,12 @@ impl Request {
         };
         match self {
             Request::Describe => frame(1, |_| Ok(())),
-            Request::Change { edit: Edit::Add(node), force } => {
-                let set = MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() };
-                change(2, *force, &|out| encode_member_set(&set, LAYOUT, CookieLimit::Enforced, out))
+            Request::Change { edit: Edit::Add(node), force } => change(2, *force, &|out| put_node(node, out)),
+            Request::Change { edit: Edit::Move(node), force } => {
+                change(15, *force, &|out| put_node(node, out))
+            }
+            Request::Change { edit: Edit::Demote(id), force } => {
+                change(14, *force, &|out| put_member_id(*id, LAYOUT, out))
             }
             Request::Change { edit: Edit::Promote(id), force } => {
                 change(3, *force, &|out| put_member_id(*id, LAYOUT, out))
@@ -296,13 +317,12 @@ impl Request {
     /// If they are malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
         let (kind, mut reader) = open(bytes)?;
-        let force = matches!(kind, 2..=4) && reader.u8("force")? != 0;
+        let force = matches!(kind, 2..=4 | 14 | 15) && reader.u8("force")? != 0;
         Ok(match kind {
             1 => Request::Describe,
-            2 => {
-                let node = reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes.pop();
-                Request::Change { edit: Edit::Add(node.ok_or(DecodeError::BadLength(0))?), force }
-            }
+            2 => Request::Change { edit: Edit::Add(node(&mut reader)?), force },
+            14 => Request::Change { edit: Edit::Demote(reader.member_id(LAYOUT)?), force },
+            15 => Request::Change { edit: Edit::Move(node(&mut reader)?), force },
             3 => Request::Change { edit: Edit::Promote(reader.member_id(LAYOUT)?), force },
             4 => Request::Change { edit: Edit::Remove(reader.member_id(LAYOUT)?), force },
             5 => Request::Transfer(reader.member_id(LAYOUT)?),
@@ -498,9 +518,17 @@ mod tests {
             app_port: 0,
             host_name: "h".into(),
         };
-        let edits = [Edit::Add(node.voting(false)), Edit::Promote(id), Edit::Remove(id)];
-        let changes =
-            edits.into_iter().zip([true, false, true]).map(|(edit, force)| Request::Change { edit, force });
+        let edits = [
+            Edit::Add(node.voting(false)),
+            Edit::Promote(id),
+            Edit::Remove(id),
+            Edit::Demote(id),
+            Edit::Move(node.clone()),
+        ];
+        let changes = edits
+            .into_iter()
+            .zip([true, false, true, true, true])
+            .map(|(edit, force)| Request::Change { edit, force });
         for request in changes.chain([
             Request::Describe,
             Request::Transfer(id),

@@ -1,5 +1,6 @@
 //! Answers the requests of `rsl member`, `rsl backup` and the other commands for a running set.
 
+mod audit;
 mod keep_alive;
 
 use std::fs::File;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::engine::Event;
-use crate::net::admin::Caller;
+use crate::net::admin::{Caller, Requester};
 use crate::node::{Order, Recipient};
 use crate::replica::api::{ChangeRefused, Check, MachineHost, Replica, StateMachine};
 use crate::replica::files::Files;
@@ -19,8 +20,9 @@ use crate::replica::shared::{Cookie, LoopMessage, Refused};
 use crate::settings::Admin;
 use crate::types::MemberId;
 use crate::wire::admin::{Answer, Description, Edit, Request};
+use audit::Audit;
 
-/// The name of the local socket in the data directory.
+/// The name of the local socket in the member directory.
 const SOCKET: &str = "admin.sock";
 /// How long a change may take until it is executed here, and the pause between two looks.
 const CHANGE: Duration = Duration::from_secs(20);
@@ -33,6 +35,7 @@ pub(crate) struct Administration {
     files: Arc<Files>,
     /// Held during a change. The next one has to begin with its result.
     changing: Mutex<()>,
+    audit: Audit,
 }
 
 impl std::fmt::Debug for Administration {
@@ -52,6 +55,7 @@ impl Administration {
             replica: replica.of_this_run(),
             files: Arc::clone(files),
             changing: Mutex::default(),
+            audit: Audit::default(),
         }
     }
 
@@ -66,7 +70,12 @@ impl Administration {
     }
 
     /// Writes the answer, and what follows it.
-    pub(crate) fn answer(&self, request: &Request, caller: Caller, into: &mut dyn Write) -> io::Result<()> {
+    pub(crate) fn answer(
+        &self,
+        request: &Request,
+        sender: &Requester,
+        into: &mut dyn Write,
+    ) -> io::Result<()> {
         let shared = self.replica.run();
         let _span = shared.span.enter();
         match request {
@@ -88,11 +97,11 @@ impl Administration {
             }
             _ => {}
         }
-        if let Err(why) = permit(shared.config.admin.as_ref(), caller) {
-            tracing::debug!(?request, why, "a request of a tool was refused");
+        if let Err(why) = permit(shared.config.admin.as_ref(), sender.caller) {
+            self.audit.not_permitted(shared.clock.now(), sender, request, why);
             return send(&failed(why), into);
         }
-        tracing::info!(?request, ?caller, "administration");
+        self.audit.accepted(sender, request);
         let answer = match request {
             Request::Change { edit, force } => {
                 self.change(edit, if *force { Check::Nothing } else { Check::Newcomers })
@@ -126,6 +135,7 @@ impl Administration {
             },
             _ => failed("this release does not know that request"),
         };
+        audit::outcome(sender, request, &answer);
         send(&answer, into)
     }
 
@@ -206,7 +216,7 @@ impl Administration {
             std::thread::sleep(LOOK);
         }
         failed(
-            "the change was proposed, and it is not known whether it will be chosen: see `rsl member list`",
+            "the change was proposed, and it is not known whether it will be committed: see `rsl member list`",
         )
     }
 

@@ -13,7 +13,7 @@ use crate::net::learn::{LearnTimeouts, status_with};
 use crate::net::tls::Tls;
 use crate::node::{Change, ChangeRefused, Check, edited};
 use crate::replica::shared::{Cookie, LoopMessage, Refused, Shared};
-use crate::settings::without_stand_ins;
+use crate::settings::{forms, without_stand_ins};
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::admin::Edit;
 use crate::wire::{Announcement, Message, StatusResponse};
@@ -85,6 +85,7 @@ impl Replica {
         let _span = shared.span.enter();
         let mut change = Change::new(&shared, present, members, check)?;
         change.members = without_stand_ins(change.members);
+        forms::warn_about(&change.members.nodes);
         if self.is_primary() {
             let own = shared.config.local_ip(&shared.node);
             for node in change.added().filter(|_| check > Check::Nothing) {

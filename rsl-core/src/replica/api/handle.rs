@@ -194,6 +194,7 @@ impl Replica {
             // The loop may wait for the callback that makes this call.
             return Err(Refused::AlreadyBootstrapped);
         }
+        crate::settings::forms::warn_about(&members.nodes);
         let (members, timeout) = (Arc::new(without_stand_ins(members)), timeout.max(BOOTSTRAP_ROUND));
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });

@@ -5,5 +5,5 @@ mod serving;
 mod transfers;
 
 pub(crate) use copier::{Copier, StateCopy};
-pub(crate) use serving::Servers;
+pub(crate) use serving::{ServerFailure, Servers};
 pub(crate) use transfers::Transfers;

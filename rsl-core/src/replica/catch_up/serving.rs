@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::engine::{ConnectionId, Direction, Origin, StopReason};
 use crate::limits;
 use crate::net::BindRetry;
-use crate::net::admin::{Caller, LocalServer};
+use crate::net::admin::{LocalServer, Requester};
 use crate::net::lane::Lanes;
 use crate::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use crate::net::tls::Tls;
@@ -38,6 +38,13 @@ pub(crate) struct Servers {
     _local: Option<LocalServer>,
 }
 
+/// Which of the two could not be opened.
+#[derive(Debug)]
+pub(crate) enum ServerFailure {
+    Socket(io::Error),
+    LearnPort(io::Error),
+}
+
 impl Servers {
     /// With a `place`, an event loop accepts the connections of the learn port.
     pub(crate) fn start(
@@ -46,7 +53,7 @@ impl Servers {
         machine: &Arc<dyn StateMachine>,
         files: &Arc<Files>,
         place: Option<Place>,
-    ) -> io::Result<Servers> {
+    ) -> Result<Servers, ServerFailure> {
         let settings = LearnSettings {
             bind_retry: BindRetry::LEARN,
             receive_timeout: setup.config.receive_timeout(),
@@ -72,10 +79,11 @@ impl Servers {
         });
         let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
         Ok(Servers {
-            _local: local.transpose()?,
+            _local: local.transpose().map_err(ServerFailure::Socket)?,
             // Closing the socket waits for its requests, and these for a loop that will not start.
             _learn: LearnServer::start_at(settings, source, host, &AtomicBool::new(false))
-                .inspect_err(|_| shared.mailbox.close())?,
+                .inspect_err(|_| shared.mailbox.close())
+                .map_err(ServerFailure::LearnPort)?,
         })
     }
 }
@@ -109,8 +117,13 @@ impl LearnSource for LearnFiles {
         receiver.recv_timeout(STATUS_WAIT).ok()
     }
 
-    fn administer(&self, request: &Request, caller: Caller, into: &mut dyn io::Write) -> io::Result<()> {
-        self.administration.answer(request, caller, into)
+    fn administer_for(
+        &self,
+        request: &Request,
+        sender: &Requester,
+        into: &mut dyn io::Write,
+    ) -> io::Result<()> {
+        self.administration.answer(request, sender, into)
     }
 
     fn serves(&self, request: &Header) -> bool {

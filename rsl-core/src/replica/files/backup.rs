@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use super::private::{PrivateDisk, inherit, make_private};
 use crate::node::replicated::TIMEKEEPING;
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
@@ -13,11 +14,12 @@ use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Un
 use crate::storage::{Disk, OsDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
-/// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. It keeps the
-/// permissions of the file that it replaces, and a symbolic link is followed. Returns the decree of the state.
+/// Writes the bytes of a checkpoint to a new file beside `path`, which takes that name when it is verified and durable. Only its owner
+/// can read a new backup. One that replaces a file keeps its owner, and its permissions unless they let everybody in. A symbolic link
+/// is followed. Returns the decree of the state.
 ///
 /// # Errors
-/// When the checkpoint is incomplete or damaged, or cannot be written. An earlier backup stays then.
+/// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An earlier backup stays then.
 pub fn write_backup(checkpoint: &mut dyn Read, path: &Path) -> io::Result<Decree> {
     replace_backup(path, |file| file.write_checkpoint(checkpoint))
 }
@@ -34,47 +36,46 @@ pub fn write_state_backup(
     replace_backup(path, |file| file.write_state(decree, number, members, state))
 }
 
-fn replace_backup(
-    path: &Path,
-    write: impl FnOnce(BackupFile<'_>) -> io::Result<Decree>,
-) -> io::Result<Decree> {
-    let (path, before) = match fs::metadata(path) {
-        Ok(before) if before.is_file() => (fs::canonicalize(path)?, Some(before.permissions())),
+/// Whether a backup may be written to `path`, so that a command can refuse before it takes a checkpoint.
+///
+/// # Errors
+/// When `path` is no regular file, or is one of a replica.
+pub fn check_backup_path(path: &Path) -> io::Result<()> {
+    target(path).map(drop)
+}
+
+/// Where a backup goes, and the file that it replaces.
+fn target(path: &Path) -> io::Result<(PathBuf, Option<fs::Metadata>)> {
+    let (path, earlier) = match fs::metadata(path) {
+        Ok(earlier) if earlier.is_file() => (fs::canonicalize(path)?, Some(earlier)),
         Ok(_) => return Err(io::Error::other(format!("{} is not a regular file", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (std::path::absolute(path)?, None),
         Err(error) => return Err(error),
     };
+    if tools::is_replica_file(&OsDisk, &path) {
+        return Err(io::Error::other(
+            "a replica uses this file or this name in its directory, and a backup would damage it: write the backup somewhere else",
+        ));
+    }
+    Ok((path, earlier))
+}
+
+fn replace_backup(
+    path: &Path,
+    write: impl FnOnce(BackupFile<'_>) -> io::Result<Decree>,
+) -> io::Result<Decree> {
+    let (path, earlier) = target(path)?;
     let protect = |temporary: &Path, stage| {
-        let Some(permissions) = before.clone() else { return Ok(()) };
+        let Some(earlier) = earlier.as_ref().filter(|_| stage == Stage::Written) else { return Ok(()) };
         let file = fs::File::options().write(true).open(temporary)?;
-        match stage {
-            // Until it is written, it is at most as open as the earlier one, and its owner can write.
-            Stage::Empty => file.set_permissions(writable(permissions)),
-            Stage::Written => file.set_permissions(permissions).and_then(|()| file.sync_all()),
-        }
+        inherit(&file, earlier).and_then(|()| file.sync_all())
     };
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForBackups);
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
 }
 
-#[cfg(unix)]
-fn writable(permissions: fs::Permissions) -> fs::Permissions {
-    use std::os::unix::fs::PermissionsExt as _;
-    fs::Permissions::from_mode(permissions.mode() | 0o600)
-}
-
-#[cfg(not(unix))]
-fn writable(mut permissions: fs::Permissions) -> fs::Permissions {
-    #[expect(
-        clippy::permissions_set_readonly_false,
-        reason = "only on Unix does this open the file to others"
-    )]
-    permissions.set_readonly(false);
-    permissions
-}
-
-/// Makes the data directory `own` of a member of a new set. Every member is made from the same backup, with the same members. The
-/// new set gets an identity of its own, so that it cannot be taken for the old one.
+/// Makes the member directory `own` for a new set, private to its owner. Every member is made from the same backup, with the same
+/// members. The new set gets an identity of its own, so that it cannot be taken for the old one.
 ///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
@@ -93,16 +94,17 @@ pub fn restore_with_token(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
     tools::restore_with_token(&disk, backup, own, crate::settings::without_stand_ins(members), token)
+        .inspect(|_| make_private(own))
 }
 
-/// Finds the cut in the logs of the data directory `logs`, which continue a backup. Only reads.
+/// Finds the cut in the logs of the member directory `logs`, which continue a backup. Only reads.
 ///
 /// # Errors
 /// When the backup is damaged, or the logs do not lead from it to the cut.
 pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(OsDisk);
+    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
     RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
 }
 
@@ -120,8 +122,10 @@ pub fn restore_to_point(
     let bits = u128::from(random()) << 64 | u128::from(random() | 1);
     let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    point.make(
-        own,
-        NewMember { id, members: &crate::settings::without_stand_ins(members), token, directory, now },
-    )
+    point
+        .make(
+            own,
+            NewMember { id, members: &crate::settings::without_stand_ins(members), token, directory, now },
+        )
+        .inspect(|_| make_private(own))
 }

@@ -2,13 +2,15 @@
 
 mod backup;
 mod copying;
+mod private;
 mod timer;
 
 pub use crate::node::files::receive_state;
 pub(crate) use crate::node::files::{FileSettings, Files, reserve_for};
 pub use backup::{
-    BackupError, find_restore_point, restore_directory, restore_to_point, restore_with_token, write_backup,
-    write_state_backup,
+    BackupError, check_backup_path, find_restore_point, restore_directory, restore_to_point,
+    restore_with_token, write_backup, write_state_backup,
 };
 pub use copying::Copying;
+pub use private::{PrivateDisk, make_private};
 pub(crate) use timer::SystemTimer;

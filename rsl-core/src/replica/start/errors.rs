@@ -4,7 +4,7 @@ use std::io;
 
 use crate::node::start;
 pub use crate::node::start::OtherMember;
-use crate::settings::{ConfigError, Setup};
+use crate::settings::{Admin, ConfigError, Setup, forms};
 use crate::storage::{DirectoryError, LockError, RestoreError, RestoreReason, SaveReplayError};
 use crate::types::{MemberSetError, ProtocolVersion};
 
@@ -30,6 +30,14 @@ impl Setup {
                 "RSL port 65535 has no default learn port: other members cannot learn from this one"
             );
         }
+        if self.config.admin == Some(Admin::Tls) && !self.tls.is_enabled() {
+            tracing::warn!(
+                "admin is tls, but TLS is off, so nobody can administer this replica: turn TLS on, or set admin to socket"
+            );
+        }
+        let listed = self.members.as_ref().map_or(&[][..], |members| &members.nodes);
+        let own = Some(&self.node).filter(|own| listed.iter().all(|node| node.id != own.id));
+        forms::warn_about(&listed.iter().chain(own).cloned().collect::<Vec<_>>());
         match &self.members {
             Some(members) => {
                 members.verify(self.version)?;
@@ -82,6 +90,9 @@ pub enum StartError {
     /// The replica cannot listen on the learn port.
     #[error("cannot listen on the learn port: {0}")]
     ListenLearn(io::Error),
+    /// The replica cannot open the local socket of the setting `admin`.
+    #[error("cannot open {0}")]
+    AdminSocket(io::Error),
     /// A thread could not be created.
     #[error("cannot create a thread: {0}")]
     Thread(io::Error),
@@ -109,6 +120,7 @@ impl StartError {
             StartError::OtherMember(_) => "Data directory belongs to another member",
             StartError::Listen(_) => "Failed to start netlib Server",
             StartError::ListenLearn(_) => "Failed to bind on learn port",
+            StartError::AdminSocket(_) => "Failed to open the socket for administration",
             StartError::Thread(_) | StartError::Closed => "Could not initialize Netlib",
         }
     }

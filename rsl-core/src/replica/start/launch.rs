@@ -14,7 +14,7 @@ use crate::node::start::{Start, Started};
 use crate::node::{NodeSettings, ReplicaNode, Restoring};
 use crate::replica::api::{MachineHost, Replica, StateMachine};
 use crate::replica::apply::Reload;
-use crate::replica::catch_up::Servers;
+use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::Parts;
 use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
@@ -53,6 +53,7 @@ impl Replica {
         machine: Arc<dyn StateMachine>,
         restore: Option<Restore>,
     ) -> Result<Replica, StartError> {
+        let setup = setup.with_named_tls()?;
         setup.check()?;
         let _starting = setup.runtime.admit().ok_or(StartError::Closed)?;
         let shared = Arc::new(Shared::new(&setup));
@@ -147,8 +148,15 @@ fn launch<C: Consensus + 'static>(launcher: &Launcher, shared: &Arc<Shared>) -> 
     // delivered [DEC-19].
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
-    let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place)
-        .map_err(|error| StartError::ListenLearn(limits::explain_thread(limits::explain(error))))?;
+    let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place).map_err(
+        |failure| {
+            let explain = |error| limits::explain_thread(limits::explain(error));
+            match failure {
+                ServerFailure::Socket(error) => StartError::AdminSocket(explain(error)),
+                ServerFailure::LearnPort(error) => StartError::ListenLearn(explain(error)),
+            }
+        },
+    )?;
 
     let (settings, now, mut actions) = (node_settings(setup, shared), shared.clock.now(), Vec::new());
     let node =

@@ -4,13 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Usable;
 use super::checks::{journal_problem, refusal};
+use super::{Usable, member_directory};
 use crate::format::{Identity, Lineage};
 use crate::types::{CommandPosition, DirectoryId, Node, SetId};
-use crate::{
-    Directory, Disk, Preallocation, Survivor, data_directory, difference, read_lineage, read_repairs,
-};
+use crate::{Directory, Disk, Preallocation, Survivor, difference, read_lineage, read_repairs};
 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not start.
 ///
@@ -94,24 +92,24 @@ impl NewSet<'_> {
         let fork = from.start().accepted.decree();
         let lineage = parent.map_or(Lineage { set, forks: Vec::new() }, |parent| parent.fork(set, fork));
         let repairs = read_repairs(&**disk, from.path())?.before(CommandPosition::after(fork));
-        let staged = |node: &Node| self.stage.join(node.id.to_string());
+        let staged = |node: &Node| member_directory(self.stage, node.id).map_err(io::Error::other);
         for node in self.nodes {
-            from.make_member(disk, &staged(node), self.nodes)?;
+            from.make_member(disk, &staged(node)?, self.nodes)?;
             let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
             let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-            let opened = Directory::open(Arc::clone(disk), &staged(node)).map_err(io::Error::other)?;
+            let opened = Directory::open(Arc::clone(disk), &staged(node)?).map_err(io::Error::other)?;
             opened.write_repairs(&repairs)?;
             opened.write_record(&lineage.record(identity.claiming(identity.claim, self.now)))?;
         }
         for (node, directory) in self.nodes.iter().zip(&directories) {
-            disk.rename(&staged(node), directory)?;
+            disk.rename(&staged(node)?, directory)?;
         }
         disk.sync_dir(self.into)?;
         Ok((set, directories))
     }
 
     fn unused_directory(&self, disk: &dyn Disk, node: &Node) -> io::Result<PathBuf> {
-        let directory = data_directory(self.into, node.id, true).map_err(io::Error::other)?;
+        let directory = member_directory(self.into, node.id).map_err(io::Error::other)?;
         match disk.list(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(directory),
             Ok(_) | Err(_) => {

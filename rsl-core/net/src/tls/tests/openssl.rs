@@ -74,7 +74,7 @@ fn old_and_unusual_certificates_connect() {
     }
     // The system trusts the self-signed one, which `openssl req` marks as an authority.
     let own = certificate(&place, "self");
-    let rules = Rules { thumbprints: [Some(Thumbprint::sha1(&own)), None], ..Rules::default() };
+    let rules = Rules { thumbprints: vec![Some(Thumbprint::sha1(&own)), None], ..Rules::default() };
     let policy =
         Policy::with_system_roots(rules, &place.source().read().unwrap().decode(), || vec![own.clone()]);
     policy.judge(&own, &[], PeerRole::Client, UnixTime::now()).unwrap();

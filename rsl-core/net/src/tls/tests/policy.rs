@@ -36,7 +36,7 @@ fn judge(policy: &Policy, peer: &Identity, role: PeerRole) -> Result<&'static st
 
 fn pinned(peers: [Option<&Identity>; 2]) -> Rules {
     let thumbprints = peers.map(|peer| peer.map(|peer| Thumbprint::sha1(&peer.der)));
-    Rules { thumbprints, ..Rules::default() }
+    Rules { thumbprints: thumbprints.into(), ..Rules::default() }
 }
 
 /// Thumbprint A or B, and a trusted chain where that is asked for. A refusal names the certificate [TLS-17] [TLS-20] [TLS-21]
@@ -62,7 +62,7 @@ fn thumbprints_are_accepted() {
     );
     let lenient = Rules { validate_chain: false, ..untrusted };
     judge(&policy(lenient, &[&authority]), &stolen, PeerRole::Client).unwrap();
-    let long = Rules { thumbprints: [Some(Thumbprint::sha256(&a.der)), None], ..Rules::default() };
+    let long = Rules { thumbprints: vec![Some(Thumbprint::sha256(&a.der)), None], ..Rules::default() };
     judge(&policy(long, &[&authority]), &a, PeerRole::Client).unwrap();
 }
 
@@ -75,7 +75,7 @@ fn subjects_need_their_issuer() {
     let rule = SubjectRule { subject: "member".to_owned(), issuers: vec![Thumbprint::sha1(&authority.der)] };
     for consider_thumbprints in [true, false] {
         for (slot, name) in [(0, "subject A"), (1, "subject B")] {
-            let mut subjects = [None, None];
+            let mut subjects = vec![None, None];
             subjects[slot] = Some(rule.clone());
             let rules = Rules { subjects, validate_chain: false, consider_thumbprints, ..Rules::default() };
             let policy = policy(rules, &[&authority, &impostor]);
@@ -173,7 +173,7 @@ fn subjects_have_any_string_type() {
         let member = authority.issue_with("", adjust);
         let rule =
             SubjectRule { subject: subject.to_owned(), issuers: vec![Thumbprint::sha1(&authority.der)] };
-        let rules = Rules { subjects: [Some(rule), None], validate_chain, ..Rules::default() };
+        let rules = Rules { subjects: vec![Some(rule), None], validate_chain, ..Rules::default() };
         let error = judge(&policy(rules.clone(), &[]), &member, PeerRole::Client).unwrap_err();
         assert!(error.contains("no listed issuer"), "{error}");
         let policy = Policy::with_system_roots(rules, &Certificates::default(), || vec![der(&authority.der)]);

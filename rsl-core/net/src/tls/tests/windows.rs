@@ -17,7 +17,7 @@ use crate::tls::policy::{PeerRole, Policy, Rules, SubjectRule};
 fn judge(engine: Engine, issuer: &Authority, peer: &Identity, rules: Rules) -> Result<&'static str, String> {
     let rule = SubjectRule { subject: "peer".to_owned(), issuers: vec![Thumbprint::sha1(&issuer.der)] };
     let certificates = Certificates { engine: Some(engine), ..Certificates::default() };
-    let policy = Policy::new(Rules { subjects: [Some(rule), None], ..rules }, &certificates);
+    let policy = Policy::new(Rules { subjects: vec![Some(rule), None], ..rules }, &certificates);
     let judge = |role| policy.judge(&peer.der[..].into(), &[issuer.der[..].into()], role, UnixTime::now());
     judge(PeerRole::Client).and(judge(PeerRole::Server))
 }
@@ -89,7 +89,7 @@ fn issuers_in_the_store_complete_a_chain() {
         intermediates: vec![middle.der.clone().into()],
         ..Certificates::default()
     };
-    let rules = Rules { thumbprints: [Some(Thumbprint::sha1(&peer.der)), None], ..Rules::default() };
+    let rules = Rules { thumbprints: vec![Some(Thumbprint::sha1(&peer.der)), None], ..Rules::default() };
     let policy = Policy::new(rules, &certificates);
     policy.judge(&peer.der[..].into(), &[], PeerRole::Client, UnixTime::now()).unwrap();
 }

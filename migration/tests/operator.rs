@@ -1,0 +1,373 @@
+//! What an operator types: the forms of values, warnings about mistakes, changes of members, TLS by settings, and backups.
+
+#![cfg(unix)]
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use migration::host::ports::{self, PortLease};
+use migration::host::{Cluster, Host, HostSettings, Member, Template};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rsl_core::net::tls::Thumbprint;
+use serde_json::Value;
+use tempfile::TempDir;
+use test_support::until_ok;
+
+const RSL: &str = env!("CARGO_BIN_EXE_rsl");
+const LONG: Duration = Duration::from_secs(60);
+const CHECKPOINT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/directories/settled/2.codex");
+
+/// The output of a command, as an error if the command has failed.
+fn output(command: &mut Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+fn rsl(words: &[&str]) -> Result<String, String> {
+    output(Command::new(RSL).args(words))
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text}");
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().unwrap().mode() & 0o777
+}
+
+/// Members 101, 102 and so on.
+struct Set {
+    cluster: Cluster,
+    base: TempDir,
+    _leases: Vec<PortLease>,
+}
+
+impl Set {
+    fn start(count: usize, extra: impl Fn(&Path, &str) -> Vec<String>) -> Set {
+        let base = tempfile::tempdir().unwrap();
+        let (mut all, leases) = HostSettings::three_on_loopback(base.path(), 6, &["--new-service"]).unwrap();
+        all.truncate(count);
+        for settings in &mut all {
+            settings.members.truncate(count);
+            settings.extra.extend(extra(base.path(), &settings.member.id));
+            settings.extra.extend(["--trace".to_owned(), format!("{}.trace", text(&settings.dir))]);
+        }
+        let cluster = Cluster::start(&Template::rsl_replica(Path::new(RSL)), all, LONG).unwrap();
+        let mut set = Set { cluster, base, _leases: leases };
+        set.write();
+        set
+    }
+
+    fn with(count: usize, extra: &[&str]) -> Set {
+        Set::start(count, |_, _| extra.iter().map(|word| (*word).to_owned()).collect())
+    }
+
+    /// Has one request acknowledged, and returns the place of the primary.
+    fn write(&mut self) -> usize {
+        until_ok(|| {
+            let primary = self.cluster.wait_primary(LONG, || false).unwrap().unwrap();
+            let answer = self.cluster.control(primary).unwrap().ask("replicate 11", LONG).unwrap();
+            if answer["executed"] == 1 { Ok(primary) } else { Err(answer.to_string()) }
+        })
+    }
+
+    fn member(&self, place: usize) -> Member {
+        self.cluster.host(place).settings().member.clone()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.base.path().join(name)
+    }
+
+    /// Waits for a line with all these parts in the log of any member.
+    fn logs(&self, parts: &[&str]) {
+        until_ok(|| {
+            let read = |host: &Host| fs::read_to_string(self.path(&format!("{}.trace", host.id()))).unwrap();
+            let all: String = self.cluster.hosts().iter().map(read).collect();
+            let is_found = all.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+            if is_found { Ok(()) } else { Err(format!("no line has {parts:?}")) }
+        });
+    }
+}
+
+#[test]
+fn a_member_is_demoted_and_another_one_moves() {
+    let mut set = Set::with(3, &["--admin", "socket"]);
+    let primary = set.write();
+    let (demoted, moving) = (set.member(primary), set.member((primary + 1) % 3));
+    let named = format!(" {}@LocalHost:{} ", demoted.id, demoted.address.port());
+    let member = |command, what: &str| rsl(&["member", command, &named, what, "--timeout", "1m"]);
+    let listed = |id: &str| {
+        let list: Value = serde_json::from_str(&rsl(&["member", "list", &named, "--json"]).unwrap()).unwrap();
+        list["members"].as_array().unwrap().iter().find(|member| member["id"] == id).unwrap().clone()
+    };
+    for _ in 0..2 {
+        member("demote", &demoted.id).unwrap();
+    }
+    assert_ne!(set.write(), primary);
+    assert_eq!(listed(&demoted.id)["voting"], false);
+    let user = format!("user {} at the local socket", set.base.path().metadata().unwrap().uid());
+    let user = if cfg!(target_os = "linux") { &user } else { "at the local socket" };
+    set.logs(&["administration accepted", user, &format!("asks to demote member {:?}", demoted.id)]);
+    member("promote", &demoted.id).unwrap();
+
+    let (place, leases) = ((primary + 1) % 3, ports::lease(2).unwrap());
+    let moved = Member::on_loopback(&moving.id, leases[0].first());
+    assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its new address");
+    let mut second = set.cluster.host(place).settings().clone();
+    second.members[place] = moved.clone();
+    let settings = HostSettings { member: moved.clone(), ..second };
+    let elsewhere = set.path("elsewhere");
+    fs::create_dir(&elsewhere).unwrap();
+    let twin = HostSettings {
+        dir: elsewhere.join("data"),
+        log_dir: elsewhere,
+        control_port: leases[1].first(),
+        ..settings.clone()
+    };
+    let mut twin = Host::start(&Template::rsl_replica(Path::new(RSL)), twin).unwrap();
+    twin.wait_ready(LONG).unwrap();
+    assert_has(&member("move", &moved.to_string()).unwrap_err(), "still runs at its old address");
+    twin.kill();
+
+    set.cluster.kill(place);
+    *set.cluster.settings_mut(place) = settings;
+    set.cluster.restart(place, LONG).unwrap();
+    for _ in 0..2 {
+        member("move", &moved.to_string()).unwrap();
+    }
+    assert_eq!(listed(&moved.id)["address"], moved.address.to_string());
+    // From here on there is a majority only if the moved member counts.
+    set.cluster.kill((primary + 2) % 3);
+    set.write();
+    assert_has(&member("demote", &moved.id).unwrap_err(), "no majority");
+    set.logs(&["administration refused", "asks to demote", "no majority"]);
+}
+
+#[test]
+fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
+    let place = tempfile::tempdir().unwrap();
+    let named = |name: &str| {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        parameters
+    };
+    let mut root = named("authority");
+    root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(root, KeyPair::generate().unwrap()).unwrap();
+    let issue = |holder: &str, uri: String| {
+        let (key, mut parameters) = (KeyPair::generate().unwrap(), named("store"));
+        parameters.subject_alt_names.push(SanType::URI(uri.try_into().unwrap()));
+        let certificate = parameters.signed_by(&key, &authority).unwrap();
+        fs::create_dir(place.path().join(holder)).unwrap();
+        fs::write(
+            place.path().join(holder).join("own.pem"),
+            certificate.pem() + &key.serialize_pem() + &authority.pem(),
+        )
+        .unwrap();
+        Thumbprint::sha1(certificate.der()).to_string()
+    };
+    let members = ["101", "102", "103"].map(|id| issue(id, format!("rsl:member:{id}")));
+    let operator = issue("operator", "rsl:admin".to_owned());
+    let digits = Thumbprint::sha256(authority.der()).to_string().to_uppercase();
+    let bytes: Vec<&str> = (0..32).map(|byte| &digits[2 * byte..][..2]).collect();
+    let issuer = format!("sha256 Fingerprint={}", bytes.join(":"));
+    let source = |holder: &str| format!("dir:{}", text(&place.path().join(holder)));
+    let set = Set::start(3, |_, id| {
+        let words = [
+            "--admin=tls",
+            "--tls-member-names",
+            "--tls-subjects=store",
+            "--tls-issuers",
+            &issuer,
+            "--tls-certificates",
+            &source(id),
+        ];
+        words.map(str::to_owned).into()
+    });
+    let backup = |holder: &str| {
+        let mut command = Command::new(RSL);
+        command.arg("backup").env("RSL_TLS_CERTIFICATES", source(holder));
+        command
+    };
+    let arguments = [set.member(0).address.to_string(), text(&set.path("backup")).to_owned()];
+    let by_subject = |holder| {
+        output(
+            backup(holder).args(&arguments).env("RSL_TLS_SUBJECTS", "store").args(["--tls-issuers", &issuer]),
+        )
+    };
+    by_subject("operator").unwrap();
+    set.logs(&[
+        "administration accepted",
+        &format!("127.0.0.1 with certificate {operator} of \"store\" asks to take a backup"),
+    ]);
+    assert_has(&by_subject("102").unwrap_err(), "URI:rsl:admin");
+    set.logs(&["WARN", "administration refused", &members[1]]);
+    let all = format!("{operator},{}", members.join(", "));
+    output(backup("operator").args(["--ssl-thumbs", &all, "--ssl-validate-ca"]).args(&arguments)).unwrap();
+    assert_has(
+        &output(backup("operator").args(&arguments).args(["--ssl-thumbs", ""])).unwrap_err(),
+        "is empty",
+    );
+}
+
+#[test]
+fn a_backup_is_private_and_replaces_no_file_of_a_replica() {
+    let set = Set::start(1, |base, _| {
+        ["--admin=socket", "--journal", text(&base.join("journal"))].map(str::to_owned).into()
+    });
+    let (own, file) = (set.path("101"), set.path("backup"));
+    let backup = |file: &Path| rsl(&["backup", text(&own), text(file)]);
+    backup(&file).unwrap();
+    assert_eq!(mode(&file), 0o600);
+    // Only root can give it away.
+    let _ = chown(&file, Some(65534), Some(65534));
+    let owner = file.metadata().unwrap().uid();
+    for (earlier, renewed) in [(0o640, 0o640), (0o400, 0o400), (0o644, 0o600)] {
+        fs::set_permissions(&file, Permissions::from_mode(earlier)).unwrap();
+        backup(&file).unwrap();
+        assert_eq!((mode(&file), file.metadata().unwrap().uid()), (renewed, owner));
+    }
+
+    symlink(own.join("identity.dat"), set.path("link")).unwrap();
+    fs::create_dir(set.path("101.store")).unwrap();
+    fs::write(set.path("101.store/database"), "rows").unwrap();
+    let listed = [&own, &set.path("journal")].map(|directory| directory.read_dir().unwrap());
+    let files = listed.into_iter().flatten().map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    let others = ["link", "101/999.codex", "101/vouched", "101/../101/7.LOG", "101.store/database"]
+        .map(|name| set.path(name));
+    for path in files.chain(others).collect::<Vec<_>>() {
+        assert_has(&backup(&path).unwrap_err(), "a replica uses this file");
+    }
+    for _ in 0..2 {
+        backup(&own.join("monday.backup")).unwrap();
+        backup(&set.path("20260101.codex")).unwrap();
+    }
+}
+
+#[test]
+fn a_restore_is_private_and_stays_below_its_directory() {
+    let base = tempfile::tempdir().unwrap();
+    let into = base.path().join("into");
+    let restore = |members: &str| rsl(&["restore", CHECKPOINT, "--members", members, "--into", text(&into)]);
+    for id in ["../x", "a/../../x", "..\\x", "..", ".", "/"] {
+        assert_has(
+            &restore(&format!("1@localhost:4000,{id}@localhost:4002")).unwrap_err(),
+            "cannot be the name of a directory",
+        );
+    }
+    assert_eq!(base.path().read_dir().unwrap().count(), 0);
+
+    fs::create_dir_all(into.join("2")).unwrap();
+    fs::create_dir(base.path().join("outside")).unwrap();
+    symlink("../outside", into.join("3")).unwrap();
+    assert_has(&restore("3@localhost:4000").unwrap_err(), "leads out of --into");
+    assert_has(&restore("1@localhost:4000, 2@127.0.0.1:4001").unwrap(), "warning: ports overlap: port 4001");
+    for own in ["1", "2"].map(|id| into.join(id)) {
+        let modes: Vec<u32> = own.read_dir().unwrap().map(|file| mode(&file.unwrap().path())).collect();
+        assert_eq!((mode(&own), modes), (0o700, vec![0o600; 2]));
+    }
+}
+
+/// An earlier release has taken `off` for the name of a directory.
+#[test]
+fn a_journal_that_is_turned_off_still_gives_its_records_back() {
+    let mut set = Set::start(1, |base, _| vec![format!("--journal={}", text(&base.join("off")))]);
+    let count = set.cluster.status(0).unwrap()["count"].clone();
+    assert_eq!(count, 1);
+    set.cluster.kill(0);
+    // The power has failed, and only the journal was synced.
+    fs::write(set.path("101/0.log"), "").unwrap();
+    set.cluster.settings_mut(0).extra = ["--new-service", "--journal", "Off"].map(str::to_owned).into();
+    set.cluster.restart(0, LONG).unwrap();
+    set.write();
+    assert_eq!(set.cluster.status(0).unwrap()["count"], 2);
+    assert!(!set.path("101/journal.dat").exists());
+}
+
+#[test]
+fn mistakes_get_a_message_that_names_the_cause() {
+    let set = Set::with(1, &["--admin", "tls"]);
+    set.logs(&["WARN", "admin is tls, but TLS is off"]);
+    let address = format!("localhost:{}", set.member(0).learn_address().port());
+    let status = output(Command::new(RSL).env("RSL_TLS_PASWORD", "secret").args([
+        "status",
+        &address,
+        "--timeout",
+        "10s",
+    ]))
+    .unwrap();
+    assert_has(&status, "\"RSL_TLS_PASWORD\" is ignored");
+    assert!(!status.contains("secret"));
+    assert_has(&rsl(&["checkpoint", &address]).unwrap_err(), "needs TLS");
+    set.logs(&["administration refused", "127.0.0.1 without TLS"]);
+
+    let lease = ports::lease(1).unwrap();
+    let members = format!("1@localhost:{},2@localhost:{}", lease[0].first(), lease[0].first() + 1);
+    let (data, socket) = (set.path("data"), set.path(&"s".repeat(120)));
+    let start = [
+        "replica",
+        "--version=6",
+        "--id",
+        "1 ",
+        "--members",
+        &members,
+        "--dir",
+        text(&data),
+        "--admin",
+        text(&socket),
+    ];
+    let said = rsl(&start).unwrap_err();
+    assert_has(&said, "has spaces around it");
+    assert_has(&said, "the path is too long for a socket");
+    assert!(!said.contains("on the learn port"), "{said}");
+}
+
+/// The script runs against a `kubectl` that keeps each pod's revision and readiness in a file.
+#[test]
+fn a_rollout_never_takes_a_second_member() {
+    const KUBECTL: &str = r#"#!/bin/bash
+        case "$*" in
+            'get statefulset'*) echo "default 3 1 1 new" ;;
+            'get pods'*) for pod in store-?; do echo "$pod $(cat "$pod")"; done ;;
+            exec*) [[ ! -e lagging ]] ;;
+            'create --raw'*) pod=$(basename "$(dirname "$3")"); cat >/dev/null; echo -n "$pod " >>evicted; echo "new $STARTS" >"$pod" ;;
+            *) exit 2 ;;
+        esac"#;
+    let rollout = |ready: [&str; 3], starts: &str, is_lagging: bool| {
+        let place = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &str| fs::write(place.path().join(name), content).unwrap();
+        write("kubectl", KUBECTL);
+        write("evicted", "");
+        write(if is_lagging { "lagging" } else { "level" }, "");
+        (0..3).for_each(|pod| write(&format!("store-{pod}"), &format!("old {}", ready[pod])));
+        let mut script = Command::new("bash");
+        script.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../rsl-core/examples/http-store/deploy/rollout.sh"));
+        script.current_dir(place.path()).envs([
+            ("KUBECTL", "bash kubectl"),
+            ("STARTS", starts),
+            ("PATIENCE", "0"),
+        ]);
+        (output(&mut script).is_ok(), fs::read_to_string(place.path().join("evicted")).unwrap())
+    };
+    assert_eq!(rollout(["True"; 3], "True", false), (true, "store-0 store-1 store-2 ".to_owned()));
+    assert_eq!(
+        rollout(["True", "False", "True"], "True", false),
+        (true, "store-1 store-0 store-2 ".to_owned())
+    );
+    assert_eq!(
+        rollout(["True"; 3], "False", false),
+        (false, "store-0 ".to_owned()),
+        "the new image does not work"
+    );
+    assert_eq!(rollout(["True"; 3], "True", true), (false, String::new()), "the set says no");
+}

@@ -1,0 +1,93 @@
+//! Logs who has asked for which administration, and whether it was accepted.
+
+use parking_lot::Mutex;
+
+use crate::net::admin::Requester;
+use crate::types::{Escaped, Instant, LogLimit, Node};
+use crate::wire::admin::{Answer, Edit, Request};
+
+/// Keeps senders that repeat themselves from filling the log.
+#[derive(Debug, Default)]
+pub(super) struct Audit {
+    refusals: Mutex<LogLimit<String>>,
+    /// The line of the last accepted request.
+    last: Mutex<String>,
+}
+
+impl Audit {
+    /// Anybody who reaches the port can cause this, so the same line comes once a minute.
+    pub(super) fn not_permitted(&self, now: Instant, sender: &Requester, request: &Request, why: &str) {
+        let line = line(sender, request);
+        let allowed = self.refusals.lock().allows(now, line.clone());
+        if let Some(left_out) = allowed {
+            tracing::warn!(left_out, "administration refused: {line}: {why}");
+        }
+    }
+
+    pub(super) fn accepted(&self, sender: &Requester, request: &Request) {
+        let line = line(sender, request);
+        let is_repeated = std::mem::replace(&mut *self.last.lock(), line.clone()) == line;
+        // The tool asks for a checkpoint ten times a second until it exists.
+        if !(is_repeated && matches!(request, Request::Checkpoint(_) | Request::CopyCheckpoint(_))) {
+            tracing::info!("administration accepted: {line}");
+        }
+    }
+}
+
+/// Logs why an accepted request was not carried out.
+pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
+    if let Answer::Failed(why) = answer {
+        tracing::warn!("administration refused or failed: {}: {}", line(sender, request), Escaped(why));
+    } else if *answer == Answer::NotPrimary {
+        tracing::info!("administration refused: {}: this replica is not the primary", line(sender, request));
+    }
+}
+
+/// What the sender has written stands in quotes, and cannot begin a line of its own.
+fn line(sender: &Requester, request: &Request) -> String {
+    let what = match request {
+        Request::Change { edit, force } => {
+            format!("{}{}", change(edit), if *force { ", by force" } else { "" })
+        }
+        Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
+        Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
+        Request::CopyCheckpoint(decree) => format!("copy a checkpoint of decree {decree}"),
+        Request::Backup | Request::Copy { .. } => "take a backup".to_owned(),
+        Request::Check => "check the states of the members".to_owned(),
+        Request::TakeState(id) => format!("take the state of member {id:?}"),
+        Request::ResetTime => "reset the time".to_owned(),
+        other => format!("do {other:?}"),
+    };
+    Escaped(format_args!("{} asks to {what}", sender.name)).to_string()
+}
+
+fn change(edit: &Edit) -> String {
+    let place = |node: &Node| match String::from_utf8_lossy(node.host()) {
+        name if name.is_empty() => format!("{}:{}", node.ip, node.rsl_port),
+        name => format!("{}:{} with the name {name:?}", node.ip, node.rsl_port),
+    };
+    match edit {
+        Edit::Add(node) => format!("add member {:?} at {}", node.id, place(node)),
+        Edit::Move(node) => format!("move member {:?} to {}", node.id, place(node)),
+        Edit::Promote(id) => format!("promote member {id:?}"),
+        Edit::Demote(id) => format!("demote member {id:?}"),
+        Edit::Remove(id) => format!("remove member {id:?}"),
+        other => format!("do {other:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::admin::Caller;
+
+    #[test]
+    fn the_text_of_a_sender_stays_text() {
+        let sender = Requester { caller: Caller::Other, name: "a\n\u{1b}[2J".to_owned() };
+        let edit = Edit::Remove("1\"\nINFO forged".parse().unwrap());
+        assert_eq!(
+            line(&sender, &Request::Change { edit, force: true }),
+            r#"a\n\u001b[2J asks to remove member "1\"\nINFO forged", by force"#
+        );
+    }
+}

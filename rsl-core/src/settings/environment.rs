@@ -1,0 +1,96 @@
+//! Settings from environment variables, and warnings about variables that name none.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use super::value::is_blank;
+use super::{ALL, Config, Setting, Setup};
+
+/// The variables of the library and the tool that are no settings.
+const OTHERS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
+/// Those of this project's builds and tests, beside all that begin with `RSL_TEST_` or end in `_DIR`.
+const OF_BUILDS: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
+
+/// A warning for each variable of this process that begins with `RSL_` and has no meaning.
+#[must_use]
+pub fn unknown_variables() -> Vec<String> {
+    std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
+}
+
+/// The warning never has the value, which may be a password under a misspelt name.
+fn doubt(written: &str) -> Option<String> {
+    let capitals = written.to_uppercase();
+    let rest = capitals.strip_prefix("RSL_")?;
+    let name = if cfg!(windows) { &capitals } else { written };
+    let meant = Setting::find(rest).or_else(|| Setting::find(rest.strip_suffix("_DIR")?));
+    let is_known = ALL.iter().any(|setting| setting.variable() == name)
+        || OTHERS.iter().chain(&OF_BUILDS).any(|other| *other == name)
+        || name.starts_with("RSL_TEST_")
+        || name.ends_with("_DIR") && meant.is_none();
+    let advice = match meant {
+        Some(meant) => format!("write {} instead", meant.variable()),
+        None => "`rsl settings` lists them".to_owned(),
+    };
+    (!is_known)
+        .then(|| format!("the variable {written:?} is ignored, because no setting has this name; {advice}"))
+}
+
+impl Setup {
+    /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
+    /// changes a value is logged, as a warning if the program has chosen that value. One with an unknown name or a wrong value is
+    /// logged and ignored, but a wrong value for TLS makes the start fail.
+    #[must_use]
+    pub fn environment(self) -> Setup {
+        unknown_variables().iter().for_each(|warning| tracing::warn!("{warning}"));
+        self.variables(|name| std::env::var_os(name))
+    }
+
+    pub(super) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
+        let (before, defaults) = (self.config.clone(), Config::defaults(PathBuf::new()));
+        for (row, setting) in ALL.iter().enumerate() {
+            let variable = setting.variable();
+            let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };
+            if let Err(error) = self.config.set(setting.name, &variable, &text) {
+                if setting.is_for_tls() {
+                    self.wrong_variable = Some(error);
+                } else {
+                    tracing::error!(%error, "{variable} is ignored");
+                }
+                continue;
+            }
+            let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);
+            if old == new {
+                continue;
+            }
+            // A variable that was left over, or is meant for another program, must not change a service unseen.
+            if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
+                tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
+            } else {
+                tracing::info!(%old, %new, "{variable} overrides the default");
+            }
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_variable_without_a_meaning_gets_a_warning() {
+        for known in ["PATH", "RSL", "RSL_JOURNAL", "RSL_LOG", "RSL_TLS_CERTS", "RSL_GOLDEN_DIR"] {
+            assert_eq!(doubt(known), None);
+        }
+        let warning = doubt("RSL_JURNAL").unwrap();
+        assert!(warning.contains("\"RSL_JURNAL\" is ignored, because no setting has this name"), "{warning}");
+        for (near, meant) in [
+            ("RSL_MAXLOGS", "RSL_MAX_LOGS"),
+            ("RSL_JOURNAL_DIR", "RSL_JOURNAL"),
+            ("RSL_SSL_THUMBS", "RSL_TLS_THUMBPRINTS"),
+        ] {
+            assert!(doubt(near).unwrap().ends_with(&format!("write {meant} instead")), "{near}");
+        }
+        assert_eq!(doubt("rsl_journal").is_none(), cfg!(windows));
+    }
+}

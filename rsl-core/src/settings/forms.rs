@@ -1,0 +1,208 @@
+//! The forms in which people write addresses and times. The settings, `Replicated` and every command of the tool read them here.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::value::Value;
+use crate::types::{MemberId, NON_VOTING, Node};
+
+/// Where a replica is: `HOST:PORT[:LEARNPORT][/NAME]`. The host is an IPv4 address, an IPv6 address in brackets, or a name. The name
+/// at the end goes with an IPv4 address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Address {
+    /// Unspecified if the host is a name or an IPv6 address.
+    pub ip: Ipv4Addr,
+    /// The packet port.
+    pub port: u16,
+    /// The learn port, if it was written.
+    pub learn_port: Option<u16>,
+    /// The name or the IPv6 address, for which the formats have no field of its own. It may end in [`NON_VOTING`].
+    pub host_name: Option<String>,
+}
+
+impl FromStr for Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Address, &'static str> {
+        let (text, name) = match text.split_once('/') {
+            Some((text, name)) => (text.trim(), Some(name.trim())),
+            None => (text.trim(), None),
+        };
+        let (host, ports) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((ip, rest)) => {
+                let ip: Ipv6Addr = ip.trim().parse().map_err(|_| "no IPv6 address stands in the brackets")?;
+                (ip.to_string(), rest.trim_start().strip_prefix(':').ok_or("no port")?)
+            }
+            None => {
+                let (host, ports) = text.split_once(':').ok_or("no port")?;
+                if ports.starts_with(':') || ports.matches(':').count() > 1 {
+                    return Err("too many colons; an IPv6 address stands in brackets");
+                }
+                (host.trim().to_owned(), ports)
+            }
+        };
+        let number = |port: &str| port.trim().parse::<u16>();
+        let (port, learn_port) =
+            ports.split_once(':').map_or((ports, None), |(port, learn)| (port, Some(learn)));
+        let port = number(port).map_err(|_| "the port is no number up to 65535")?;
+        let learn_port = learn_port.map(number).transpose().map_err(|_| "bad learn port")?;
+        let (ip, host_name) = match host.parse() {
+            Ok(ip) => (ip, name.map(str::to_owned)),
+            Err(_) if host.chars().all(|found| found.is_ascii_digit() || found == '.') => {
+                return Err("no IPv4 address or host name");
+            }
+            Err(_) if host.contains(|found: char| found.is_whitespace() || "@[]".contains(found)) => {
+                return Err("the host name has a space, a bracket or an `@`");
+            }
+            Err(_) if name.is_some_and(|name| name != NON_VOTING) => {
+                return Err("only an IPv4 address takes a host name after it");
+            }
+            Err(_) => (Ipv4Addr::UNSPECIFIED, Some(host + name.unwrap_or_default())),
+        };
+        Ok(Address { ip, port, learn_port, host_name })
+    }
+}
+
+impl Address {
+    /// The entry of a member at this address.
+    #[must_use]
+    pub fn node(&self, id: MemberId) -> Node {
+        let host_name = self.host_name.clone().unwrap_or_default().into();
+        Node {
+            id,
+            ip: self.ip,
+            rsl_port: self.port,
+            learn_port: self.learn_port.unwrap_or(0),
+            app_port: 0,
+            host_name,
+        }
+    }
+
+    /// What to look up or connect to: the address if there is one, and else the name.
+    #[must_use]
+    pub fn host(&self) -> String {
+        match self.host_name.as_deref().map(|name| name.trim_end_matches(NON_VOTING)) {
+            Some(name) if self.ip.is_unspecified() && !name.is_empty() => name.to_owned(),
+            _ => self.ip.to_string(),
+        }
+    }
+
+    /// The address, if it needs no look-up.
+    #[must_use]
+    pub fn known_ip(&self) -> Option<IpAddr> {
+        host_of(&self.node(MemberId::EMPTY)).parse().ok()
+    }
+}
+
+/// In one spelling, so that two entries on the same machine can be compared.
+fn host_of(node: &Node) -> String {
+    match String::from_utf8_lossy(node.host()).to_lowercase() {
+        name if name.is_empty() || !node.ip.is_unspecified() => node.ip.to_string(),
+        name if name == "localhost" => Ipv4Addr::LOCALHOST.to_string(),
+        name => name,
+    }
+}
+
+/// Reads a time with a unit, such as `10s` or `1 min 30 s`.
+///
+/// # Errors
+/// With what a time looks like.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    Duration::parse(text.trim()).ok().flatten().ok_or(Duration::FORM)
+}
+
+/// Warnings about members that are probably mistyped. They are no errors, because the legacy library takes such sets, and an
+/// application may resolve its members to other addresses.
+#[must_use]
+pub fn doubts(nodes: &[Node]) -> Vec<String> {
+    let (mut doubts, mut users) = (Vec::new(), BTreeMap::new());
+    for node in nodes {
+        let id = node.id.to_string();
+        if id.trim() != id {
+            doubts.push(format!(
+                "the member id {id:?} has spaces around it, which count as part of the id: it is not the same member as {:?}",
+                id.trim()
+            ));
+        }
+        let host = host_of(node);
+        // The application resolves an entry that has neither an address nor a name.
+        if node.ip.is_unspecified() && node.host().is_empty() {
+            continue;
+        }
+        for (port, kind) in [(node.rsl_port, "packet port"), (node.effective_learn_port(), "learn port")] {
+            if let Some((other, other_kind)) = users.insert((host.clone(), port), (node.id, kind)) {
+                doubts.push(format!(
+                    "ports overlap: port {port} of {host:?} is the {other_kind} of member {other:?} and the {kind} of member {:?}. \
+                     Each member needs two ports of its own, by default its port and the next one",
+                    node.id
+                ));
+            }
+        }
+    }
+    doubts
+}
+
+/// Logs the [`doubts`].
+pub(crate) fn warn_about(nodes: &[Node]) {
+    doubts(nodes).iter().for_each(|doubt| tracing::warn!("{doubt}"));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_a_number_or_a_name() {
+        for (text, ip, learn_port, name) in [
+            (" 10.0.0.1 : 4000 ", "10.0.0.1", None, None),
+            ("10.0.0.1:4000:5000/A.example", "10.0.0.1", Some(5000), Some("A.example")),
+            ("LocalHost:4000", "0.0.0.0", None, Some("LocalHost")),
+            ("db_1.set:4000:5000/#non-voting", "0.0.0.0", Some(5000), Some("db_1.set#non-voting")),
+            ("[FD00:0::4]:4000:5000", "0.0.0.0", Some(5000), Some("fd00::4")),
+        ] {
+            let expected = Address {
+                ip: ip.parse().unwrap(),
+                port: 4000,
+                learn_port,
+                host_name: name.map(str::to_owned),
+            };
+            assert_eq!(text.parse(), Ok(expected));
+        }
+        for wrong in [
+            "",
+            "a",
+            ":1",
+            "a:",
+            "a:65536",
+            "10.0.0:1",
+            "::1:1",
+            "fd00::4:1",
+            "[::1]",
+            "a b:1",
+            "a:1/b",
+            "[::1]:1:2:3",
+        ] {
+            assert!(wrong.parse::<Address>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn overlapping_ports_and_spaces_around_an_id_are_named() {
+        let doubts = |members: &[(&str, &str)]| {
+            let node =
+                |(id, address): &(&str, &str)| address.parse::<Address>().unwrap().node(id.parse().unwrap());
+            doubts(&members.iter().map(node).collect::<Vec<_>>()).join("\n")
+        };
+        assert_eq!(doubts(&[("1", "a:4000"), ("2", "a:4002"), ("3", "b:4000")]), "");
+        assert_eq!(doubts(&[("1", "0.0.0.0:4000"), ("2", "0.0.0.0:4000")]), "");
+        let overlap = doubts(&[("1", "LOCALHOST:4000"), ("2", "127.0.0.1:4001")]);
+        assert!(
+            overlap.contains("is the learn port of member \"1\" and the packet port of member \"2\""),
+            "{overlap}"
+        );
+        assert!(doubts(&[("1", "a:4000:4000")]).starts_with("ports overlap: port 4000"));
+        assert!(doubts(&[("1\r", "a:4000")]).starts_with("the member id \"1\\r\" has spaces around it"));
+    }
+}

@@ -1,0 +1,64 @@
+//! Where the tools may write: below the directory that they were given, and over no file of a replica.
+
+use std::path::{Path, PathBuf};
+
+use crate::format::{FileName, IDENTITY_FILE, LOCK_FILE, PAGE, TEMP_DIRECTORY, VOUCH_FILE};
+use crate::types::MemberId;
+use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
+
+/// The endings of the files that a replica or a journal reads, writes or deletes in its directory.
+const ENDINGS: [&str; 12] =
+    ["codex", "copied", "dat", "lock", "log", "new", "ours", "owner", "signed", "sock", "tmp", "txt"];
+
+/// The directory that a tool makes for a member below `into`. A start takes an id such as `../x` literally, as the legacy library
+/// does, but a tool does not follow it.
+///
+/// # Errors
+/// When the id does not name a directory below `into`.
+pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, DirectoryError> {
+    let mut names = member
+        .as_bytes()
+        .split(|byte| matches!(byte, b'/' | b'\\'))
+        .filter(|name| !name.is_empty())
+        .peekable();
+    // Windows drops the dots and spaces at the end of a name.
+    if names.peek().is_none() || names.any(|name| name.iter().all(|byte| matches!(byte, b'.' | b' '))) {
+        return Err(DirectoryError::MemberId(member));
+    }
+    data_directory(into, member, true)
+}
+
+/// Whether `path` is a file of a replica, of a journal or of a store beside a member directory, or has a name that a replica would
+/// take for its own. An earlier backup among those files is none.
+pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return false };
+    let name = name.to_string_lossy().to_lowercase();
+    let is_reserved = name == VOUCH_FILE
+        || name.eq_ignore_ascii_case(TEMP_DIRECTORY)
+        || name.rsplit_once('.').is_some_and(|(_, ending)| ENDINGS.contains(&ending));
+    let is_taken =
+        || disk.open(path, crate::OpenMode::Read).is_ok() && CheckpointReader::open(disk, path).is_err();
+    let is_store = |above: &Path| {
+        above.extension().is_some_and(|ending| ending == "store")
+            && has_replica(disk, &above.with_extension(""))
+    };
+    if has_replica(disk, directory) {
+        is_reserved || is_taken()
+    } else if directory.ends_with(TEMP_DIRECTORY)
+        && directory.parent().is_some_and(|own| has_replica(disk, own))
+    {
+        true
+    } else {
+        directory.ancestors().any(is_store) && is_taken()
+    }
+}
+
+/// Whether a replica or a journal has used this directory. A legacy replica leaves only logs and checkpoints.
+fn has_replica(disk: &dyn Disk, directory: &Path) -> bool {
+    let is_sign = |entry: &DirEntry| {
+        let is_log =
+            matches!(FileName::parse(&entry.name), Some(FileName::Log(_))) && entry.size.is_multiple_of(PAGE);
+        is_log || [LOCK_FILE, IDENTITY_FILE].contains(&&*entry.name)
+    };
+    disk.list(directory).is_ok_and(|entries| entries.iter().any(is_sign))
+}
