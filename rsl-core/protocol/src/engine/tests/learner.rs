@@ -225,25 +225,28 @@ fn a_hole_before_the_live_votes_is_noticed() {
     assert_eq!(replica.engine.status().accepted, at(7, 2, 2));
 }
 
-/// A full cache is emptied. The newest vote remains [SCN-20] [PROTO-50] [WIRE-101].
+/// A full cache is emptied. The newest vote remains, so the transfer has to reach that one [SCN-20] [PROTO-50] [WIRE-101].
 #[test]
 fn the_cache_is_bounded() {
     static LONG: [u8; 1000] = [b'x'; 1000];
     let text = std::str::from_utf8(&LONG).unwrap();
-    let disk = recovered(&configuration(1..=3), at(5, 2, 2), ballot(2, 2));
-    let mut replica =
-        TestReplica::new(crate::engine::Parameters { max_cache_len: 3000, ..settings(1) }, disk, 1);
-    for decree in 6..=9 {
-        replica.receive(2, Message::Vote(vote(at(decree, 2, 2), 2, text)));
+    // Votes 6, 7 and 8 exceed the first limit, and fit into the second.
+    for (max_cache_len, oldest_cached) in [(3000, 9), (4000, 6)] {
+        let disk = recovered(&configuration(1..=3), at(5, 2, 2), ballot(2, 2));
+        let mut replica =
+            TestReplica::new(crate::engine::Parameters { max_cache_len, ..settings(1) }, disk, 1);
+        for decree in 6..=9 {
+            replica.receive(2, Message::Vote(vote(at(decree, 2, 2), 2, text)));
+        }
+        replica.receive(2, answer(at(8, 2, 2), at(5, 2, 2), 2, 0, 0));
+        let (fetch, ..) = fetch(&mut replica).expect("it learns");
+        let last_needed = (5..=9).find(|decree| {
+            let records = vec![record(at(*decree, 2, 2), if *decree == 5 { "held" } else { text })];
+            replica.give(vec![Event::Fetched { fetch, records }]);
+            replica.engine.status().accepted == at(9, 2, 2)
+        });
+        assert_eq!((last_needed, replica.engine.role()), (Some(oldest_cached), Role::Secondary));
     }
-    // Votes 6, 7 and 8 exceeded the limit, so only 9 is in the cache. The replica learns from a source that has
-    // 8.
-    replica.receive(2, answer(at(8, 2, 2), at(5, 2, 2), 2, 0, 0));
-    stream(
-        &mut replica,
-        (5..=9).map(|decree| record(at(decree, 2, 2), if decree == 5 { "held" } else { text })).collect(),
-    );
-    assert_eq!((replica.engine.role(), replica.engine.status().accepted), (Role::Secondary, at(9, 2, 2)));
 }
 
 /// If a learned vote has a lower ballot than the log, a copy under the log's ballot is logged before it. It is
