@@ -1,14 +1,81 @@
-//! Where the golden data is: what a running legacy replica wrote and said. It is not part of the repository.
+//! Runs tests over the golden data: recordings of what legacy replicas wrote and sent. They are not part of the repository.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
-/// The folder of golden data: `RSL_GOLDEN_DIR` when set, else `../shared/golden` beside the repository; `None` when
-/// there is none. Tests that need it must then count as ignored, never as passed.
-#[must_use]
-pub fn dir() -> Option<PathBuf> {
-    let dir = match std::env::var_os("RSL_GOLDEN_DIR") {
-        Some(dir) => PathBuf::from(dir),
-        None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/golden"),
+use anyhow::{Result, ensure};
+use libtest_mimic::{Arguments, Failed, Trial};
+
+use crate::native::root;
+
+/// Names the directory of the recordings. A relative path begins at the top of the repository.
+pub const VARIABLE: &str = "RSL_GOLDEN_DIR";
+
+/// What a run without the recordings says, once.
+pub const LEFT_OUT: &str =
+    "RSL_GOLDEN_DIR is not set, so nothing is compared with recordings of legacy replicas";
+
+const PARTS: [&str; 8] = [
+    "messages",
+    "captures",
+    "probes",
+    "disk",
+    "corruption",
+    "codex_edges",
+    "checksums.json",
+    "malformed.jsonl",
+];
+
+/// A test over the directory of the recordings.
+pub type Test = fn(&Path) -> Result<(), Failed>;
+
+/// The directory of the recordings, or `None` if [`VARIABLE`] is unset or empty.
+///
+/// # Errors
+/// When the variable names a directory that lacks a part of them.
+pub fn dir() -> Result<Option<PathBuf>> {
+    std::env::var_os(VARIABLE).filter(|dir| !dir.is_empty()).map(|dir| complete(root().join(dir))).transpose()
+}
+
+fn complete(dir: PathBuf) -> Result<PathBuf> {
+    let missing: Vec<_> = PARTS.into_iter().filter(|part| !dir.join(part).exists()).collect();
+    ensure!(missing.is_empty(), "{VARIABLE} names {}, which lacks {}", dir.display(), missing.join(", "));
+    Ok(dir)
+}
+
+/// The `main` of a test program whose trials need the recordings. Without them it has no trial.
+pub fn run(arguments: &Arguments, trials: impl FnOnce(&Path) -> Vec<Trial>) -> ExitCode {
+    let failure = |why: String| vec![Trial::test("the_recordings_are_there", || Err(why.into()))];
+    let trials = match dir().map(|dir| dir.as_deref().map(trials)) {
+        Ok(None) => Vec::new(),
+        Ok(Some(trials)) if trials.is_empty() => failure("no recording was found".to_owned()),
+        Ok(Some(trials)) => trials,
+        Err(error) => failure(error.to_string()),
     };
-    dir.join("messages").is_dir().then_some(dir)
+    libtest_mimic::run(arguments, trials).exit_code()
+}
+
+/// A trial for each test, which gets this directory.
+#[must_use]
+pub fn trials(dir: &Path, tests: &[(&str, Test)]) -> Vec<Trial> {
+    let trial = |&(name, test): &(&str, Test)| {
+        let dir = dir.to_owned();
+        Trial::test(name, move || test(&dir))
+    };
+    tests.iter().map(trial).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_part_of_the_recordings_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        PARTS[1..].iter().for_each(|part| std::fs::write(dir.path().join(part), "").unwrap());
+        let error = complete(dir.path().to_owned()).unwrap_err().to_string();
+        assert!(error.ends_with("which lacks messages"), "{error}");
+        std::fs::create_dir(dir.path().join("messages")).unwrap();
+        assert_eq!(complete(dir.path().to_owned()).unwrap(), dir.path());
+    }
 }

@@ -51,6 +51,8 @@ pub fn target() -> PathBuf {
 pub fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     outside_of_cargo(command.current_dir(root()));
+    // `.cargo/config.toml` allows more threads for the quick tests. Long tests compute, and some need gigabytes.
+    command.env("RUST_TEST_THREADS", std::thread::available_parallelism().map_or(1, usize::from).to_string());
     command
 }
 
@@ -133,7 +135,7 @@ pub fn rsl() -> Result<PathBuf> {
             return Ok(());
         }
         let mut cargo = cargo();
-        cargo.args(["build", "--quiet", "--package", "migration", "--bin", "rsl"]);
+        cargo.args(["build", "--quiet", "--package", "rsl-cli", "--bin", "rsl"]);
         run(&mut cargo).map_err(|error| format!("{error:#}"))
     };
     BUILT.get_or_init(build).as_ref().map_err(|error| anyhow::anyhow!("{error}"))?;

@@ -17,6 +17,7 @@ use migration::host::{Cluster, Control, HostSettings, Member, Template};
 use rsl_core::net::tls::Thumbprint;
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(20);
@@ -279,13 +280,16 @@ impl Set {
             .join(" ")
     }
 
+    /// Also supervises the processes.
+    #[track_caller]
     fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Set) -> bool) {
-        let end = Instant::now() + PATIENCE;
-        while !holds(self) {
-            assert!(Instant::now() < end, "{what}");
+        until_ok(|| {
+            if holds(self) {
+                return Ok(());
+            }
             self.cluster.watch().unwrap();
-            std::thread::sleep(LOOK);
-        }
+            Err(what)
+        });
     }
 
     fn operate(mut self) {

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use test_support::{until, until_ok};
+
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs cargo on an example, and returns its program.
@@ -38,11 +40,7 @@ impl Member {
     #[cfg(unix)]
     fn terminate(&mut self) {
         assert!(Command::new("kill").arg(self.0.id().to_string()).status().unwrap().success());
-        let end = Instant::now() + PATIENCE;
-        while self.0.try_wait().unwrap().is_none() {
-            assert!(Instant::now() < end, "it goes on");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until(|| self.0.try_wait().unwrap().is_some());
         assert_eq!(self.0.wait().unwrap().code(), Some(0));
     }
 }
@@ -72,27 +70,21 @@ fn ask(id: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
 
 /// Writes at a member, as soon as it listens.
 fn put(id: u16, path: &str, value: &str) {
-    let end = Instant::now() + PATIENCE;
     // A write that a leader had when it was killed has an unknown outcome.
-    while let None | Some((503 | 504, _)) = ask(id, "PUT", path, value) {
-        assert!(Instant::now() < end, "member {id} does not take {path}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until(|| !matches!(ask(id, "PUT", path, value), None | Some((503 | 504, _))));
     assert_eq!(ask(id, "GET", path, ""), Some((200, value.to_owned())), "member {id}");
 }
 
 /// Waits for a member that leads.
 fn leader() -> u16 {
-    let end = Instant::now() + PATIENCE;
     let leads =
         |id: &u16| ask(*id, "GET", "/status", "").is_some_and(|(_, text)| text.contains(r#""leads":true"#));
-    loop {
+    until_ok(|| {
         if let Some(id) = (1..=3).find(leads) {
-            return id;
+            return Ok(id);
         }
-        assert!(Instant::now() < end, "nobody leads");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err("nobody leads")
+    })
 }
 
 #[test]
@@ -149,11 +141,7 @@ fn the_other_examples_end_in_order_on_sigterm() {
     for (name, port) in [("locks", 4210), ("sqlite", 4310)] {
         let directory = tempfile::tempdir().unwrap();
         let mut member = Member::start(&built(name), 1, directory.path());
-        let end = Instant::now() + PATIENCE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < end, "{name} does not start");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until(|| TcpStream::connect(("127.0.0.1", port)).is_ok());
         member.terminate();
     }
 }

@@ -1,7 +1,5 @@
 //! Damaged directories: what `rsl inspect` says a legacy replica does with them is what it was seen to do, and what
 //! ours does is the same, unless a clause of the hardening asks for something else.
-//!
-//! Without golden data the tests count as ignored.
 
 use std::fs;
 use std::path::Path;
@@ -9,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use compat_tests::damage::{CASES, Case, Files};
+use compat_tests::golden;
 use compat_tests::restart::restart;
 use compat_tests::synthetic::{self, members};
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -19,21 +18,13 @@ use rsl_core::types::{MemberId, ProtocolVersion};
 use serde_json::Value;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let mut trials = Vec::new();
-    match compat_tests::golden::dir() {
-        Some(golden) => {
-            for version in [1, 4] {
-                trials.extend(recorded(&golden.join("corruption"), version));
-            }
-            let path = golden.join("corruption/torn_tail_second_restart.json");
-            trials.push(Trial::test("torn_tail_second_restart", move || torn_tail(&path)));
-        }
-        None => trials.push(
-            Trial::test("recorded_cases", || Err("there is no golden data".into())).with_ignored_flag(true),
-        ),
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        let mut trials: Vec<_> =
+            [1, 4].into_iter().flat_map(|version| recorded(&dir.join("corruption"), version)).collect();
+        let path = dir.join("corruption/torn_tail_second_restart.json");
+        trials.push(Trial::test("torn_tail_second_restart", move || torn_tail(&path)));
+        trials
+    })
 }
 
 fn json(path: &Path) -> Result<Value, Failed> {

@@ -1,7 +1,5 @@
 //! The C++ replay over directories that legacy replicas left behind: the state is that of the exec logs, and the
 //! checkpoint made of it is one of the log's version, which a replica starts from.
-//!
-//! Without golden data, and on Windows, the test counts as ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +11,7 @@ use compat_tests::golden;
 use compat_tests::native::{Build, Language, debug_library, root};
 use compat_tests::restart::restart;
 use compat_tests::{synthetic, windows};
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Failed};
 use migration::exec_log;
 use migration::host_state::HostState;
 use rsl_core::storage::{CheckpointReader, Listing, OsDisk};
@@ -23,18 +21,13 @@ use rsl_core::types::{Decree, MemberSet, ProtocolVersion};
 const NUMBER: u64 = 7000;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let golden = golden::dir().filter(|_| cfg!(unix));
-    let trial = |name: &str, test: fn(&Path) -> Result<(), Failed>| {
-        let golden = golden.clone();
-        Trial::test(name, move || test(golden.as_deref().ok_or("there is no golden data")?))
-    };
-    let trials = vec![
-        trial("replay_to_a_checkpoint", replay_to_a_checkpoint).with_ignored_flag(golden.is_none()),
-        // Needs the Windows build: `cargo xtask windows --test` runs it.
-        trial("windows_replay_to_a_checkpoint", windows_replay_to_a_checkpoint).with_ignored_flag(true),
-    ];
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        let here = golden::trials(dir, &[("replay_to_a_checkpoint", replay_to_a_checkpoint)]);
+        // It needs the Windows build: `cargo xtask windows --test` runs it.
+        let wine = golden::trials(dir, &[("windows_replay_to_a_checkpoint", windows_replay_to_a_checkpoint)]);
+        let here = here.into_iter().map(|trial| trial.with_ignored_flag(!cfg!(unix)));
+        here.chain(wine.into_iter().map(|trial| trial.with_ignored_flag(true))).collect()
+    })
 }
 
 fn folders(path: &Path) -> Vec<PathBuf> {

@@ -1,13 +1,12 @@
 //! `rsl inspect --json` against the manifests of directories that a legacy replica left: every file, every record,
 //! every field that both sides have. Also checkpoints with user data around the block size.
-//!
-//! Without golden data the tests count as ignored.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use compat_tests::damage::Files;
+use compat_tests::golden;
 use compat_tests::restart::restart;
 use compat_tests::synthetic::members;
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -21,22 +20,11 @@ use serde_json::Value;
 const OPTIONAL: [&str; 4] = ["app", "tailNonzero", "tailGarbageRange", "requestHeads"];
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let mut trials = Vec::new();
-    match compat_tests::golden::dir() {
-        Some(golden) => {
-            trials.extend(directories(&golden));
-            trials.push(Trial::test("codex_edges", move || edges(&golden.join("codex_edges"))));
-        }
-        None => {
-            for name in ["directories", "codex_edges"] {
-                trials.push(
-                    Trial::test(name, || Err("there is no golden data".into())).with_ignored_flag(true),
-                );
-            }
-        }
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        let mut trials = golden::trials(&dir.join("codex_edges"), &[("codex_edges", edges)]);
+        trials.extend(directories(dir));
+        trials
+    })
 }
 
 /// A test for each replica's directory, and one that there are any.

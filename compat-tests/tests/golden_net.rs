@@ -1,6 +1,4 @@
 //! The sockets against golden data: the probes of live legacy replicas, sent to our packet service and learn port.
-//!
-//! Without golden data every test counts as ignored.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -12,8 +10,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use compat_tests::golden;
 use compat_tests::probes::{PROBES, Reaction, legacy, stream};
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Failed};
 use rsl_core::engine::Destination;
 use rsl_core::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
 use rsl_core::net::{NetEvent, NetSettings, PacketService};
@@ -28,20 +27,13 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A busy machine may take as long for an answer, though not every time.
 const ATTEMPTS: u32 = 10;
 
-/// A test over the golden folder.
-type Test = fn(&Path) -> Result<(), Failed>;
-
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let dir: Option<Arc<PathBuf>> = compat_tests::golden::dir().map(Arc::new);
-    let tests: [(&str, Test); 2] =
-        [("packet_port_reacts_as_legacy", packet_port), ("learn_port_reacts_as_legacy", learn_port)];
-    let trials = tests.into_iter().map(|(name, test)| {
-        let found = dir.clone();
-        Trial::test(name, move || test(&found.ok_or("there is no golden data")?))
-            .with_ignored_flag(dir.is_none())
-    });
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        golden::trials(
+            dir,
+            &[("packet_port_reacts_as_legacy", packet_port), ("learn_port_reacts_as_legacy", learn_port)],
+        )
+    })
 }
 
 /// The probes of every file: name and result, with the version of the replica that was asked.

@@ -1,8 +1,6 @@
 //! Directories that a legacy replica left behind, restored by ours: the state is that of the exec logs, the accepted
 //! vote that of the last record, and what we append and save is there at the next start. Checkpoints with user data of
 //! edge lengths are read and written again.
-//!
-//! Without golden data the tests count as ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,22 +24,11 @@ use rsl_core::wire::{Header, Vote, VoteContent};
 use serde_json::Value;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let mut trials = Vec::new();
-    match golden::dir() {
-        Some(golden) => {
-            trials.extend(directories(&golden.join("disk")));
-            trials.push(Trial::test("codex_edges", move || edges(&golden.join("codex_edges"))));
-        }
-        None => {
-            for name in ["directories", "codex_edges"] {
-                trials.push(
-                    Trial::test(name, || Err("there is no golden data".into())).with_ignored_flag(true),
-                );
-            }
-        }
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        let mut trials = golden::trials(&dir.join("codex_edges"), &[("codex_edges", edges)]);
+        trials.extend(directories(&dir.join("disk")));
+        trials
+    })
 }
 
 fn folders(path: &Path) -> Vec<PathBuf> {

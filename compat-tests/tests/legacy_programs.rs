@@ -22,7 +22,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_args();
     let sources =
         std::env::var_os("RSL_LEGACY_SOURCE").map(|root| Path::new(&root).join("src/RSL/ManagedSrc"));
-    let sources = sources.filter(|path| path.is_dir()).map(Arc::new);
+    let sources = sources.map(Arc::new);
     let tests: [(&str, Test); 4] = [
         ("legacy_source_sample_app_and_test_lib", sample_app),
         ("legacy_source_stress_app", stress_app),

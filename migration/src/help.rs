@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn every_command_is_in_one_group() {
-        let command = crate::Cli::command();
+        let command = crate::cli::Cli::command();
         let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<&str> = shown.map(Command::get_name).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use migration::host::{Cluster, HostSettings, Template};
 use serde_json::Value;
+use test_support::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -54,9 +55,8 @@ impl Set {
         let answer = self.cluster.control(primary).unwrap().ask(&command, PATIENCE).unwrap();
         assert_eq!(answer["executed"], requests, "{answer}");
         self.count += requests;
-        let deadline = Instant::now() + PATIENCE;
         let state = |status: &Value| (status["count"].as_u64(), status["hash"].clone());
-        loop {
+        until_ok(|| {
             self.cluster.watch().unwrap();
             let states: Vec<_> = members
                 .iter()
@@ -65,11 +65,10 @@ impl Set {
                 .collect();
             let is_equal = states.iter().all(|state| *state == states[0]);
             if states.len() == members.len() && is_equal && states[0].0 >= Some(self.count) {
-                return;
+                return Ok(());
             }
-            assert!(Instant::now() < deadline, "{states:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Err(format!("{states:?}"))
+        });
     }
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::format::{CheckpointHeader, Promise};
 use rsl_core::types::{Ballot, Decree, Position};
+use test_support::until;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long the others may take to serve without interruption again.
@@ -95,14 +96,11 @@ fn one_damaged_number_stops_nobody() {
         let answer = cluster.control(primary).unwrap().ask("replicate-random 60 20000 10", PATIENCE).unwrap();
         assert_eq!(answer["executed"], 60);
     }
-    let deadline = Instant::now() + PATIENCE;
-    while fs::read_dir(&dir)
-        .unwrap()
-        .all(|entry| entry.unwrap().path().extension().is_none_or(|it| it != "codex"))
-    {
-        assert!(Instant::now() < deadline, "no checkpoint");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until(|| {
+        fs::read_dir(&dir)
+            .unwrap()
+            .any(|entry| entry.unwrap().path().extension().is_some_and(|it| it == "codex"))
+    });
     for (name, (file, change), is_old) in
         DAMAGES.iter().flat_map(|(name, it)| [(name, it, false), (name, it, true)])
     {

@@ -11,6 +11,7 @@ use migration::host::ports::{self, PortLease};
 use migration::host::{Control, Host, HostSettings, Member, Template};
 use migration::random_requests::Random;
 use serde_json::Value;
+use test_support::until_ok;
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -63,17 +64,15 @@ impl Set {
     }
 
     fn primary(&mut self) -> usize {
-        let deadline = Instant::now() + LONG;
-        loop {
+        until_ok(|| {
             let found = (0..3).find(|place| {
                 self.status(*place).is_some_and(|s| s["isPrimary"] == true && s["recovered"] == true)
             });
             if let Some(place) = found {
-                return place;
+                return Ok(place);
             }
-            assert!(Instant::now() < deadline, "no primary");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Err("no primary")
+        })
     }
 
     /// Promotes a replica and waits until it is the primary.
@@ -102,18 +101,16 @@ impl Set {
 
     /// Waits until all hosts have the same state, then merges their exec logs into one history.
     fn settled_history(&mut self) -> History {
-        let deadline = Instant::now() + LONG;
-        loop {
+        until_ok(|| {
             let states: Vec<(Value, Value)> = (0..3)
                 .filter_map(|place| self.status(place))
                 .map(|status| (status["count"].clone(), status["hash"].clone()))
                 .collect();
             if states.len() == 3 && states.iter().all(|state| *state == states[0]) {
-                break;
+                return Ok(());
             }
-            assert!(Instant::now() < deadline, "the replicas do not agree: {states:?}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            Err(format!("the replicas do not agree: {states:?}"))
+        });
         let mut history = History::default();
         for host in &self.hosts {
             let text = std::fs::read_to_string(host.settings().exec_log()).unwrap();

@@ -1,7 +1,5 @@
 //! Runs `rsl check-upgrade` on directories of legacy replicas, both intact and with the recorded
 //! kinds of damage.
-//!
-//! Without golden data every test counts as ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,19 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use compat_tests::damage::{CASES, Files};
+use compat_tests::golden;
 use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::Value;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let trials = match compat_tests::golden::dir() {
-        Some(golden) => trials(&golden),
-        None => vec![
-            Trial::test("golden_directories", || Err("there is no golden data".into()))
-                .with_ignored_flag(true),
-        ],
-    };
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), trials)
 }
 
 fn trials(golden: &Path) -> Vec<Trial> {

@@ -1,7 +1,5 @@
 //! Runs `rsl convert` on directories of legacy replicas. The dry run must match the real run.
 //! Afterwards `rsl verify` must pass, and a legacy replica must start with the same history.
-//!
-//! Without golden data the tests count as ignored.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Output};
 
 use compat_tests::golden;
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Arguments, Failed};
 use migration::inspect::dir::WorkingDir;
 use migration::inspect::legacy::Outcome;
 use migration::inspect::restart::{Members, Restart};
@@ -17,20 +15,13 @@ use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::ProtocolVersion;
 use serde_json::Value;
 
-type Test = fn(&Path) -> Result<(), Failed>;
-
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let tests: [(&str, Test); 3] = [
+    let tests: [(&str, golden::Test); 3] = [
         ("tails_are_cut", tails_are_cut),
         ("versions_change", versions_change),
         ("logged_sets_change", logged_sets_change),
     ];
-    let trials = tests.map(|(name, test)| match golden::dir() {
-        Some(golden) => Trial::test(name, move || test(&golden.join("disk"))),
-        None => Trial::test(name, || Err("there is no golden data".into())).with_ignored_flag(true),
-    });
-    libtest_mimic::run(&arguments, trials.into()).exit_code()
+    golden::run(&Arguments::from_args(), |dir| golden::trials(&dir.join("disk"), &tests))
 }
 
 fn require(condition: bool, what: impl FnOnce() -> String) -> Result<(), Failed> {

@@ -1,6 +1,4 @@
 //! `rsl decode` over golden data: every message vector and every malformed message.
-//!
-//! Without golden data every test counts as ignored.
 
 use std::fs;
 use std::io::Write;
@@ -9,24 +7,15 @@ use std::process::{Command, ExitCode, Stdio};
 use std::thread;
 
 use bytes::Bytes;
-use libtest_mimic::{Arguments, Failed, Trial};
+use compat_tests::golden;
+use libtest_mimic::{Arguments, Failed};
 use rsl_core::wire::{Message, encode_packet};
 use serde_json::{Map, Value, json};
 
-/// A test over the golden folder.
-type Test = fn(&Path) -> Result<(), Failed>;
-
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let dir = compat_tests::golden::dir();
-    let tests: [(&str, Test); 2] =
-        [("vectors_are_decoded", vectors), ("malformed_messages_are_judged", malformed)];
-    let trials = tests.map(|(name, test)| {
-        let found = dir.clone();
-        Trial::test(name, move || test(&found.ok_or("there is no golden data")?))
-            .with_ignored_flag(dir.is_none())
-    });
-    libtest_mimic::run(&arguments, trials.into()).exit_code()
+    golden::run(&Arguments::from_args(), |dir| {
+        golden::trials(dir, &[("vectors_are_decoded", vectors), ("malformed_messages_are_judged", malformed)])
+    })
 }
 
 /// Runs `rsl decode` on these lines, and returns one answer for each.

@@ -1,31 +1,26 @@
 //! `rsl demo --from`: starts a set from the directories of a legacy set and continues under load.
 //!
-//! Runs over every scenario directory of the golden data; without golden data the tests are ignored.
+//! Runs over every scenario directory of the golden data.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
+use compat_tests::golden;
 use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::Value;
 
-fn main() {
+fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // Each trial runs three processes. Limit the parallelism, so that elections are not starved of
     // CPU time.
     arguments.test_threads = arguments.test_threads.or(Some(2));
-    let trials = match compat_tests::golden::dir() {
-        None => {
-            vec![Trial::test("golden_data", || Err("there is no golden data".into())).with_ignored_flag(true)]
-        }
-        Some(golden) => directories(&golden)
-            .into_iter()
-            .map(|dir| {
-                let name = dir.strip_prefix(&golden).unwrap_or(&dir).display().to_string();
-                Trial::test(name, move || drive_on(&dir))
-            })
-            .collect(),
-    };
-    libtest_mimic::run(&arguments, trials).exit();
+    golden::run(&arguments, |golden| {
+        let trial = |dir: PathBuf| {
+            let name = dir.strip_prefix(golden).unwrap_or(&dir).display().to_string();
+            Trial::test(name, move || drive_on(&dir))
+        };
+        directories(golden).into_iter().map(trial).collect()
+    })
 }
 
 fn directories(golden: &Path) -> Vec<PathBuf> {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::ports::PortLease;
 use migration::host::{Cluster, HostSettings, Member, Template};
@@ -13,6 +13,7 @@ use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -47,13 +48,16 @@ impl Three {
         self.cluster.host(place).settings().dir.clone()
     }
 
+    /// Also supervises the processes.
+    #[track_caller]
     fn until(&mut self, what: &str, holds: impl Fn(&mut Cluster) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds(&mut self.cluster) {
-            assert!(Instant::now() < deadline, "{what}");
+        until_ok(|| {
+            if holds(&mut self.cluster) {
+                return Ok(());
+            }
             self.cluster.watch().unwrap();
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Err(what)
+        });
     }
 
     /// Replicates five requests.

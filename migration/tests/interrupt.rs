@@ -5,10 +5,11 @@
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, ExitStatus};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::ports::{self, PortLease};
 use migration::host::{Host, HostSettings, Member, Template};
+use test_support::until;
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -56,11 +57,7 @@ fn a_signal_ends_a_start_that_waits() {
         let (dir, leases) = (tempfile::tempdir().unwrap(), ports::lease(2).unwrap());
         let _taken = TcpListener::bind(("127.0.0.1", leases[0].first())).unwrap();
         let mut host = start(dir.path(), &leases);
-        let deadline = Instant::now() + LONG;
-        while !events(&host).contains("START") {
-            assert!(Instant::now() < deadline, "it does not start");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until(|| events(&host).contains("START"));
         assert_eq!(end_with(signal, &mut host).code(), Some(0), "{signal}");
     }
 }

@@ -5,12 +5,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::format::FileName;
 use rsl_core::storage::{Listing, OsDisk};
 use serde_json::Value;
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const READY: Duration = Duration::from_secs(60);
@@ -30,19 +31,17 @@ fn verified(dir: &Path) -> (bool, String) {
 /// Waits until all replicas have the same state with at least `least` requests, and returns their
 /// number.
 fn agreed(cluster: &mut Cluster, least: u64) -> u64 {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let found: Vec<(Value, Value)> = (0..cluster.len())
             .map(|place| cluster.status(place).unwrap())
             .map(|status| (status["count"].clone(), status["hash"].clone()))
             .collect();
         let count = found[0].0.as_u64().unwrap();
         if found.iter().all(|state| *state == found[0]) && count >= least {
-            return count;
+            return Ok(count);
         }
-        assert!(Instant::now() < deadline, "they differ, or have less than {least}: {found:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("they differ, or have less than {least}: {found:?}"))
+    })
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostSettings, Member, Template};
@@ -12,6 +12,7 @@ use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
 use rsl_core::storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
+use test_support::until_ok;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -61,16 +62,14 @@ fn start(dir: PathBuf, log_dir: &Path, ids: &[&str]) -> (Cluster, Vec<PortLease>
     (Cluster::start(&template, vec![settings], PATIENCE).unwrap(), leases)
 }
 
-fn until(cluster: &mut Cluster, done: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+fn status_when(cluster: &mut Cluster, done: impl Fn(&Value) -> bool) -> Value {
+    until_ok(|| {
         let status = cluster.status(0).unwrap();
         if done(&status) {
-            return status;
+            return Ok(status);
         }
-        assert!(Instant::now() < deadline, "{status}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(status)
+    })
 }
 
 /// The sole member of a set restarts with its state, its identity and its set's identity, and
@@ -86,7 +85,7 @@ fn a_directory_with_an_identity_opens() {
     assert_eq!(identity["directory"], DIRECTORY);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
     assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    let status = until(&mut cluster, |status| status["count"] == 7);
+    let status = status_when(&mut cluster, |status| status["count"] == 7);
     assert_eq!(status["hash"], HASH);
     let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
     assert_eq!(answer["executed"], 1, "{answer}");
@@ -105,7 +104,7 @@ fn a_directory_with_a_progress_file_opens() {
     let dir = copy("progress", base.path());
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
     assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
     cluster.kill(0);
     fs::remove_dir_all(&dir).unwrap();
     let dir = copy("progress", base.path());
@@ -123,7 +122,7 @@ fn a_directory_with_several_votes_in_flight_opens() {
     inspected(&dir);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
     assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-    let status = until(&mut cluster, |status| status["count"] == 7);
+    let status = status_when(&mut cluster, |status| status["count"] == 7);
     assert_eq!(status["hash"], "b325be44c8748cde");
     let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
     assert_eq!(answer["executed"], 1, "{answer}");
@@ -143,7 +142,7 @@ fn a_directory_with_the_mark_of_a_copied_checkpoint_opens() {
     let dir = copy("copied", base.path());
     inspected(&dir);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101", "102", "103"]);
-    assert_eq!(until(&mut cluster, |status| status["count"] == 8)["hash"], "18af93f9d93fadda");
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 8)["hash"], "18af93f9d93fadda");
     assert!(dir.join("11.copied").exists());
 }
 
@@ -159,7 +158,7 @@ fn a_directory_with_generations_opens() {
     assert!(record.generation > 0 && record.forks.len() == 1 && record.members.len() == 1, "{record:?}");
     assert_eq!(Takeover::find(&OsDisk, &dir).unwrap(), []);
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["201"]);
-    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "ddc524f1cdff4951");
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "ddc524f1cdff4951");
     assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
 }
 
@@ -180,7 +179,7 @@ fn a_directory_with_a_non_voting_member_opens() {
         // It listens on IPv4 only, so it never calls the other member.
         let (mut cluster, _ports) = start(dir, base.path(), &["101"]);
         assert_eq!(cluster.wait_primary(PATIENCE, || false).unwrap(), Some(0));
-        let status = until(&mut cluster, |status| status["count"] == 7);
+        let status = status_when(&mut cluster, |status| status["count"] == 7);
         assert_eq!((&status["hash"], &status["configNumber"]), (&"b325be44c8748cde".into(), &2.into()));
         assert!(guard.exists(), "a legacy program would count that member");
         let answer = cluster.control(0).unwrap().ask("replicate 61", PATIENCE).unwrap();
@@ -195,7 +194,7 @@ fn a_directory_with_a_journal_opens() {
     let base = tempfile::tempdir().unwrap();
     let dir = copy("journal", base.path());
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
-    let status = until(&mut cluster, |status| status["count"] == 7);
+    let status = status_when(&mut cluster, |status| status["count"] == 7);
     assert_eq!(status["hash"], "b325be44c8748cde");
     assert!(cluster.stop(0, PATIENCE));
     inspected(&dir);
@@ -214,7 +213,7 @@ fn journal_with_notes(base: &Path) -> PathBuf {
 fn a_directory_whose_journal_has_notes_opens() {
     let base = tempfile::tempdir().unwrap();
     let (mut cluster, _ports) = start(journal_with_notes(base.path()), base.path(), &["101"]);
-    assert_eq!(until(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "a1e768233c4c3f50");
 }
 
 /// No tool treats the logs as the whole history while the journal has more records or is missing.
@@ -254,7 +253,7 @@ fn a_directory_of_a_returning_member_still_waits() {
     );
     let mark = fs::read(dir.join("promise.dat")).unwrap();
     let (mut cluster, _ports) = start(dir.clone(), base.path(), &["102", "101", "103"]);
-    let status = until(&mut cluster, |status| status["state"] == "Initializing");
+    let status = status_when(&mut cluster, |status| status["state"] == "Initializing");
     assert_eq!(status["count"], 4, "it has what it had learned: {status}");
     assert!(cluster.stop(0, PATIENCE));
     assert_eq!(inspected(&dir)["restart"]["returning"], true);

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::format::{JOURNAL_FILE, LEGACY_GUARD_FILE};
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -40,15 +41,13 @@ fn expect_refusal(cluster: &mut Cluster, place: usize, reason: &str) {
 }
 
 fn wait_until_it_votes(cluster: &mut Cluster, place: usize) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let status = cluster.status(place).unwrap();
         if status["count"] == 40 && status["state"].as_str().unwrap().starts_with("Stable") {
-            return;
+            return Ok(());
         }
-        assert!(Instant::now() < deadline, "{status}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(status)
+    });
 }
 
 fn end_in_order(cluster: &mut Cluster, place: usize) {

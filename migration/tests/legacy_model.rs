@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostError, HostSettings, Member, Template};
+use test_support::until;
 
 const READY: Duration = Duration::from_secs(60);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -124,10 +125,7 @@ fn the_paused_model_answers_status_queries_and_stands_still() {
         std::thread::sleep(Duration::from_millis(100));
     }
     cluster.control(primary).unwrap().ask("resume", PATIENCE).unwrap();
-    while status(rsl, &paused)["ballot"] == before["ballot"] {
-        assert!(Instant::now() < deadline + PATIENCE, "it does not follow");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until(|| status(rsl, &paused)["ballot"] != before["ballot"]);
 }
 
 /// Only one member is named, by its packet port. The others come from its description, or from its checkpoint.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::ports::lease;
 use migration::host::{Cluster, HostSettings, Member, Template};
@@ -11,6 +11,7 @@ use migration::inspect::restart::{Members, plan_start};
 use rsl_core::format::Promise;
 use rsl_core::types::{Ballot, Decree, Position};
 use serde_json::Value;
+use test_support::{until, until_ok};
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -38,15 +39,13 @@ fn replicate(cluster: &mut Cluster) {
 
 /// Waits until a replica has executed `count` requests, and returns its count and hash.
 fn state(cluster: &mut Cluster, place: usize, count: u64) -> (Value, Value) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let status = cluster.status(place).unwrap();
         if status["count"].as_u64() >= Some(count) {
-            return (status["count"].clone(), status["hash"].clone());
+            return Ok((status["count"].clone(), status["hash"].clone()));
         }
-        assert!(Instant::now() < deadline, "{status}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(status)
+    })
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -136,15 +135,11 @@ fn a_majority_of_the_new_set_serves_after_a_change_with_several_votes_in_flight(
     let left = base.path().join("old/103");
     let mut count = 0;
     for number in [1, 2] {
-        let deadline = Instant::now() + PATIENCE;
         let is_linked = || {
             let start = plan_start(&WorkingDir::open(&left).unwrap(), &Members::Assumed).unwrap().outcome;
             start.is_ok_and(|start| start.accepted.is_linked() && start.voting_configuration.number == number)
         };
-        while !is_linked() {
-            assert!(Instant::now() < deadline, "configuration {number} has no linked vote");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        until(is_linked);
         replicate(&mut cluster);
         count += 40;
         if number == 1 {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use migration::host::{Cluster, HostSettings, Template};
 use serde_json::Value;
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,16 +27,14 @@ fn replicate(cluster: &mut Cluster, requests: u32) {
 
 /// Waits until all replicas have executed the same requests, and returns their number.
 fn agreed(cluster: &mut Cluster) -> u64 {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let state = |status: Value| (status["count"].clone(), status["hash"].clone());
         let found: Vec<_> = (0..cluster.len()).map(|place| state(cluster.status(place).unwrap())).collect();
         if found.iter().all(|state| *state == found[0]) {
-            return found[0].0.as_u64().unwrap();
+            return Ok(found[0].0.as_u64().unwrap());
         }
-        assert!(Instant::now() < deadline, "they differ: {found:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("they differ: {found:?}"))
+    })
 }
 
 fn check_upgrade(dir: &Path) -> String {
@@ -93,15 +92,13 @@ fn the_last_legacy_member_has_to_go_first() {
 
 /// Waits until a host has printed a line with all these texts.
 fn wait_for_line(cluster: &Cluster, place: usize, texts: &[&str]) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let printed = std::fs::read_to_string(cluster.host(place).settings().output()).unwrap();
         if printed.lines().any(|line| texts.iter().all(|text| line.contains(text))) {
-            return;
+            return Ok(());
         }
-        assert!(Instant::now() < deadline, "no line with {texts:?}: {printed}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("no line with {texts:?}: {printed}"))
+    });
 }
 
 #[test]

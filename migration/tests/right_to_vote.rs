@@ -4,12 +4,13 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::ports::{PortLease, lease};
 use migration::host::{Cluster, HostSettings, Member, Template};
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -38,13 +39,16 @@ impl Set {
         set
     }
 
+    /// Also supervises the processes.
+    #[track_caller]
     fn until(&mut self, what: &str, holds: impl Fn(&mut Cluster) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds(&mut self.cluster) {
-            assert!(Instant::now() < deadline, "{what}");
+        until_ok(|| {
+            if holds(&mut self.cluster) {
+                return Ok(());
+            }
             self.cluster.watch().unwrap();
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            Err(what)
+        });
     }
 
     /// Replicates five requests in five decrees. Returns the total number of executed requests.

@@ -2,20 +2,13 @@
 //! meanwhile must not make it delete those logs [STOR-56] [STOR-57].
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::storage::{Listing, OsDisk};
+use test_support::until;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_done() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 #[test]
 fn a_copied_checkpoint_leaves_the_logs_that_are_not_executed() {
@@ -33,9 +26,9 @@ fn a_copied_checkpoint_leaves_the_logs_that_are_not_executed() {
     ask(slow, "exec-delay 1000");
     assert_eq!(ask(primary, "replicate-random 150 100000 1")["executed"], 150);
     let has_late_checkpoint = |place| listing(place).checkpoints.last().is_some_and(|decree| decree.0 > 100);
-    wait_until("the others have no checkpoint", || has_late_checkpoint(primary));
+    until(|| has_late_checkpoint(primary));
     ask(slow, "copystate");
-    wait_until("no checkpoint is copied", || has_late_checkpoint(slow));
+    until(|| has_late_checkpoint(slow));
     ask(slow, "exec-delay 0");
-    wait_until("it does not catch up", || ask(slow, "status")["count"] == 150);
+    until(|| ask(slow, "status")["count"] == 150);
 }

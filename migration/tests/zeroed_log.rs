@@ -11,6 +11,7 @@ use migration::host::{Cluster, HostSettings, Template};
 use rsl_core::format::FileName;
 use rsl_core::storage::{Listing, OsDisk};
 use serde_json::Value;
+use test_support::until_ok;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");
 const READY: Duration = Duration::from_secs(60);
@@ -39,19 +40,17 @@ fn replicate(cluster: &mut Cluster, requests: u32) -> State {
 
 /// Waits until all replicas have the same state, which must equal `wanted` if that is given.
 fn agreed(cluster: &mut Cluster, wanted: Option<&State>) -> State {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    until_ok(|| {
         let found: Vec<State> = (0..cluster.len())
             .map(|place| cluster.status(place).unwrap())
             .map(|status| (status["count"].clone(), status["hash"].clone()))
             .collect();
         let wanted = wanted.unwrap_or(&found[0]);
         if found.iter().all(|state| state == wanted) {
-            return found[0].clone();
+            return Ok(found[0].clone());
         }
-        assert!(Instant::now() < deadline, "they differ: {found:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        Err(format!("they differ: {found:?}"))
+    })
 }
 
 fn kill_all(cluster: &mut Cluster) {

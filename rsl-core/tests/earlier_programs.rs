@@ -5,7 +5,6 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rsl_core::replica::{
@@ -13,8 +12,10 @@ use rsl_core::replica::{
     StopReason,
 };
 use rsl_core::types::{MemberSet, Node, ProtocolVersion};
+use test_support::until;
 
-/// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, generated from their `pub` items and re-exports.
+/// Every public path of `e7ed79f`, `c02cfa8` and `0d70864`, and every documented one of `f5f82e9`, generated from their `pub` items
+/// and re-exports.
 #[expect(unused_imports, reason = "the compiler checks that they exist")]
 #[allow(deprecated, reason = "renamed things keep an alias")]
 mod names {
@@ -65,19 +66,30 @@ mod names {
     }
     mod replica {
         use rsl_core::replica::{
-            ByteSize, CertificateSource, Config, ConfigBuilder, ConfigError, Cookie, CookieSink, Execution,
-            Grouping, LogFileInfo, LogThread, LogWork, NativeThreads, OtherMember, PeerHealth, Priority,
-            Refused, ReplayError, Replica, Role, SaveAnswer, Setup, Span, StartError, StateMachine,
-            StateReader, Stats, Status, StopReason, ThreadSpawner, ThreadsWithStack, Tls, TlsError,
-            default_resolve, end_idle_threads,
+            Absence, BackupError, ByteSize, CertificateSource, ChangeRefused, Check, Config, ConfigBuilder,
+            ConfigError, Cookie, CookieSink, Execution, Grouping, LogFileInfo, LogThread, LogWork,
+            NativeThreads, OtherMember, PeerHealth, Priority, Refused, ReplayError, Replica, Role,
+            SaveAnswer, Setup, Snapshot, Span, StartError, StateMachine, StateReader, Stats, Status,
+            StopReason, StoredPosition, ThreadSpawner, ThreadsWithStack, Tls, TlsError, default_resolve,
+            end_idle_threads, restore_directory, write_backup,
         };
     }
     mod replicated {
         use rsl_core::replicated::{
-            Application, BackupError, ChangeError, Codec, Leader, Member, Progress, ReadError,
-            ReplicaControl, Replicated, RequestId, Settings, SettingsError, StartFailure, WriteError,
-            restore_backup,
+            Application, Applied, BackupError, Batch, ChangeError, Codec, DiskApplication, Leader, Member,
+            Notes, OnDisk, Position, Progress, ReadError, ReplicaControl, Replicable, Replicated, RequestId,
+            Settings, SettingsError, Snapshot, StartFailure, StoreResult, Stream, StreamError, Timed,
+            WriteError, restore_backup,
         };
+    }
+    mod runtime {
+        use rsl_core::runtime::{
+            LogThread, LogWork, NativeThreads, Priority, Runtime, Sharing, ThreadSpawner, ThreadsWithStack,
+            end_idle_threads,
+        };
+    }
+    mod settings {
+        use rsl_core::settings::{ALL, ByteSize, Config, ConfigBuilder, ConfigError, Setting, Setup, check};
     }
     #[cfg(feature = "sim")]
     mod sim {
@@ -99,6 +111,9 @@ mod names {
             rerun, restore, restore_or_learn, restore_or_repair, save_offline_replay, save_rerun,
             set_damaged_journal_aside, superfluous, update_log, vouch, write_anew,
         };
+    }
+    mod testing {
+        use rsl_core::testing::{Flaw, TestSet};
     }
     mod types {
         use rsl_core::types::{
@@ -153,7 +168,7 @@ impl StateMachine for Counter {
 /// A service with every option of that version, as its only replica.
 #[test]
 fn an_earlier_service_runs() {
-    let directory = std::env::temp_dir().join(format!("rsl-earlier-{}", std::process::id()));
+    let directory = tempfile::tempdir().unwrap();
     let node = Node {
         id: "1".parse().unwrap(),
         ip: Ipv4Addr::new(127, 0, 7, 7),
@@ -163,7 +178,7 @@ fn an_earlier_service_runs() {
         host_name: Bytes::new(),
     };
     let members = MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() };
-    let setup = Setup::new(Config::builder(&directory).build().unwrap(), ProtocolVersion::V6, node)
+    let setup = Setup::new(Config::builder(directory.path()).build().unwrap(), ProtocolVersion::V6, node)
         .members(members)
         .serialize_fast_reads(false)
         .independent_heartbeat(true)
@@ -176,16 +191,8 @@ fn an_earlier_service_runs() {
         .spawner(Arc::new(NativeThreads));
     let counter = Arc::new(Counter::default());
     let replica = Replica::start(setup, Arc::clone(&counter) as _).unwrap();
-    let end = Instant::now() + Duration::from_secs(60);
-    while replica.replicate(b"four".to_vec(), Cookie::NONE, Grouping::default()).is_err() {
-        assert!(Instant::now() < end, "no primary");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    while counter.0.load(Ordering::Relaxed) != 4 {
-        assert!(Instant::now() < end, "not executed");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until(|| replica.replicate(b"four".to_vec(), Cookie::NONE, Grouping::default()).is_ok());
+    until(|| counter.0.load(Ordering::Relaxed) == 4);
     replica.unload();
     assert_eq!(replica.wait(), Some(StopReason::Unloaded));
-    std::fs::remove_dir_all(directory).unwrap();
 }

@@ -35,9 +35,10 @@ impl Sdk {
     /// Like [`Sdk::find`], but where there is none, the `micromamba` on the path installs it from conda-forge.
     ///
     /// # Errors
-    /// With what to install, if there is no `micromamba` or it fails.
+    /// With what to install, if there is no `micromamba`, the user declines, or the installation fails.
     pub fn get() -> Result<Sdk> {
-        Sdk::get_in(&path(), &cache()).with_context(|| format!("no .NET SDK ({GET_DOTNET})"))
+        Sdk::get_in(&path(), &cache(), crate::consent::to_install)
+            .with_context(|| format!("no .NET SDK ({GET_DOTNET})"))
     }
 
     fn find_in(path: &OsStr, cache: &Path) -> Option<Sdk> {
@@ -45,11 +46,13 @@ impl Sdk {
         on_path.or_else(|| Sdk::of(&cache.join(INSTALLED).join("lib/dotnet/dotnet")))
     }
 
-    fn get_in(path: &OsStr, cache: &Path) -> Result<Sdk> {
+    fn get_in(path: &OsStr, cache: &Path, is_allowed: fn(&str) -> bool) -> Result<Sdk> {
         if let Some(sdk) = Sdk::find_in(path, cache) {
             return Ok(sdk);
         }
         let micromamba = program("micromamba", path).context("micromamba is not on the path")?;
+        let what = format!(".NET {VERSION} from conda-forge (700 MB) into {}", cache.display());
+        ensure!(is_allowed(&what), "its installation was declined");
         fs::create_dir_all(cache).with_context(|| cache.display().to_string())?;
         // Checkouts share the cache. Whoever waits here finds what the other has installed.
         let lock = File::create(cache.join("sdk.lock")).with_context(|| cache.display().to_string())?;
@@ -200,7 +203,7 @@ mod tests {
         }
 
         fn get(&self) -> Result<Sdk> {
-            Sdk::get_in(self.0.path().as_os_str(), &self.file("cache"))
+            Sdk::get_in(self.0.path().as_os_str(), &self.file("cache"), |_| true)
         }
 
         fn runs(&self) -> Vec<String> {

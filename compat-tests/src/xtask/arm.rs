@@ -18,7 +18,7 @@ pub(crate) fn run() -> Result<bool> {
 /// Runs the steps, for `cargo xtask nightly` too.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: library and tools", || {
-        steps::command(cargo("build").args(["--package", "rsl-ffi", "--package", "migration"]))
+        steps::command(cargo("build").args(["--package", "rsl-ffi", "--package", "rsl-cli"]))
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);
 }

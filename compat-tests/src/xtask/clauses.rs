@@ -20,6 +20,11 @@ pub(crate) fn run(selections: &[Selection], quiet: bool) -> Result<bool> {
     Ok(report.is_clean())
 }
 
+/// [`run`] for the faults of the legacy library.
+pub(crate) fn hardened() -> Result<bool> {
+    run(&["HARD".parse().map_err(anyhow::Error::msg)?], false)
+}
+
 /// What is known about the selected clauses.
 struct Report {
     /// Per (file, family), in order.

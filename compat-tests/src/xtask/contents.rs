@@ -54,7 +54,7 @@ pub(crate) fn soname() -> String {
 pub(crate) fn build() -> Result<PathBuf> {
     let target = native::target().join("package");
     let mut build = cargo();
-    build.args(["build", "--release", "--locked", "--package", "rsl-ffi", "--package", "migration"]);
+    build.args(["build", "--release", "--locked", "--package", "rsl-ffi", "--package", "rsl-cli"]);
     build.args(["--lib", "--bins"]).env("CARGO_TARGET_DIR", &target).env("RUSTFLAGS", short_paths()?);
     run(&mut build)?;
     Ok(target.join("release"))
@@ -150,7 +150,7 @@ fn common() -> Result<Vec<Entry>> {
 /// What a reader needs beside the headers, with the directories of the repository, so that links lead somewhere.
 fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
-    let mut entries = vec![document("LICENSE"), document("README.md")];
+    let mut entries = vec![document("LICENSE"), document("README.md"), document("CHANGELOG.md")];
     for from in ["docs", "docs/adr", "docs/spec", "docs/pictures"] {
         entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &["md", "svg", "png"])?);
     }

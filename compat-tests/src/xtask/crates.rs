@@ -13,7 +13,7 @@ use super::test::cargo;
 use crate::native;
 use crate::sample::{Sample, counters_agree};
 
-/// The crates of the workspace that go to a registry.
+/// The libraries of the workspace that go to a registry.
 pub(super) const LIBRARIES: [&str; 13] = [
     "legacy-model",
     "rsl-core",
@@ -29,9 +29,8 @@ pub(super) const LIBRARIES: [&str; 13] = [
     "rsl-windows-chain",
     "rsl-windows-pipe",
 ];
-/// The package of the tool, which is not in the workspace.
-const TOOL: &str = "rsl-cli";
-const TOOL_MANIFEST: &str = "migration/cli/Cargo.toml";
+/// The package of the tool, which goes there too.
+pub(super) const TOOL: &str = "rsl-cli";
 /// The largest package that crates.io takes.
 const MOST_BYTES: u64 = 10_000_000;
 
@@ -47,23 +46,15 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("crates, packaged and verified", package);
     steps.run("crates, from their packages", from_packages);
     steps.run("crates, from a git address", from_git);
+    steps.run("crates, the tool from the checkout", from_checkout);
 }
 
 fn package() -> Result<Outcome> {
     // Cargo takes a version for unchanging: in a directory that it knows, it would verify against the packages of an earlier run.
     let fresh = tempfile::tempdir()?;
-    let mut libraries = cargo();
-    libraries.args(["package", "--locked", "--allow-dirty"]).env("CARGO_BUILD_BUILD_DIR", fresh.path());
-    native::run(libraries.args(LIBRARIES.iter().flat_map(|name| ["--package", name])))?;
-    let place = tempfile::tempdir()?;
-    let mut tool = as_if_published(place.path())?;
-    let manifest = root().join(TOOL_MANIFEST);
-    // Cargo notes the stand-ins in the lock file.
-    let lock = manifest.with_extension("lock");
-    let before = fs::read(&lock)?;
-    let outcome = steps::command(tool.args(["package", "--allow-dirty", "--manifest-path"]).arg(manifest));
-    fs::write(lock, before)?;
-    outcome
+    let mut command = cargo();
+    command.args(["package", "--locked", "--allow-dirty"]).env("CARGO_BUILD_BUILD_DIR", fresh.path());
+    steps::command(command.args(LIBRARIES.iter().chain(&[TOOL]).flat_map(|name| ["--package", name])))
 }
 
 fn from_packages() -> Result<Outcome> {
@@ -92,6 +83,17 @@ fn from_git() -> Result<Outcome> {
     let demo = demo(install, place)?;
     service(cargo_in(place), &format!("git = \"{address}\", rev = \"{commit}\""), place)?;
     Ok(demo)
+}
+
+/// The manuals of different releases name both paths. The second installation replaces the first.
+fn from_checkout() -> Result<Outcome> {
+    let (place, mut outcome) = (tempfile::tempdir()?, Outcome::none());
+    for path in ["migration/cli", "migration"] {
+        let mut install = cargo_in(place.path());
+        install.args(["install", "--locked", "--path"]).arg(root().join(path));
+        outcome = outcome.and(demo(install, place.path())?);
+    }
+    Ok(outcome)
 }
 
 /// Cargo outside of the checkout. It shares our target directory, where the crates of others are compiled already.
@@ -146,40 +148,28 @@ fn service(mut cargo: Command, source: &str, place: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use serde_json::Value;
 
     use super::*;
 
-    /// The packages of a workspace, with everything that they inherit.
-    fn packages(manifest: &str) -> Vec<Value> {
-        let asked = ["metadata", "--format-version", "1", "--no-deps", "--manifest-path", manifest];
-        let output = cargo().args(asked).output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
-        metadata["packages"].as_array().unwrap().clone()
-    }
-
     #[test]
     fn every_crate_for_a_registry_is_packaged() {
-        let packages = packages("Cargo.toml");
-        let published = packages.iter().filter(|package| package["publish"].is_null());
-        let mut names: Vec<&str> = published.map(|package| package["name"].as_str().unwrap()).collect();
-        names.sort_unstable();
-        assert_eq!(names, LIBRARIES);
+        let output = cargo().args(["metadata", "--format-version", "1", "--no-deps"]).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let metadata: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let published =
+            metadata["packages"].as_array().unwrap().iter().filter(|package| package["publish"].is_null());
+        let names: BTreeSet<&str> = published.map(|package| package["name"].as_str().unwrap()).collect();
+        assert_eq!(names, LIBRARIES.into_iter().chain([TOOL]).collect());
     }
 
+    /// A crate that is missing there would drop out of `cargo build` and `cargo test` unnoticed.
     #[test]
-    fn the_package_of_the_tool_follows_migration() {
-        let workspace = packages("Cargo.toml");
-        let migration = workspace.iter().find(|package| package["name"] == "migration").unwrap();
-        let tool = &packages(TOOL_MANIFEST)[0];
-        for key in ["version", "edition", "rust_version", "license", "features"] {
-            assert_eq!(tool[key], migration[key], "{key} in {TOOL_MANIFEST}");
-        }
-        let linked = |package: &Value| -> Vec<Value> {
-            let all = package["dependencies"].as_array().unwrap();
-            all.iter().filter(|dependency| dependency["kind"] != "dev").cloned().collect()
-        };
-        assert_eq!(linked(tool), linked(migration), "the dependencies in {TOOL_MANIFEST}");
+    fn every_crate_but_this_one_is_a_default_member() {
+        let manifest: toml::Table = fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
+        let list = |key: &str| manifest["workspace"][key].as_array().unwrap().clone();
+        assert_eq!(list("members"), [list("default-members"), vec!["compat-tests".into()]].concat());
     }
 }

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use toml::{Table, Value, toml};
@@ -14,29 +15,42 @@ use super::sources::{Source, files, root};
 use super::steps::{self, Outcome};
 use crate::native::{self, cargo};
 
-pub(crate) fn step() -> Result<Outcome> {
-    let (examples, target) = (root().join("rsl-core/examples"), native::target().join("examples"));
-    let (sources, workspace) = (files(&examples, &[""])?, target.join("workspace"));
-    let projects: Vec<_> = sources.iter().filter_map(|file| file.path.strip_suffix("/Cargo.toml")).collect();
-    write_workspace(&workspace, &projects, &sources)?;
+/// Writes the workspace, and gives the command that compiles it. Clippy is the compiler of the examples themselves, because
+/// `cargo clippy` would check all their dependencies a second time.
+pub(crate) fn build() -> Result<Command> {
+    let sources = files(&directory(), &[""])?;
+    write_workspace(&target().join("workspace"), &projects(&sources), &sources)?;
+    Ok(in_workspace(&["build", "--all-targets"]))
+}
+
+/// Checks the format, and runs the tests in the workspace that [`build`] has written.
+pub(crate) fn test() -> Result<Outcome> {
     let mut outcome = Outcome::none();
-    for project in projects {
-        let manifest = examples.join(project).join("Cargo.toml");
+    for project in projects(&files(&directory(), &["Cargo.toml"])?) {
+        let manifest = directory().join(project).join("Cargo.toml");
         outcome =
             outcome.and(steps::command(cargo().args(["fmt", "--check", "--manifest-path"]).arg(manifest))?);
     }
-    let in_workspace = |arguments: &[&str]| {
-        let mut command = cargo();
-        command.args(arguments).args(["--quiet", "--target-dir"]).arg(&target).current_dir(&workspace);
-        // Clippy compiles the examples, because `cargo clippy` would check all their dependencies a second time.
-        command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-        command
-    };
-    let built = steps::command(&mut in_workspace(&["build", "--all-targets"]))?;
-    if !built.is_ok() {
-        return Ok(outcome.and(built));
-    }
-    Ok(outcome.and(built).and(steps::test_command(&mut in_workspace(&["test", "--no-fail-fast"]))?))
+    Ok(outcome.and(steps::test_command(&mut in_workspace(&["test", "--no-fail-fast"]))?))
+}
+
+fn directory() -> PathBuf {
+    root().join("rsl-core/examples")
+}
+
+fn target() -> PathBuf {
+    native::target().join("examples")
+}
+
+fn projects(sources: &[Source]) -> Vec<&str> {
+    sources.iter().filter_map(|file| file.path.strip_suffix("/Cargo.toml")).collect()
+}
+
+fn in_workspace(arguments: &[&str]) -> Command {
+    let mut command = cargo();
+    command.args(arguments).args(["--quiet", "--target-dir"]).arg(target());
+    command.current_dir(target().join("workspace")).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    command
 }
 
 fn write_workspace(workspace: &Path, projects: &[&str], sources: &[Source]) -> Result<()> {

@@ -67,7 +67,7 @@ pub(crate) fn notice(target: &str) -> Result<String> {
     let metadata: Metadata = serde_json::from_slice(&listed.stdout).context("cargo metadata")?;
     let mut table = String::new();
     let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let linked = linked(&metadata, &["rsl-ffi", "migration"])?;
+    let linked = linked(&metadata, &["rsl-ffi", "rsl-cli"])?;
     for package in &linked {
         let name = format!("{} {}", package.name, package.version);
         let licence = package.license.as_ref().with_context(|| format!("{name} names no licence"))?;

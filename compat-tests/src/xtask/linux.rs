@@ -70,16 +70,7 @@ pub(crate) fn build(processor: Processor) -> Result<PathBuf> {
         }
         Processor::Arm => cross_zigbuild(&triple, "zigbuild")?,
     };
-    build.args([
-        "--release",
-        "--locked",
-        "--package",
-        "rsl-ffi",
-        "--package",
-        "migration",
-        "--lib",
-        "--bins",
-    ]);
+    build.args(["--release", "--locked", "--package", "rsl-ffi", "--package", "rsl-cli", "--lib", "--bins"]);
     build.arg("--target").arg(format!("{triple}.{}.{}", GLIBC.0, GLIBC.1));
     build.arg("--target-dir").arg(target(processor));
     build.env("RSL_SONAME", contents::soname()).env("RUSTFLAGS", contents::short_paths()?);

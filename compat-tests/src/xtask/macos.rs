@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::crates::LIBRARIES;
+use super::crates::{LIBRARIES, TOOL};
 use super::steps::{self, Outcome, Steps};
 use super::test::cargo;
 use crate::native;
@@ -32,7 +32,7 @@ fn check() -> Result<Outcome> {
     // Another release of Rust may build here, so this stays apart from the other builds.
     let directory = native::target().join("macos");
     cargo.args(["check", "--quiet", "--locked", "--target", TARGET, "--target-dir"]).arg(directory);
-    cargo.args(LIBRARIES.iter().chain(&["migration"]).flat_map(|name| ["--package", name]));
+    cargo.args(LIBRARIES.iter().chain(&[TOOL]).flat_map(|name| ["--package", name]));
     // The C sources of `ring` need Apple's headers, and a check uses nothing that they would give.
     for tool in ["CC", "AR"] {
         cargo.env(format!("{tool}_{}", TARGET.replace('-', "_")), "true");

@@ -38,7 +38,6 @@ mod arm;
 mod citations;
 mod clause;
 mod clauses;
-mod compatibility;
 mod contents;
 mod coverage;
 mod cpp;
@@ -112,10 +111,10 @@ enum Command {
     Scenarios,
     /// Check what rustc and clippy cannot: file headers, file lengths, layering, stray paths.
     Tidy,
-    /// Write the table of hardened behaviour into docs/HARDENING.md.
+    /// Check that each HARD clause, a fault of the legacy library, has a test or a reason for none. The same as `clauses HARD`.
     Compatibility {
-        /// Only look whether it is up to date.
-        #[arg(long)]
+        /// Has no effect: the command only checks.
+        #[arg(long, hide = true)]
         check: bool,
     },
     /// Build the C++ host and the samples under target/cpp/.
@@ -209,7 +208,7 @@ enum Command {
     Coverage(coverage::Args),
     /// What takes too long for every change: more seeds, 100 kills, every version, fuzzing, mutants.
     Nightly(nightly::Args),
-    /// What a release needs beyond `test` and `nightly`: Windows, ARM, macOS, guests, packages, licences.
+    /// What a release needs beyond `test` and `nightly`: Windows, ARM, macOS, guests, packages, licences, the Rust API.
     Release {
         /// Run only the steps with this in their name; may be repeated.
         #[arg(long, value_name = "PART")]
@@ -225,7 +224,7 @@ pub fn main() -> ExitCode {
         Command::Clauses { selections, quiet } => clauses::run(&selections, quiet),
         Command::Scenarios => scenarios::run(),
         Command::Tidy => tidy::run(),
-        Command::Compatibility { check } => compatibility::run(check),
+        Command::Compatibility { check: _ } => clauses::hardened(),
         Command::Cpp { release } => cpp::run(release),
         Command::Header => header::run(),
         Command::Install { prefix } => install::run(&prefix),

@@ -1,7 +1,6 @@
 //! `cargo xtask nightly`: what takes too long for every change. `cargo xtask release`: other systems, and the packages.
 //!
-//! They need more than a new machine has (cargo-fuzz, cargo-deny, apt packages for other targets); what is missing makes
-//! its step fail.
+//! They need more than `cargo xtask test` installs. A step installs what it needs, and fails if it cannot.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,9 +11,9 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::sources::{files, root};
 use super::steps::{self, Outcome, Steps};
-use super::test::{built_binary, cargo, simulate};
+use super::test::{ALL_TESTS, built_binary, cargo, simulator};
 use super::{
-    arm, compatibility, dist, dotnet, guest, instructions, macos, mutants, nuget, optimised, sanitize,
+    arm, dist, dotnet, guest, instructions, macos, mutants, nuget, optimised, prerequisites, sanitize,
     windows,
 };
 use crate::{managed, native};
@@ -27,6 +26,8 @@ const SEEDS_PER_MINUTE: u64 = 100;
 const OPTIMISED: &str = "nightly_";
 /// The programs of `rsl-core/tests` that have such tests.
 const OPTIMISED_PROGRAMS: [&str; 1] = ["model_check"];
+/// The commit whose Rust API every release of this major version still offers.
+const BASELINE: &str = "f5f82e9";
 
 /// What to run, and for how long.
 #[derive(clap::Args)]
@@ -52,7 +53,7 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     let count = minutes.map_or(SEEDS, |minutes| minutes * SEEDS_PER_MINUTE);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(count));
     for profile in ["swarm", "ci", "mixed", "pipelining", "damage", "nightly"] {
-        steps.run(&format!("simulator: {profile}"), || simulate(&seeds, profile));
+        steps.run(&format!("simulator: {profile}"), || steps::command(&mut simulator(&seeds, profile)));
     }
     let rsl = built_binary("release", "rsl");
     steps.after_build(|| optimised::rsl().map(drop), demos_and_conformance(&rsl));
@@ -60,8 +61,10 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     for target in fuzz_targets()? {
         steps.run(&format!("fuzz {target}"), || fuzz(&target, fuzz_seconds));
     }
-    steps.run("docs/HARDENING.md", || Ok(Outcome::check(compatibility::run(true)?)));
-    steps.run("instructions", || instructions::run(false).map(|()| Outcome::check(true)));
+    steps.run("instructions", || {
+        prerequisites::install(&[prerequisites::VALGRIND])?;
+        instructions::run(false).map(|()| Outcome::check(true))
+    });
     super::upgrades::all(&mut steps, &rsl, &plans()?);
     steps.run("sanitizers", || Ok(Outcome::check(sanitize::run(Vec::new())?)));
     steps.run("get .NET", get_dotnet);
@@ -84,7 +87,15 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     super::crates::add_steps(&mut steps);
     steps.run("package of the managed bindings", || Ok(Outcome::check(nuget::run(true)?)));
     steps.run("licences, bans, sources", || {
-        steps::command(cargo().args(["deny", "check", "licenses", "bans", "sources"]))
+        steps::command(
+            prerequisites::cargo_tool("deny", "0.22.3")?.args(["check", "licenses", "bans", "sources"]),
+        )
+    });
+    steps.run("semver: the API of rsl-core", || {
+        let mut check = prerequisites::cargo_tool("semver-checks", "0.51.0")?;
+        // The feature `sim` is outside of the promise in docs/STABILITY.md.
+        check.args(["--package", "rsl-core", "--default-features", "--release-type", "minor"]);
+        steps::command(check.args(["--baseline-rev", BASELINE]))
     });
     Ok(steps.summary())
 }
@@ -97,9 +108,9 @@ fn get_dotnet() -> Result<Outcome> {
 
 /// The ignored tests, except those that have a step of their own.
 fn long_tests() -> Result<Outcome> {
-    super::prerequisites::install(&[("ip", "iproute2"), ("curl", "curl")])?;
+    prerequisites::install(&[("ip", "iproute2"), ("curl", "curl")])?;
     let mut command = cargo();
-    command.args(["test", "--workspace", "--all-features", "--tests", "--no-fail-fast"]);
+    command.args(["test", "--no-fail-fast"]).args(ALL_TESTS);
     command.args(["--", "--ignored", "--skip", "windows_", "--skip", OPTIMISED]);
     // These are not long. They are ignored only without the legacy source, and cannot run then.
     command.args(["--skip", "legacy_source_"]);
@@ -159,8 +170,8 @@ fn fuzz(target: &str, seconds: u64) -> Result<Outcome> {
     let seeded = cargo().args(["run", "--quiet", "--example", "seeds"]).current_dir(&directory).status();
     ensure!(seeded.context("writing the seeds")?.success(), "the seeds cannot be written");
     let time = format!("-max_total_time={seconds}");
-    let mut command = cargo();
-    command.args(["fuzz", "run", "-s", "none", target, "--", &time]).current_dir(root().join("rsl-core"));
+    let mut command = prerequisites::cargo_tool("fuzz", "0.13.2")?;
+    command.args(["run", "-s", "none", target, "--", &time]).current_dir(root().join("rsl-core"));
     steps::command(command.env("RUSTC_BOOTSTRAP", "1"))
 }
 

@@ -14,8 +14,8 @@ use crate::native;
 
 fn shared(subcommand: &str) -> Command {
     let mut command = cargo();
-    command.args([subcommand, "--release", "--features", "rsl-ffi/rdma migration/rdma"]);
-    command.args(["--package", "rsl-core", "--package", "rsl-ffi", "--package", "migration"]);
+    command.args([subcommand, "--release", "--features", "rsl-ffi/rdma rsl-cli/rdma"]);
+    command.args(["--package", "rsl-core", "--package", "rsl-ffi", "--package", "rsl-cli"]);
     command
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use super::sources::root;
 use super::steps::{Outcome, Steps};
 use super::test::cargo;
+use crate::consent;
 use crate::managed::Sdk;
 
 /// A program, and the packages of Debian and Ubuntu that bring it.
@@ -17,6 +18,7 @@ pub(super) type Need = (&'static str, &'static str);
 /// clang also brings libclang, with which the RDMA crate generates its bindings.
 pub(super) const CLANG: Need = ("clang++-19", "clang-19");
 pub(super) const MINGW: Need = ("x86_64-w64-mingw32-g++-posix", "g++-mingw-w64-x86-64-posix");
+pub(super) const VALGRIND: Need = ("valgrind", "valgrind libc6-dbg");
 pub(super) const CMAKE: [Need; 2] = [("cmake", "cmake"), ("make", "make")];
 
 /// Everything that a step or a test of `cargo xtask test` starts, except what every Debian has (`sh`, `bash`, `sed`, `ldd`,
@@ -38,16 +40,21 @@ const FOR_TESTS: &[Need] = &[
     ("sn", "mono-devel"),
 ];
 
-/// Installs what `cargo xtask test` needs. Cargo checks Rust itself (`rust-version`).
-pub(super) fn for_tests() -> Result<()> {
+static SDK: LazyLock<Result<Sdk>> = LazyLock::new(Sdk::get);
+
+/// Installs what `cargo xtask test` needs. Cargo checks Rust itself (`rust-version`). Before a run of all steps this includes
+/// the .NET SDK, so that no question waits in the middle of the run.
+pub(super) fn for_tests(runs_all: bool) -> Result<()> {
     install(FOR_TESTS)?;
+    if runs_all {
+        LazyLock::force(&SDK);
+    }
     rust_components()
 }
 
 /// Runs a step of `cargo xtask test` that needs the .NET SDK, which is installed for the first such step. Where none can be
 /// had the step is skipped, and the summary says what to install.
 pub(super) fn with_dotnet(steps: &mut Steps, name: &str, step: impl FnOnce(&Sdk) -> Result<Outcome>) {
-    static SDK: LazyLock<Result<Sdk>> = LazyLock::new(Sdk::get);
     if steps.includes(name) {
         match &*SDK {
             Ok(sdk) => steps.run(name, || step(sdk)),
@@ -59,11 +66,11 @@ pub(super) fn with_dotnet(steps: &mut Steps, name: &str, step: impl FnOnce(&Sdk)
 /// Installs the programs that are missing. Where it may not or cannot, the error names the line to type.
 pub(super) fn install(needs: &[Need]) -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    install_with(needs, &path)
+    install_with(needs, &path, consent::to_install)
 }
 
 /// `path` is where programs are looked for, the package manager too.
-fn install_with(needs: &[Need], path: &OsStr) -> Result<()> {
+fn install_with(needs: &[Need], path: &OsStr, is_allowed: fn(&str) -> bool) -> Result<()> {
     let absent = missing(needs, path);
     if absent.is_empty() {
         return Ok(());
@@ -78,6 +85,10 @@ fn install_with(needs: &[Need], path: &OsStr) -> Result<()> {
     let Some(as_root) = way_to_root(path) else {
         bail!(advice("This user may not install packages. Type as root"));
     };
+    ensure!(
+        is_allowed(&format!("{packages} with apt-get")),
+        advice("The installation was declined. Type as root")
+    );
     println!("installing {packages}");
     let apt_get = |arguments: &str| {
         let words = format!(
@@ -130,13 +141,28 @@ fn rust_components() -> Result<()> {
         if cargo().args([tool, "--version"]).output().is_ok_and(|output| output.status.success()) {
             continue;
         }
-        println!("installing {component}");
         let advice = || format!("missing: {component}. Type:\n    rustup component add {component}\n");
+        ensure!(consent::to_install(&format!("{component} with rustup")), advice());
+        println!("installing {component}");
         let mut rustup = Command::new("rustup");
         let added = rustup.args(["component", "add", component]).current_dir(root()).status();
         ensure!(added.with_context(advice)?.success(), advice());
     }
     Ok(())
+}
+
+/// The command `cargo NAME` of the crate `cargo-NAME`. If it is missing, this version is compiled and installed first.
+pub(super) fn cargo_tool(name: &str, version: &str) -> Result<Command> {
+    let mut tool = cargo();
+    tool.arg(name);
+    if !succeeds(cargo().args([name, "--version"]).stdout(Stdio::null()).stderr(Stdio::null())) {
+        let package = format!("cargo-{name}@{version}");
+        let advice = || format!("missing: cargo-{name}. Type:\n    cargo install --locked {package}\n");
+        ensure!(consent::to_install(&format!("{package} with cargo")), advice());
+        println!("installing {package}");
+        ensure!(succeeds(cargo().args(["install", "--quiet", "--locked", &package])), advice());
+    }
+    Ok(tool)
 }
 
 #[cfg(all(test, unix))]
@@ -153,6 +179,10 @@ mod tests {
 
     /// Installs on a machine whose only programs are these scripts.
     fn install_on(scripts: &[(&str, &str)]) -> Result<()> {
+        ask_and_install_on(scripts, |_| true)
+    }
+
+    fn ask_and_install_on(scripts: &[(&str, &str)], is_allowed: fn(&str) -> bool) -> Result<()> {
         let machine = tempfile::tempdir().unwrap();
         symlink("/usr/bin/env", machine.path().join("env")).unwrap();
         for (name, script) in [&[("there", "")], scripts].concat() {
@@ -161,7 +191,7 @@ mod tests {
             let file = machine.path().join(name);
             assert!(succeeds(Command::new("sh").args(["-c", write, "sh", script]).arg(file)));
         }
-        install_with(&NEEDS, machine.path().as_os_str())?;
+        install_with(&NEEDS, machine.path().as_os_str(), is_allowed)?;
         assert!(fs::exists(machine.path().join("absent")).unwrap());
         Ok(())
     }
@@ -186,6 +216,16 @@ mod tests {
             assert!(error.starts_with("missing: absent, also-absent."), "{error}");
             assert!(error.contains(why) && error.ends_with(LINE), "{error}");
         }
+    }
+
+    #[test]
+    fn the_user_is_asked_for_missing_programs_only_and_may_decline() {
+        ask_and_install_on(&[("absent", ""), ("also-absent", "")], |what| panic!("it asks for {what}"))
+            .unwrap();
+        let declines = |what: &str| what != "b b-dev c with apt-get";
+        let error =
+            ask_and_install_on(&[("id", "echo 0"), ("apt-get", APT_GET)], declines).unwrap_err().to_string();
+        assert!(error.contains("declined") && error.ends_with(LINE), "{error}");
     }
 
     #[test]

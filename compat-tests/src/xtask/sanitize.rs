@@ -1,12 +1,13 @@
 //! `cargo xtask sanitize`: the C and C++ tests under sanitizers and Valgrind, and the models of loom.
 //!
-//! What is missing is a failure that names the command which installs it. Helgrind is not among the tools: it knows the locks
-//! of pthread only, and takes every datum behind a lock or an atomic of Rust for a race.
+//! Helgrind is not among the tools: it knows the locks of pthread only, and takes every datum behind a lock or an atomic of Rust
+//! for a race.
 
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use super::prerequisites;
 use super::steps::{self, Steps};
 use super::test::{cargo, own_tests};
 use crate::native::{TEST_FLAGS, TEST_RUNNER};
@@ -29,7 +30,7 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps::test_command(own_tests(&["c_abi", "cpp_api"]).env(TEST_FLAGS, SANITIZERS))
     });
     steps.run("Valgrind: C tests", || {
-        needed(Command::new("valgrind").arg("--version"), "valgrind libc6-dbg")?;
+        prerequisites::install(&[prerequisites::VALGRIND])?;
         steps::test_command(own_tests(&["c_abi"]).env(TEST_RUNNER, MEMCHECK))
     });
     steps.run("loom: admission", || {

@@ -109,8 +109,8 @@ impl Steps {
         self.done.push(Step { name: name.to_owned(), ok, counts, took: start.elapsed() });
     }
 
-    /// Runs commands that mostly wait, a few at a time and each as a step, while `meanwhile` runs other steps. Their output
-    /// follows in one piece each.
+    /// Runs commands, a few at a time and each as a step, while `meanwhile` runs other steps. Their output follows in one piece
+    /// each. They should mostly wait, or be [`when_idle`].
     pub(crate) fn beside(
         &mut self,
         mut commands: Vec<(String, Command)>,
@@ -227,6 +227,22 @@ pub(crate) fn named(name: impl Into<String>, program: &Path, arguments: &str) ->
     (name.into(), command)
 }
 
+/// The same command with the lowest priority. It computes while other steps wait, and does not delay their timers.
+pub(crate) fn when_idle(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    for (name, value) in command.get_envs() {
+        match value {
+            Some(value) => nice.env(name, value),
+            None => nice.env_remove(name),
+        };
+    }
+    if let Some(directory) = command.get_current_dir() {
+        nice.current_dir(directory);
+    }
+    nice
+}
+
 /// Runs a command to its end; the step passes when it exits 0.
 pub(crate) fn command(command: &mut Command) -> Result<Outcome> {
     announce(command);
@@ -312,6 +328,14 @@ mod tests {
         steps.run("late", || panic!("it runs"));
         steps.after_build(|| panic!("it builds"), vec![("later".to_owned(), Command::new("false"))]);
         assert_eq!(steps.done.iter().map(|step| step.counts.skipped).collect::<Vec<_>>(), [1, 1]);
+    }
+
+    #[test]
+    fn an_idle_command_keeps_its_surroundings() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo $(nice) $PWD $GIVEN ${HOME-none}"]).current_dir("/");
+        let output = when_idle(command.env("GIVEN", "yes").env_remove("HOME")).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "19 / yes none\n");
     }
 
     #[test]

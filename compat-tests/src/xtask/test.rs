@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 
 use super::sources::{files, root};
 use super::spec::Selection;
@@ -13,8 +13,8 @@ use super::steps::{self, Outcome, Steps};
 use super::{
     clauses, dotnet, examples, install, prerequisites, readme, test_programs, tidy, windows_headers,
 };
-use crate::native;
 pub(crate) use crate::native::cargo;
+use crate::{golden, native};
 
 /// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
 const COMPLETE: &[&str] =
@@ -31,7 +31,21 @@ pub(crate) const UNIT_TESTED: [&str; 10] = [
     "rsl-sim",
     "legacy-model",
     "rsl-ffi",
-    "migration",
+    "rsl-cli",
+];
+
+/// Selects every test program. The slow ones have `test = false`, which keeps them out of a plain `cargo test`, and also out of
+/// `--tests` and `--all-targets`.
+pub(crate) const ALL_TESTS: [&str; 6] = ["--workspace", "--all-features", "--lib", "--bins", "--test", "*"];
+
+/// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
+const SIMULATIONS: [(&str, &str, &str); 6] = [
+    (", with any faults together", "0..2000", "swarm"),
+    ("", "0..800", "ci"),
+    (", with old replicas", "0..240", "mixed"),
+    (", with many votes in flight", "0..400", "pipelining"),
+    (", with damaged disks", "0..400", "damage"),
+    (", with a minority down", "0..200", "minority"),
 ];
 
 /// Settings of cargo for the run; those of the caller win. Incremental compilation and debug information lengthen a build
@@ -49,12 +63,42 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         again.args(env::args_os().skip(1)).envs(unset);
         return Ok(again.status().context("xtask cannot start itself")?.success());
     }
-    prerequisites::for_tests()?;
+    // A wrong directory fails now, and not after the build.
+    let has_recordings = golden::dir()?.is_some();
+    prerequisites::for_tests(only.is_empty())?;
     let mut steps = Steps::only(only);
+
+    // These steps only compute, and build outside of `target/debug`. So they can use the time in which the others wait.
+    let mut computing = Vec::new();
+    if steps.includes("examples, built") {
+        computing.push(("examples, built".to_owned(), steps::when_idle(&examples::build()?)));
+    }
+    for (name, seeds, profile) in SIMULATIONS {
+        computing.push((format!("simulator{name}"), steps::when_idle(&simulator(seeds, profile))));
+    }
+    steps.beside(computing, |steps| {
+        check_sources(steps);
+        test_workspace(steps);
+        test_products(steps);
+    });
+    steps.run("examples", examples::test);
+    if !has_recordings && steps.includes("tests") {
+        steps.skip("golden tests", golden::LEFT_OUT);
+    }
+    Ok(steps.summary())
+}
+
+/// The steps that run none of our code.
+fn check_sources(steps: &mut Steps) {
     steps.run("format", || steps::command(cargo().args(["fmt", "--all", "--check"])));
     steps.run("lints", || {
-        let targets = ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features"];
-        steps::command(cargo().args(targets).args(["--", "-D", "warnings"]))
+        let clippy = |targets: &[&str]| {
+            let mut command = cargo();
+            command.args(["clippy", "--quiet", "--workspace", "--all-features"]).args(targets);
+            steps::command(command.args(["--", "-D", "warnings"]))
+        };
+        // No selection has both the unit tests and the programs with `test = false`.
+        Ok(clippy(&["--all-targets"])?.and(clippy(&["--test", "*"])?))
     });
     for features in ["", "replicated"] {
         steps.run(&format!("the core with the features [{features}]"), || {
@@ -63,18 +107,24 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         });
     }
     steps.run("lock files", lock_files);
-    steps.run("tests", test_programs::run);
-    steps.run("tests in the documentation", || {
-        steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
-    });
-    native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
-    steps.run("examples", examples::step);
     steps.run("tidy", || Ok(Outcome::check(tidy::run()?)));
     steps.run("clauses of complete files", || {
         let complete: Result<Vec<Selection>, String> = COMPLETE.iter().map(|file| file.parse()).collect();
         Ok(Outcome::check(clauses::run(&complete.map_err(anyhow::Error::msg)?, false)?))
     });
-    // The tests have built it.
+    steps.run("headers for Windows", windows_headers::check_usual);
+}
+
+fn test_workspace(steps: &mut Steps) {
+    steps.run("tests", test_programs::run);
+    steps.run("tests in the documentation", || {
+        steps::test_command(cargo().args(["test", "--quiet", "--workspace", "--all-features", "--doc"]))
+    });
+    native::WORKSPACE_IS_BUILT.store(steps.includes("tests"), Ordering::Relaxed);
+}
+
+/// The steps that use `rsl` and the library as the tests have built them.
+fn test_products(steps: &mut Steps) {
     let rsl = built_binary("debug", "rsl");
     let waiting = vec![
         steps::named("host contract", &rsl, "conformance"),
@@ -82,22 +132,14 @@ pub(crate) fn run(only: Vec<String>) -> Result<bool> {
         steps::named("host contract, legacy model", &rsl, "conformance --legacy-model"),
         steps::named("demo", &rsl, "demo"),
     ];
-    steps.beside(waiting, |steps| {
-        steps.run("simulator", || simulate("0..800", "ci"));
-        steps.run("simulator, with old replicas", || simulate("0..240", "mixed"));
-        steps.run("simulator, with many votes in flight", || simulate("0..400", "pipelining"));
-        steps.run("simulator, with damaged disks", || simulate("0..400", "damage"));
-        steps.run("simulator, with a minority down", || simulate("0..200", "minority"));
-        steps.run("simulator, with any faults together", || simulate("0..2000", "swarm"));
-    });
-    steps.run("headers for Windows", windows_headers::check_usual);
-    dotnet::add_steps(&mut steps);
-    super::replicated_dotnet::add_steps(&mut steps);
-    super::languages::add_steps(&mut steps);
-    install::check(&mut steps);
-    readme::add_steps(&mut steps);
-    super::upgrades::usual(&mut steps, &rsl);
-    Ok(steps.summary())
+    // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests of
+    // `Rsl.Replicated` take any that seem free, and the installation replaces the library, so those steps run alone.
+    steps.beside(waiting, dotnet::add_steps);
+    super::replicated_dotnet::add_steps(steps);
+    super::languages::add_steps(steps);
+    install::check(steps);
+    readme::add_steps(steps);
+    super::upgrades::usual(steps, &rsl);
 }
 
 /// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other step notices that.
@@ -111,12 +153,12 @@ fn lock_files() -> Result<Outcome> {
     Ok(outcome.with_tests())
 }
 
-/// Runs seeds of the simulator, optimised: unoptimised it takes ten times as long.
-pub(crate) fn simulate(seeds: &str, profile: &str) -> Result<Outcome> {
-    let build = "build --quiet --release --package rsl-sim";
-    ensure!(cargo().args(build.split(' ')).status()?.success(), "rsl-sim does not build");
-    let simulator = built_binary("release", "rsl-sim");
-    steps::command(Command::new(simulator).args(["--seeds", seeds, "--profile", profile]))
+/// Builds the simulator and runs seeds. It is optimised, because it takes ten times as long otherwise.
+pub(crate) fn simulator(seeds: &str, profile: &str) -> Command {
+    let mut command = cargo();
+    command.args(["run", "--quiet", "--release", "--package", "rsl-sim", "--"]);
+    command.args(["--seeds", seeds, "--profile", profile]);
+    command
 }
 
 /// Runs test programs of this package, from the build of the whole workspace if there is one.

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde::Deserialize;
 
 use super::steps::{self, Outcome};
-use super::test::cargo;
+use super::test::{ALL_TESTS, cargo};
 use crate::native;
 
 /// Programs that run at once.
@@ -104,7 +104,7 @@ fn run_lane(queue: &Mutex<impl Iterator<Item = Program>>) -> Result<Outcome> {
 /// The test programs of the workspace, built.
 fn build() -> Result<Vec<Program>> {
     let mut build = cargo();
-    build.args(["test", "--workspace", "--all-features", "--no-run", "--quiet"]);
+    build.args(["test", "--no-run", "--quiet"]).args(ALL_TESTS);
     build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
     let built = build.output().context("starting cargo")?;
     ensure!(built.status.success(), "the tests do not build");

@@ -9,6 +9,7 @@ use super::contents;
 use super::steps::{self, Outcome, Steps};
 use super::test::{UNIT_TESTED, own_tests};
 use super::{windows_arm, windows_headers, windows_libraries, windows_package};
+use crate::golden;
 use crate::windows::{TARGET, cross, cross_target, directory, language, program, programs};
 
 /// Builds everything, and with `test` tests it; only the steps with one of `only` in their name. True when all went well.
@@ -24,7 +25,11 @@ pub(crate) fn add_steps(steps: &mut Steps, test: bool) {
     steps.run("Windows: headers", windows_headers::check);
     if test {
         steps.run("Windows: unit tests under Wine", unit_tests);
-        steps.run("Windows: golden data under Wine", golden_tests);
+        let name = "Windows: golden data under Wine";
+        match golden::dir() {
+            Ok(None) if steps.includes(name) => steps.skip(name, golden::LEFT_OUT),
+            _ => steps.run(name, golden_tests),
+        }
         steps.run("Windows: library for ARM64", || windows_arm::build().map(|()| Outcome::check(true)));
         steps.run("Windows: programs and sets under Wine", program_tests);
         steps.run("Windows: archive, used with CMake", windows_package::check);
@@ -43,7 +48,7 @@ pub(crate) fn build() -> Result<()> {
     let mut cargo = cross_cargo("build");
     // No directories of this machine, and no debug information that only gdb reads; names for backtraces stay.
     cargo.env("RUSTFLAGS", format!("{} -Cdebuginfo=0 -Cstrip=debuginfo", contents::short_paths()?));
-    let built = cargo.args(["--release", "--package", "rsl-ffi", "--package", "migration"]).status()?;
+    let built = cargo.args(["--release", "--package", "rsl-ffi", "--package", "rsl-cli"]).status()?;
     ensure!(built.success(), "the library does not build for Windows");
     let (from, to) = (cross_target().join(TARGET).join("release"), directory());
     std::fs::create_dir_all(&to)?;
@@ -72,9 +77,9 @@ fn unit_tests() -> Result<Outcome> {
 /// What legacy replicas wrote and said, read by the Windows build.
 fn golden_tests() -> Result<Outcome> {
     let mut cargo = cross_cargo("test");
-    cargo.args(["--no-fail-fast", "--package", "compat-tests", "--package", "migration"]);
+    cargo.args(["--no-fail-fast", "--package", "compat-tests", "--package", "rsl-cli"]);
     let of_library = ["wire", "net", "disk", "restore", "corruption", "replay"];
-    for test in of_library.into_iter().chain(["decode", "convert", "check_upgrade", "demo"]) {
+    for test in of_library.into_iter().chain(["formats", "decode", "convert", "check_upgrade", "demo"]) {
         cargo.arg("--test").arg(format!("golden_{test}"));
     }
     steps::test_command(&mut cargo)

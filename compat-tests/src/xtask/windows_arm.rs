@@ -28,7 +28,7 @@ pub(crate) fn build() -> Result<()> {
         ensure!(cargo.status()?.success(), "{package:?} does not build for Windows on ARM64");
         Ok(())
     };
-    build("zigbuild", &["migration", "--bins"], &[])?;
+    build("zigbuild", &["rsl-cli", "--bins"], &[])?;
     // cargo-zigbuild keeps Rust's list of exports from zig, which then exports everything: it gets that of the other DLL.
     let mut exports = OsString::from("-Clink-arg=");
     exports.push(built("rsl.def")?);

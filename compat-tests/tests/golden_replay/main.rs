@@ -1,7 +1,5 @@
 //! Captured conversations of legacy clusters, replayed into the engine and into the legacy model: each takes the place
 //! of one recorded replica, gets what that replica received, and has to say what it said.
-//!
-//! Without golden data every test counts as ignored.
 
 mod admissible;
 mod capture;
@@ -14,6 +12,7 @@ mod test_replica;
 use std::path::Path;
 use std::process::ExitCode;
 
+use compat_tests::golden;
 use legacy_model::LegacyModel;
 use libtest_mimic::{Arguments, Failed, Trial};
 use rsl_core::engine::{Consensus, Engine};
@@ -21,15 +20,7 @@ use rsl_core::engine::{Consensus, Engine};
 use capture::Capture;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let mut trials = Vec::new();
-    match compat_tests::golden::dir() {
-        Some(golden) => trials.extend(conversations(&golden.join("captures"))),
-        None => trials.push(
-            Trial::test("conversations", || Err("there is no golden data".into())).with_ignored_flag(true),
-        ),
-    }
-    libtest_mimic::run(&arguments, trials).exit_code()
+    golden::run(&Arguments::from_args(), |dir| conversations(&dir.join("captures")))
 }
 
 /// A trial for each recorded replica and each core, and one that there are any.

@@ -1,6 +1,4 @@
 //! The codec against golden data: checksums, message vectors, malformed messages, probes, captured traffic.
-//!
-//! Without golden data every test counts as ignored.
 
 mod captures;
 mod checksums;
@@ -12,15 +10,12 @@ mod probes;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use compat_tests::golden;
+use libtest_mimic::{Arguments, Failed};
 use serde_json::Value;
 
-/// A test over the golden folder.
-type Test = fn(&Path) -> Result<(), Failed>;
-
-const TESTS: [(&str, Test); 9] = [
+const TESTS: [(&str, golden::Test); 9] = [
     ("checksums_agree", checksums::inputs),
     ("chained_checksums_agree", checksums::chained),
     ("messages_decode_and_encode_again", messages::whole),
@@ -33,14 +28,7 @@ const TESTS: [(&str, Test); 9] = [
 ];
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
-    let dir: Option<Arc<PathBuf>> = compat_tests::golden::dir().map(Arc::new);
-    let trials = TESTS.iter().map(|&(name, test)| {
-        let found = dir.clone();
-        Trial::test(name, move || test(&found.ok_or("there is no golden data")?))
-            .with_ignored_flag(dir.is_none())
-    });
-    libtest_mimic::run(&arguments, trials.collect()).exit_code()
+    golden::run(&Arguments::from_args(), |dir| golden::trials(dir, &TESTS))
 }
 
 /// A JSON file.

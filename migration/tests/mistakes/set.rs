@@ -3,11 +3,11 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use migration::host::ports::{PortLease, lease};
 use tempfile::TempDir;
+use test_support::until;
 
 /// A wall clock that is a year ahead while the file `$AHEAD` exists.
 const CLOCK: &str = r#"
@@ -21,14 +21,6 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return result;
 }
 "#;
-
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(120);
-    while !holds() {
-        assert!(Instant::now() < end, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 /// Its members have the ids from 1 on.
 pub(crate) struct Set {
@@ -119,7 +111,7 @@ impl Set {
     /// Repeats a command whose outcome an election has left unknown, or that a member without a state has refused.
     pub(crate) fn write(&mut self, id: usize, command: &str) -> String {
         let mut answer = Ok(String::new());
-        until("a write is answered", || {
+        until(|| {
             answer = self.ask(id, command);
             let passes = |error: &String| {
                 error.contains("the outcome is unknown") || error.contains("no leader has taken")

@@ -4,8 +4,9 @@ use std::fs;
 use std::time::SystemTime;
 
 use libtest_mimic::Trial;
+use test_support::until;
 
-use crate::set::{Set, until};
+use crate::set::Set;
 
 const YEAR: f64 = 365.0 * 86_400.0;
 
@@ -65,10 +66,10 @@ fn version_2_comes_too_early(set: &mut Set) {
         all_read(set, r#"{"a":"1"}"#);
     }
     set.restart(3, 2);
-    until("all have version 2", || set.ask(3, append).is_ok_and(|value| value == "2"));
+    until(|| set.ask(3, append).is_ok_and(|value| value == "2"));
     set.write(3, r#"{"Put":["b","2"]}"#);
     set.restart(3, 1);
-    until("the old version ends", || set.has_ended(3));
+    until(|| set.has_ended(3));
     assert!(set.output(3).contains("the set has version 2 of its service, and this member has version 1"));
     set.restart(3, 2);
     all_read(set, r#"{"a":"1","b":"2"}"#);
@@ -78,18 +79,18 @@ fn version_2_comes_too_early(set: &mut Set) {
 fn a_member_draws_another_value(set: &mut Set) {
     says(set.rsl("check data/1"), true, "the same state after decree");
     assert_eq!(set.write(1, r#"{"Draw":"c"}"#), "good");
-    until("member 3 stops", || set.output(3).contains("this replica has another state than a majority"));
+    until(|| set.output(3).contains("this replica has another state than a majority"));
     set.write(1, r#"{"Put":["b","2"]}"#);
     let named = format!(
         "member 3 has given other answers than a majority, first at position {} ",
         position_of(set, "Draw")
     );
-    until("the position is named", || set.output(1).contains(&named));
+    until(|| set.output(1).contains(&named));
     assert_eq!([set.metric(3, "rsl_states_differ"), set.metric(3, "rsl_ready")], [Some(1.0), Some(0.0)]);
     says(set.rsl("check data/1"), false, &named);
     says(set.rsl("take-state data/1 1 --from 3"), false, "member 3 has no state to give");
     set.restart(3, 2);
-    until("member 3 stays stopped", || set.metric(3, "rsl_states_differ") == Some(1.0));
+    until(|| set.metric(3, "rsl_states_differ") == Some(1.0));
     set.rsl("take-state data/1 3 --from 2").unwrap();
     set.restart(3, 2);
     all_read(set, r#"{"a":"1","b":"2","c":"good"}"#);
@@ -102,7 +103,7 @@ fn a_command_ends_every_member(set: &mut Set) {
     let has_ended_there =
         |set: &Set, id| set.rsl(&format!("skip data/{id}")).unwrap().contains("nobody has thought of this");
     // A service manager would do the same.
-    until("every member has ended at the command", || {
+    until(|| {
         set.ids().for_each(|id| {
             if set.has_ended(id) {
                 set.restart(id, 2)
@@ -117,13 +118,16 @@ fn a_command_ends_every_member(set: &mut Set) {
         set.output(2)
             .contains(&format!("nobody has thought of this, in the command at position {position} "))
     );
+    let logged =
+        "the application cannot continue: the replica stops why=\"nobody has thought of this, in the command";
+    assert!(set.ids().any(|id| set.output(id).contains(logged)));
     says(set.rsl(&format!("inspect data/1 --at {position}")), true, "Panic");
     says(set.rsl("skip data/1 9000.0"), false, "not at position 9000.0");
     for id in [1, 2] {
         set.rsl(&format!("skip data/{id} {position}")).unwrap();
         set.restart(id, 2);
     }
-    until("two members wait for the third", || set.output(1).contains("do not wait for that yet: 3"));
+    until(|| set.output(1).contains("do not wait for that yet: 3"));
     set.rsl(&format!("skip data/3 {position}")).unwrap();
     set.restart(3, 2);
     set.write(2, r#"{"Put":["d","4"]}"#);
@@ -140,7 +144,7 @@ fn clocks_are_wrong(set: &mut Set) {
     for id in set.ids() {
         fs::write(set.path(format!("ahead-{id}")), "").unwrap();
         assert!(ahead(set, id).abs() < 60.0);
-        until("the skew shows", || is_skewed(set, id));
+        until(|| is_skewed(set, id));
         fs::remove_file(set.path(format!("ahead-{id}"))).unwrap();
         // Until they have heard of the correction, the others would count two wrong clocks.
         for other in set.ids() {
@@ -149,11 +153,11 @@ fn clocks_are_wrong(set: &mut Set) {
         assert!(ahead(set, id).abs() < 60.0);
     }
     [1, 2].iter().for_each(|id| fs::write(set.path(format!("ahead-{id}")), "").unwrap());
-    until("a majority has moved the time", || ahead(set, 1) > YEAR / 2.0);
+    until(|| ahead(set, 1) > YEAR / 2.0);
     [1, 2].iter().for_each(|id| fs::remove_file(set.path(format!("ahead-{id}"))).unwrap());
     let sees_it = |set: &mut Set, id| set.metric(id, "rsl_set_time_ahead_seconds") > Some(YEAR / 2.0);
-    until("all see that the set is ahead", || set.ids().all(|id| sees_it(set, id)));
-    until("the time is reset", || set.rsl("reset-time data/1").is_ok());
+    until(|| set.ids().all(|id| sees_it(set, id)));
+    until(|| set.rsl("reset-time data/1").is_ok());
     assert!(ahead(set, 3).abs() < 60.0);
 }
 
@@ -177,11 +181,11 @@ fn a_command_that_ends_the_process_is_named() {
     let mut set = Set::start(1, 1);
     set.write(1, r#"{"Put":["a","1"]}"#);
     set.ask(1, r#""Abort""#).unwrap_err();
-    until("it ends", || set.has_ended(1));
+    until(|| set.has_ended(1));
     says(set.rsl("skip data/1 3.0"), false, "so it may have applied the command");
     for _ in 0..2 {
         set.restart(1, 1);
-        until("it ends again", || set.has_ended(1));
+        until(|| set.has_ended(1));
     }
     let position = position_of(&set, "Abort");
     says(set.rsl("skip data/1"), true, &format!("the command at position {position}"));

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use tempfile::TempDir;
 
 use crate::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader};
 use crate::settings::{Config, ConfigBuilder};
@@ -102,16 +103,6 @@ impl Recorder {
     pub(super) fn unblock(&self) {
         *self.blocked.lock() = false;
         self.unblocked.notify_all();
-    }
-}
-
-/// Waits until the condition holds. A failure names the caller's line.
-#[track_caller]
-pub(super) fn until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition does not come true");
-        std::thread::sleep(Duration::from_millis(2));
     }
 }
 
@@ -215,7 +206,7 @@ impl StateMachine for Recorder {
 
 /// A test directory that is removed at the end, and addresses that no other test uses.
 pub(super) struct TestDirectory {
-    path: PathBuf,
+    path: TempDir,
     number: u32,
 }
 
@@ -223,10 +214,8 @@ impl TestDirectory {
     pub(super) fn new() -> TestDirectory {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("rsl-replica%d-{}-{number}", std::process::id()));
-        // A killed process may have had the same number and left this directory.
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir_all(&path).unwrap();
+        // No message may take the name for a format.
+        let path = TempDir::with_prefix("rsl-replica%d-").unwrap();
         TestDirectory { path, number }
     }
 
@@ -240,7 +229,7 @@ impl TestDirectory {
     }
 
     pub(super) fn path(&self) -> &Path {
-        &self.path
+        self.path.path()
     }
 
     pub(super) fn node(&self, index: u32) -> Node {
@@ -257,17 +246,10 @@ impl TestDirectory {
     /// A configuration with the shortest allowed timers.
     pub(super) fn config(&self) -> ConfigBuilder {
         let second = Duration::from_secs(1);
-        Config::builder(&self.path)
+        Config::builder(self.path())
             .heartbeat_interval(second)
             .election_delay(2 * second)
             .new_leader_grace_period(second)
             .vote_retry_interval(second)
-    }
-}
-
-impl Drop for TestDirectory {
-    fn drop(&mut self) {
-        // If this fails, the directory stays among the system's temporary files.
-        let _ = std::fs::remove_dir_all(&self.path);
     }
 }

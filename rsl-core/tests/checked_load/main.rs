@@ -92,8 +92,7 @@ struct Run {
 
 impl Run {
     fn new(name: &str, port: u16) -> Run {
-        let directory = std::env::temp_dir().join(format!("rsl-checked-load-{name}-{}", std::process::id()));
-        std::fs::create_dir(&directory).unwrap();
+        let directory = tempfile::TempDir::with_prefix(format!("rsl-checked-load-{name}-")).unwrap().keep();
         Run { directory, port, began: Instant::now() }
     }
 

@@ -1,11 +1,11 @@
 //! Writes the seeds of the fuzz targets into `corpus/TARGET`: the worked examples of the specification, and golden
-//! data when it is there (`RSL_GOLDEN_DIR`, or `../shared/golden` beside the repository).
+//! data when `RSL_GOLDEN_DIR` names it.
 
 mod own;
 
 use std::error::Error;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rsl_core::wire::encode_packet;
 use serde_json::Value;
@@ -18,8 +18,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 fn main() -> Result<()> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let repository = here.join("../..");
-    let golden =
-        std::env::var_os("RSL_GOLDEN_DIR").map_or_else(|| repository.join("../shared/golden"), PathBuf::from);
+    let golden = std::env::var_os("RSL_GOLDEN_DIR").filter(|dir| !dir.is_empty());
     // The examples of wire.md are messages, those of storage.md whole files.
     let (mut messages, mut logs, mut checkpoints) = (Vec::new(), Vec::new(), Vec::new());
     for line in fs::read_to_string(repository.join("docs/spec/tools/vectors.txt"))?.lines() {
@@ -34,7 +33,7 @@ fn main() -> Result<()> {
         }
     }
     let mut streams = Vec::new();
-    if golden.is_dir() {
+    if let Some(golden) = golden.map(|dir| repository.join(dir)) {
         messages.extend(vectors(&golden.join("messages"))?);
         messages.extend(malformed(&golden.join("malformed.jsonl"))?);
         streams.extend(files(&golden.join("captures"), "bin")?);
@@ -42,8 +41,6 @@ fn main() -> Result<()> {
             logs.extend(files(&golden.join(folder), "log")?);
             checkpoints.extend(files(&golden.join(folder), "codex")?);
         }
-    } else {
-        println!("no golden data: only the worked examples");
     }
     for message in &messages {
         streams.push(encode_packet(message)?.to_vec());

@@ -7,10 +7,10 @@ mod records;
 mod tls;
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek as _, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -23,26 +23,22 @@ use crate::wire::{
     Header, LogRange, Message, MessageId, Prepare, StatusResponse, Vote, VoteContent, encode_packet,
 };
 use rsl_core_protocol::format::{Record, RecordStream};
+use test_support::until;
 
 /// The longest wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A timeout that must not expire in a test.
 const NEVER: Duration = Duration::from_secs(600);
-static FILES: AtomicU64 = AtomicU64::new(0);
 
 fn header(decree: u64) -> Header {
     let member = MemberId::from_number(1);
     Header::new(ProtocolVersion::V6, member, Decree(decree), 1, Ballot::new(1, member))
 }
 
-/// A file in the temporary directory. On Unix its name is already removed.
+/// A temporary file without a name, to be read from its start.
 fn file(content: &[u8]) -> File {
-    let number = FILES.fetch_add(1, Ordering::Relaxed);
-    let path = std::env::temp_dir().join(format!("rsl-learn-test-{}-{number}", std::process::id()));
-    std::fs::write(&path, content).unwrap();
-    let file = File::open(&path).unwrap();
-    // Windows refuses to remove an open file. The operating system cleans the temporary directory.
-    drop(std::fs::remove_file(&path));
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(content).and_then(|()| file.rewind()).unwrap();
     file
 }
 
@@ -302,12 +298,8 @@ fn stopping_ends_every_transfer() {
     let mut stream = open(address, &request, timeouts(), &LearnCanceller::default()).unwrap();
     stream.read_exact(&mut [0; 1000]).unwrap();
     drop(server);
-    let end = Instant::now() + PATIENCE;
     // Each busy thread holds a reference to the source.
-    while Arc::strong_count(&source) > 1 {
-        assert!(Instant::now() < end, "not after the send timeout");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    until(|| Arc::strong_count(&source) == 1);
     assert!(TcpStream::connect(address).is_err());
     let mut rest = Vec::new();
     drop(stream.read_to_end(&mut rest));

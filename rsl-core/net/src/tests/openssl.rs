@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use test_support::until;
 
 use super::*;
 use crate::learn::{LearnServer, LearnSettings, LearnSource, LearnTimeouts, Segment, status_with};
@@ -138,14 +139,6 @@ fn packets_to_and_from_openssl() {
     }
 }
 
-fn wait_for(mut done: impl FnMut() -> bool) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while !done() {
-        assert!(std::time::Instant::now() < end);
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// Answers every status query alike.
 struct Source(Tls);
 
@@ -189,7 +182,7 @@ fn the_learn_port_speaks_with_openssl() {
         let mut client = fixture.openssl(&["s_client", "-connect", &server.local_address().to_string()]);
         client.write(&query(1).encode().unwrap());
         let expected = answer().encode().unwrap();
-        wait_for(|| client.has(&expected));
+        until(|| client.has(&expected));
 
         let (mut server, address) = fixture.server(ip(67));
         server.write(&expected);
@@ -204,6 +197,6 @@ fn the_learn_port_speaks_with_openssl() {
             std::thread::sleep(Duration::from_millis(20));
         };
         assert_eq!(response.header.decree, Decree(7));
-        wait_for(|| server.has(&query(1).encode().unwrap()));
+        until(|| server.has(&query(1).encode().unwrap()));
     }
 }

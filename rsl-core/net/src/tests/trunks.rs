@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use test_support::until_ok;
+
 use super::pair::Pair;
 use super::*;
 use crate::tls::Tls;
@@ -48,11 +50,9 @@ fn until_lanes(pair: &mut Pair, count: usize) {
 }
 
 fn until_counts(process: &Process, counts: (usize, usize)) {
-    let end = std::time::Instant::now() + PATIENCE;
-    while process.trunks.counts() != counts {
-        assert!(std::time::Instant::now() < end, "{:?}", process.trunks.counts());
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    until_ok(|| {
+        if process.trunks.counts() == counts { Ok(()) } else { Err(format!("{:?}", process.trunks.counts())) }
+    });
 }
 
 /// Two sets have one trunk. Packets of all sizes arrive whole, and the trunk outlives the set that has opened it.

@@ -3,7 +3,6 @@
 #![expect(missing_docs, reason = "only tests use it")]
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
@@ -11,22 +10,19 @@ use rcgen::{
     RevocationReason, RevokedCertParams, SignatureAlgorithm, SigningKey, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
+use tempfile::TempDir;
 
 use super::x509::parse;
 use super::{CertificateSource, Thumbprint, Tls};
 
-static DIRECTORIES: AtomicU64 = AtomicU64::new(0);
-
 /// A directory that is removed at the end of the test.
-pub struct Place(pub PathBuf);
+pub struct Place(pub PathBuf, #[expect(dead_code, reason = "it removes the directory")] TempDir);
 
 impl Place {
     #[expect(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Place {
-        let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("rsl-tls-{}-{number}", std::process::id()));
-        std::fs::create_dir_all(&path).unwrap();
-        Place(path)
+        let directory = tempfile::tempdir().unwrap();
+        Place(directory.path().to_owned(), directory)
     }
 
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) {
@@ -35,12 +31,6 @@ impl Place {
 
     pub fn source(&self) -> CertificateSource {
         CertificateSource::Directory(self.0.clone())
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        drop(std::fs::remove_dir_all(&self.0));
     }
 }
 

@@ -132,7 +132,24 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use rsl_core_protocol::types::Decree;
+    use rsl_core_protocol::types::{Decree, SetId};
+
+    /// The stores of every release hold these bytes.
+    #[test]
+    fn notes_keep_their_bytes() {
+        let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+        let (mut notebook, mut clients) = (Notebook::default(), Clients::default());
+        let position = StoredPosition { set: SetId::from_bytes([9; 16]), decree: Decree(5) };
+        for (key, start) in [(1_u32, [&b"RSLAPP01"[..], &numbers(&[1])].concat()), (2, Vec::new())] {
+            let id = RequestId { client: 7, number: key.into() };
+            notebook.answered(id, Some(b"yes"));
+            clients.answered(id.client, id.number, Some(b"yes".to_vec()));
+            let answers = [&start[..], &numbers(&[7, id.number, 3]), b"yes"].concat();
+            let head = [&b"RSLNOTE1"[..], &[9; 16], &numbers(&[5, 6]), &key.to_le_bytes()].concat();
+            let notes = notebook.notes(position, Time(6), &Rules::default(), &clients);
+            assert_eq!(notes.0, [(key, answers), (0, head)]);
+        }
+    }
 
     #[test]
     fn the_notes_give_the_clients_back_and_stay_small() {

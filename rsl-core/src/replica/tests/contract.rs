@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
+use test_support::until;
+
+use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use crate::replica::{Cookie, Grouping, Replica, StartError, StateMachine};
 use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, Node, ProtocolVersion};

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::super::testing::{TestDirectory, until};
+use test_support::until;
+
+use super::super::testing::TestDirectory;
 use crate::replica::{Cookie, Execution, Grouping, Replica, StateMachine, StateReader};
 use crate::settings::Setup;
 use crate::types::{Decree, MemberSet, ProtocolVersion};

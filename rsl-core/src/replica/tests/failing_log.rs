@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
+use test_support::until;
+
+use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use super::lifecycle::setup;
 use super::three::TestCluster;
 use crate::engine::StopReason;

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
+use test_support::until;
+
+use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use super::three::TestCluster;
 use crate::engine::Role;
 use crate::format::{IDENTITY_FILE, Identity};

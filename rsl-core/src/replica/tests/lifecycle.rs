@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use test_support::until;
 
-use super::super::testing::{Event, Recorder, TestDirectory, until, wait_for};
+use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use crate::engine::{Role, StopReason};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StartError};
 use crate::runtime::{NativeThreads, Priority, ThreadSpawner};

@@ -3,7 +3,9 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use super::super::testing::{Event, TestDirectory, until, wait_for};
+use test_support::until;
+
+use super::super::testing::{Event, TestDirectory, wait_for};
 use super::lifecycle::{replicate, start};
 use super::three::TestCluster;
 use crate::metrics::{Server, health, openmetrics_text, text};
@@ -69,11 +71,7 @@ fn a_replica_shows_what_it_does() {
     assert_eq!(value(&crate::metrics::text(), &replica, "rsl_running", ""), Some(0.0));
     drop((replica, recorder));
     // Nothing shows a replica that nobody holds. Its threads may do so for a moment.
-    let end = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while is_named(health().not_ready) {
-        assert!(std::time::Instant::now() < end, "it is still shown");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
+    until(|| !is_named(health().not_ready));
 }
 
 /// The figures come while the application hangs, and the primary names a member that is gone.

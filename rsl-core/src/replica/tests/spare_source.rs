@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::super::testing::{TestDirectory, until};
+use test_support::until;
+
+use super::super::testing::TestDirectory;
 use super::lifecycle::replicate;
 use crate::net::admin::{Way, open_copy};
 use crate::net::learn::LearnTimeouts;

@@ -6,8 +6,9 @@ use std::thread::ThreadId;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use test_support::until;
 
-use super::super::testing::{TestDirectory, until};
+use super::super::testing::TestDirectory;
 use crate::net::BindRetry;
 use crate::replica::{Cookie, Execution, Grouping, Refused, Replica, StateMachine, StateReader};
 use crate::settings::Setup;

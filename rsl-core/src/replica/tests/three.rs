@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use test_support::{until, until_ok};
+
 use super::super::testing::{Event, Recorder, TestDirectory, wait_for};
 use crate::engine::{Role, Status, StopReason};
 use crate::replica::{Cookie, Grouping, Refused, Replica};
@@ -69,14 +71,12 @@ impl TestCluster {
 
     /// Waits for a primary other than `not`.
     pub(super) fn primary(&self, not: Option<usize>) -> usize {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        until_ok(|| {
             if let Some(index) = self.leader(not) {
-                return index;
+                return Ok(index);
             }
-            assert!(Instant::now() < deadline, "no primary but {not:?}: {}", self.report());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+            Err(format!("no primary but {not:?}: {}", self.report()))
+        })
     }
 
     /// The status and terms of every replica, for failure messages.
@@ -112,8 +112,7 @@ impl TestCluster {
     /// then.
     pub(super) fn settle(&self, request: &[u8], cookie: u64) -> usize {
         self.serve(request, cookie, None);
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        until_ok(|| {
             let statuses: Vec<_> = self.replicas.iter().filter_map(|(replica, _)| replica.status()).collect();
             let primary = statuses.iter().position(|status| status.is_primary);
             let follows = |index: usize, status: &Status| {
@@ -125,11 +124,10 @@ impl TestCluster {
                 && self.requests(primary).iter().any(|executed| executed == request)
                 && statuses.iter().enumerate().all(|(index, status)| follows(index, status))
             {
-                return primary;
+                return Ok(primary);
             }
-            assert!(Instant::now() < deadline, "somebody does not follow: {}", self.report());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+            Err(format!("somebody does not follow: {}", self.report()))
+        })
     }
 
     pub(super) fn executed(&self, index: usize) -> Vec<(u64, Vec<u8>)> {
@@ -222,11 +220,7 @@ fn every_cookie_comes_back_once_while_leadership_moves() {
     }
     // All replicas learn everything that was chosen: an empty decree of the last primary makes them execute the
     // earlier decrees.
-    let deadline = Instant::now() + PATIENCE;
-    while !(0..3).all(|index| cluster.executed(index).len() == cluster.executed(0).len()) {
-        assert!(Instant::now() < deadline, "the replicas do not agree");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until(|| (0..3).all(|index| cluster.executed(index).len() == cluster.executed(0).len()));
     cluster.unload();
     for (index, accepted) in accepted.iter().enumerate() {
         let events = cluster.replicas[index].1.events();
@@ -301,16 +295,14 @@ fn a_primary_knows_its_peers() {
         replica.set_vote_payload(1000 + index as u64);
     }
     let (replica, _) = &cluster.replicas[primary];
-    let deadline = Instant::now() + PATIENCE;
-    let health = loop {
+    let health = until_ok(|| {
         replica.replicate(&b"x"[..], Cookie::NONE, Grouping::Batched).unwrap();
         let health = replica.replicas_information();
         if health.len() == 3 && health.iter().all(|member| member.last_vote_payload >= 1000) {
-            break health;
+            return Ok(health);
         }
-        assert!(Instant::now() < deadline, "{health:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    };
+        Err(format!("{health:?}"))
+    });
     let ids: Vec<_> = cluster.replicas.iter().map(|(replica, _)| replica.node().id).collect();
     let mut expected: Vec<_> = ids.iter().copied().filter(|id| *id != ids[primary]).collect();
     expected.push(ids[primary]);
@@ -391,13 +383,9 @@ fn a_checkpoint_is_copied_on_request() {
         let newest = |event| if let Event::Saved(decree) = event { Some(decree) } else { None };
         let decree = cluster.replicas[primary].1.events().into_iter().rev().find_map(newest).unwrap();
         // The engine learns this slightly later.
-        let deadline = Instant::now() + PATIENCE;
         let current =
             |index: usize| cluster.replicas[index].0.status().unwrap().log_range.checkpointed_decree.0;
-        while on.iter().any(|index| current(*index) != decree) {
-            assert!(Instant::now() < deadline);
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        until(|| on.iter().all(|index| current(*index) == decree));
         decree
     };
     assert_eq!(copied(primary), 0);
@@ -417,11 +405,7 @@ fn a_checkpoint_is_copied_on_request() {
     let reads = cluster.replicas[primary].0.take_stats().log_reads;
     assert!(reads.count >= 1 && reads.bytes >= 512, "{reads:?}");
     // Other replicas can copy it from the next turn on [XFER-27].
-    let deadline = Instant::now() + PATIENCE;
-    while cluster.replicas[other].0.status().unwrap().log_range.checkpointed_decree.0 != second {
-        assert!(Instant::now() < deadline);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until(|| cluster.replicas[other].0.status().unwrap().log_range.checkpointed_decree.0 == second);
     let (replica, recorder) = &cluster.replicas[other];
     replica.fast_read(Decree(first), &b"r"[..], Cookie(9), Duration::ZERO).unwrap();
     wait_for(recorder, |events| events.contains(&Event::FastRead(9)));
@@ -446,13 +430,10 @@ fn a_member_that_is_left_out_becomes_inactive() {
         let cookie = if index == primary { 77 } else { 0 };
         wait_for(recorder, |events| events.contains(&Event::Configuration(cookie)));
     }
-    let deadline = Instant::now() + PATIENCE;
-    while cluster.replicas[out].0.status().unwrap().role != Role::Inactive
-        || cluster.leader(Some(out)).is_none()
-    {
-        assert!(Instant::now() < deadline);
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    until(|| {
+        cluster.replicas[out].0.status().unwrap().role == Role::Inactive
+            && cluster.leader(Some(out)).is_some()
+    });
     for (replica, _) in &cluster.replicas {
         assert_eq!(replica.configuration(), (2, Arc::new(smaller.clone())));
     }
@@ -486,11 +467,13 @@ fn a_relinquishing_primary_reloads_in_place() {
 
     // The replica participates again with the same handle.
     cluster.serve(b"after", 2, Some(first));
-    let deadline = Instant::now() + PATIENCE;
-    while !cluster.executed(first).iter().any(|(_, request)| request == b"after") || !follows(replica) {
-        assert!(Instant::now() < deadline, "the reloaded replica does not follow: {}", cluster.report());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until_ok(|| {
+        if cluster.executed(first).iter().any(|(_, request)| request == b"after") && follows(replica) {
+            Ok(())
+        } else {
+            Err(format!("the reloaded replica does not follow: {}", cluster.report()))
+        }
+    });
     // The requests from before are executed again from the log, at the same decrees and without cookies.
     let again = &cluster.executed(first)[before.len()..];
     assert_eq!(again[..before.len()], before);
@@ -514,22 +497,23 @@ fn a_copied_checkpoint_is_loaded_in_place() {
     for cookie in 1..=12 {
         leader.replicate(vec![b'x'; 512 * 1024], Cookie(cookie), Grouping::Exclusive).unwrap();
     }
-    let deadline = Instant::now() + PATIENCE;
-    while (0..2).any(|index| {
-        let status = cluster.replicas[index].0.status().unwrap();
-        status.log_range.min_decree_in_log <= Decree(1) || status.log_range.checkpointed_decree <= Decree(1)
-    }) {
-        assert!(Instant::now() < deadline, "no checkpoint replaces the first log");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until(|| {
+        (0..2).all(|index| {
+            let status = cluster.replicas[index].0.status().unwrap();
+            status.log_range.min_decree_in_log > Decree(1) && status.log_range.checkpointed_decree > Decree(1)
+        })
+    });
     cluster.join(2, version, small, |setup| setup.reload_in_place(true));
     let (late, recorder) = cluster.replicas[2].clone();
     leader.replicate(b"last".to_vec(), Cookie(99), Grouping::Batched).unwrap();
     wait_for(&leads, |events| cookies(events).0.contains(&99));
-    while !cluster.executed(2).iter().any(|(_, request)| request == b"last") || !follows(&late) {
-        assert!(Instant::now() < deadline + PATIENCE, "it does not catch up: {:?}", late.status());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until_ok(|| {
+        if cluster.executed(2).iter().any(|(_, request)| request == b"last") && follows(&late) {
+            Ok(())
+        } else {
+            Err(format!("it does not catch up: {:?}", late.status()))
+        }
+    });
     let events = recorder.events();
     let loads: Vec<bool> = events
         .iter()

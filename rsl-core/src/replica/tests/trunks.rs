@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::super::testing::{Event, Recorder, TestDirectory, until};
+use test_support::until;
+
+use super::super::testing::{Event, Recorder, TestDirectory};
 use super::lifecycle::replicate;
 use crate::net::trunk::{FEWEST_REPLICAS, Trunks};
 use crate::replica::Replica;

@@ -72,21 +72,20 @@ async fn start(directory: &Path, id: usize, members: &[Member]) -> Replicated<Te
 }
 
 async fn leader<A: Application>(set: &[Replicated<A>]) -> usize {
-    let until = Instant::now() + Duration::from_secs(60);
+    let mut wait = test_support::Wait::begin();
     loop {
         if let Some(index) = set.iter().position(Replicated::is_leader) {
             return index;
         }
-        assert!(Instant::now() < until, "no leader");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(wait.next_pause("no leader")).await;
     }
 }
 
+/// `test_support::until` for async tests.
 async fn until(mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let mut wait = test_support::Wait::begin();
     while !holds() {
-        assert!(Instant::now() < end, "it does not happen");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(wait.next_pause("the condition is false")).await;
     }
 }
 

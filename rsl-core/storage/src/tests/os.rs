@@ -1,37 +1,16 @@
 //! The disk of the operating system satisfies the contract of [`Disk`].
 
 use std::io::ErrorKind;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 
 use super::*;
-
-/// A test directory that is deleted at the end.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new() -> Scratch {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("rsl-storage-{}-{number}", std::process::id()));
-        // A killed process may have had the same number and left this directory.
-        let _ = std::fs::remove_dir_all(&path);
-        std::fs::create_dir(&path).unwrap();
-        Scratch(path)
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// Files: modes, positioned access, sizes, names.
 #[test]
 fn files() {
-    let scratch = Scratch::new();
-    assert!((1..u64::MAX).contains(&OsDisk.free_space(&scratch.0).unwrap()));
-    let path = scratch.0.join("file");
+    let scratch = tempfile::tempdir().unwrap();
+    assert!((1..u64::MAX).contains(&OsDisk.free_space(scratch.path()).unwrap()));
+    let path = scratch.path().join("file");
     let error = |mode| OsDisk.open(&path, mode).map(|_| ()).unwrap_err().kind();
     assert_eq!(error(OpenMode::Read), ErrorKind::NotFound);
     assert_eq!(error(OpenMode::Write), ErrorKind::NotFound);
@@ -51,17 +30,17 @@ fn files() {
     assert_eq!(reader.size().unwrap(), 5);
     assert_eq!(read_file(&OsDisk, &path, 5).unwrap(), b"hello");
     assert_eq!(read_file(&OsDisk, &path, 4).unwrap_err().kind(), ErrorKind::InvalidData);
-    let other = scratch.0.join("other");
+    let other = scratch.path().join("other");
     std::fs::write(&other, b"replaced").unwrap();
     OsDisk.rename(&path, &other).unwrap();
-    OsDisk.sync_dir(&scratch.0).unwrap();
-    let sub = scratch.0.join("sub");
+    OsDisk.sync_dir(scratch.path()).unwrap();
+    let sub = scratch.path().join("sub");
     OsDisk.create_dir(&sub).unwrap();
     OsDisk.create_dir(&sub).unwrap();
     assert_eq!(OsDisk.create_dir(&sub.join("a/b")).unwrap_err().kind(), ErrorKind::NotFound);
     // A directory is not a file, whatever size the system reports.
     assert_ne!(read_file(&OsDisk, &sub, usize::MAX).unwrap_err().kind(), ErrorKind::InvalidData);
-    let mut entries = OsDisk.list(&scratch.0).unwrap();
+    let mut entries = OsDisk.list(scratch.path()).unwrap();
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     let found: Vec<_> = entries.iter().map(|entry| (&entry.name[..], entry.is_file, entry.size)).collect();
     assert_eq!(found[0], ("other", true, 5));
@@ -77,12 +56,12 @@ fn files() {
 /// [HARD-63] [XFER-32].
 #[test]
 fn rewriting_changes_nothing() {
-    let scratch = Scratch::new();
+    let scratch = tempfile::tempdir().unwrap();
     let long = 5 * 1024 * 1024 + 123;
     for (number, (size, from)) in
         [(0, 0), (1, 0), (4097, 512), (4097, 9999), (long, 0), (long, long - 10)].into_iter().enumerate()
     {
-        let path = scratch.0.join(number.to_string());
+        let path = scratch.path().join(number.to_string());
         let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &bytes).unwrap();
         let file = OsDisk.open(&path, OpenMode::Write).unwrap();
@@ -100,22 +79,24 @@ fn rewriting_changes_nothing() {
 #[test]
 fn what_cannot_be_examined_is_an_error() {
     use std::os::unix::fs::symlink;
-    let scratch = Scratch::new();
-    std::fs::write(scratch.0.join("3.log"), b"").unwrap();
-    symlink("3.log", scratch.0.join("4.log")).unwrap();
-    symlink("somebody@here.123", scratch.0.join(".#defunct.txt")).unwrap();
+    let scratch = tempfile::tempdir().unwrap();
+    std::fs::write(scratch.path().join("3.log"), b"").unwrap();
+    symlink("3.log", scratch.path().join("4.log")).unwrap();
+    symlink("somebody@here.123", scratch.path().join(".#defunct.txt")).unwrap();
     let names = || {
-        OsDisk.list(&scratch.0).map(|entries| entries.into_iter().map(|entry| entry.name).collect::<Vec<_>>())
+        OsDisk
+            .list(scratch.path())
+            .map(|entries| entries.into_iter().map(|entry| entry.name).collect::<Vec<_>>())
     };
     let mut found = names().unwrap();
     found.sort();
     assert_eq!(found, ["3.log", "4.log"]);
     for (name, target) in [("5.log", "nowhere"), ("6.codex", "6.codex"), ("7.log", "3.log/x")] {
-        let path = scratch.0.join(name);
+        let path = scratch.path().join(name);
         symlink(target, &path).unwrap();
         let error = names().unwrap_err().to_string();
         assert!(error.contains(&path.display().to_string()), "{error}");
-        let refused = Directory::open(Arc::new(OsDisk), &scratch.0).unwrap_err().to_string();
+        let refused = Directory::open(Arc::new(OsDisk), scratch.path()).unwrap_err().to_string();
         assert!(refused.contains(name), "{refused}");
         std::fs::remove_file(&path).unwrap();
     }
@@ -124,7 +105,7 @@ fn what_cannot_be_examined_is_an_error() {
 /// Files that disappear while a directory is listed are skipped.
 #[test]
 fn files_may_vanish_while_listed() {
-    let scratch = Scratch::new();
+    let scratch = tempfile::tempdir().unwrap();
     let stop = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -133,14 +114,14 @@ fn files_may_vanish_while_listed() {
                 let done =
                     |result: std::io::Result<()>| assert!(cfg!(windows) || result.is_ok(), "{result:?}");
                 for number in 0..20 {
-                    done(std::fs::write(scratch.0.join(format!("{number}.log")), b""));
+                    done(std::fs::write(scratch.path().join(format!("{number}.log")), b""));
                 }
                 for number in 0..20 {
-                    done(std::fs::remove_file(scratch.0.join(format!("{number}.log"))));
+                    done(std::fs::remove_file(scratch.path().join(format!("{number}.log"))));
                 }
             }
         });
-        let failed = (0..1000).find_map(|_| OsDisk.list(&scratch.0).err());
+        let failed = (0..1000).find_map(|_| OsDisk.list(scratch.path()).err());
         stop.store(true, Ordering::Relaxed);
         assert!(failed.is_none(), "{failed:?}");
     });
@@ -171,14 +152,14 @@ fn text(mut file: std::fs::File) -> String {
 /// reader can continue [STOR-58] [HARD-366].
 #[test]
 fn files_in_use_can_be_renamed_and_deleted() {
-    let scratch = Scratch::new();
-    let (served, next) = (scratch.0.join("7.codex"), scratch.0.join("Cod1.tmp"));
+    let scratch = tempfile::tempdir().unwrap();
+    let (served, next) = (scratch.path().join("7.codex"), scratch.path().join("Cod1.tmp"));
     std::fs::write(&served, b"old").unwrap();
     let written = OsDisk.open(&next, OpenMode::Create).unwrap();
     written.write_at(0, b"newer").unwrap();
     written.sync().unwrap();
     OsDisk.rename(&next, &served).unwrap();
-    OsDisk.sync_dir(&scratch.0).unwrap();
+    OsDisk.sync_dir(scratch.path()).unwrap();
     assert_eq!(read_file(&OsDisk, &served, 9).unwrap(), b"newer");
     let reader = std::fs::File::open(&served).unwrap();
     OsDisk.remove(&served).unwrap();
@@ -192,8 +173,8 @@ fn files_in_use_can_be_renamed_and_deleted() {
 #[cfg(unix)]
 #[test]
 fn a_file_being_read_can_be_replaced() {
-    let scratch = Scratch::new();
-    let (served, next) = (scratch.0.join("7.codex"), scratch.0.join("Cod1.tmp"));
+    let scratch = tempfile::tempdir().unwrap();
+    let (served, next) = (scratch.path().join("7.codex"), scratch.path().join("Cod1.tmp"));
     std::fs::write(&served, b"old").unwrap();
     std::fs::write(&next, b"newer").unwrap();
     let reader = std::fs::File::open(&served).unwrap();
@@ -209,8 +190,8 @@ fn a_file_being_read_can_be_replaced() {
 #[cfg(target_os = "linux")]
 #[test]
 fn no_sector_size_is_asked_for() {
-    let scratch = Scratch::new();
-    let path = scratch.0.join("1.log");
+    let scratch = tempfile::tempdir().unwrap();
+    let path = scratch.path().join("1.log");
     let file = OsDisk.open(&path, OpenMode::Create).unwrap();
     let again = [OpenMode::Read, OpenMode::Write].map(|mode| OsDisk.open(&path, mode).unwrap());
     let mut handles = 0;
@@ -236,25 +217,25 @@ fn no_sector_size_is_asked_for() {
 /// released when its holder ends.
 #[test]
 fn the_lock_names_its_holder() {
-    let scratch = Scratch::new();
+    let scratch = tempfile::tempdir().unwrap();
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-    let first = Directory::open(Arc::clone(&disk), &scratch.0).unwrap();
+    let first = Directory::open(Arc::clone(&disk), scratch.path()).unwrap();
     let Err(DirectoryError::Lock(LockError::Held { holder })) =
-        Directory::open(Arc::clone(&disk), &scratch.0)
+        Directory::open(Arc::clone(&disk), scratch.path())
     else {
         panic!("a second start must be refused")
     };
     assert!(holder.starts_with(&format!("process {} (", std::process::id())), "{holder}");
     drop(first);
-    Directory::open(disk, &scratch.0).unwrap();
+    Directory::open(disk, scratch.path()).unwrap();
 }
 
 /// A replica's files on a real file system: restore, append, start a new log, save a checkpoint, restore again
 /// [STOR-19] [STOR-22] [STOR-59].
 #[test]
 fn a_replica_restarts_on_real_files() {
-    let scratch = Scratch::new();
-    let working = scratch.0.join("work");
+    let scratch = tempfile::tempdir().unwrap();
+    let working = scratch.path().join("work");
     let data = data_directory(&working, member("1"), true).unwrap();
     let open = || Directory::open_for(Arc::new(OsDisk), &working, member("1"), true).unwrap();
     {
@@ -286,7 +267,7 @@ fn a_replica_restarts_on_real_files() {
 #[cfg(unix)]
 #[test]
 fn a_lock_ends_although_children_are_started() {
-    let scratch = Scratch::new();
+    let scratch = tempfile::tempdir().unwrap();
     let stop = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -296,7 +277,7 @@ fn a_lock_ends_although_children_are_started() {
                 }
             });
         }
-        let refused = (0..2000).filter(|_| OsDisk.lock(&scratch.0).is_err()).count();
+        let refused = (0..2000).filter(|_| OsDisk.lock(scratch.path()).is_err()).count();
         stop.store(true, Ordering::Relaxed);
         assert_eq!(refused, 0);
     });
@@ -305,8 +286,8 @@ fn a_lock_ends_although_children_are_started() {
 /// Writes past the cache and through it share blocks, which a reader has cached in between. Direct I/O refuses odd lengths.
 #[test]
 fn uncached_writes_are_read_back() {
-    let dir = Scratch::new();
-    let path = dir.0.join("0.log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("0.log");
     let file = OsDisk.open(&path, OpenMode::Create).unwrap();
     file.reserve(1 << 20);
     let mut expected = Vec::new();

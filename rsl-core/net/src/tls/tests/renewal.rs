@@ -1,9 +1,10 @@
 //! Tests of the choice of the own certificate.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::date_time_ymd;
 use rustls::pki_types::UnixTime;
+use test_support::until;
 
 use super::*;
 
@@ -103,10 +104,7 @@ fn a_thread_watches_the_source() {
     let (place, old, _) = old_and_new(&Authority::new("root"));
     let preferred = Authority::new("root").issue("preferred");
     let tls = settings(&place, [&preferred.thumbprint(), &old.thumbprint()], false);
-    let (before, end) = (tls.certificate_expires(), Instant::now() + Duration::from_secs(60));
+    let before = tls.certificate_expires();
     place.write("3.pem", preferred.both());
-    while tls.certificate_expires() == before {
-        assert!(Instant::now() < end);
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until(|| tls.certificate_expires() != before);
 }

@@ -1,0 +1,74 @@
+//! How the tests of all crates wait for threads and processes: they poll a condition, and fail after two minutes.
+
+#![forbid(unsafe_code)]
+
+use std::fmt::Display;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Only a test that fails waits so long, so the limit has room for a very busy machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// Waits until the condition holds. A failure names the line of the caller.
+#[track_caller]
+pub fn until(mut holds: impl FnMut() -> bool) {
+    until_ok(|| if holds() { Ok(()) } else { Err("the condition is false") });
+}
+
+/// Repeats an attempt until it succeeds, and returns its value. A failure shows the last error.
+#[track_caller]
+pub fn until_ok<T, E: Display>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let mut wait = Wait::begin();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(error) => thread::sleep(wait.next_pause(error)),
+        }
+    }
+}
+
+/// The limit and the pauses of [`until`], for an async test, which must not put its thread to sleep.
+#[derive(Debug)]
+pub struct Wait {
+    end: Instant,
+    attempt_began: Instant,
+}
+
+impl Wait {
+    /// Call this before the first attempt.
+    #[must_use]
+    pub fn begin() -> Wait {
+        let now = Instant::now();
+        Wait { end: now + PATIENCE, attempt_began: now }
+    }
+
+    /// The pause after an attempt that has failed for this reason. Panics when the time is up.
+    #[track_caller]
+    pub fn next_pause(&mut self, reason: impl Display) -> Duration {
+        let now = Instant::now();
+        assert!(now < self.end, "waited in vain: {reason}");
+        // An expensive attempt, such as one that starts a process, leaves most of the processor to the code under test.
+        let pause = (4 * now.duration_since(self.attempt_began)).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        self.attempt_began = now + pause;
+        pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attempts_are_repeated_until_one_succeeds() {
+        let mut attempts = [Err("no"), Err("no"), Ok(3), Ok(4)].into_iter();
+        assert_eq!(until_ok(|| attempts.next().unwrap()), 3);
+    }
+
+    #[test]
+    #[should_panic(expected = "waited in vain: no primary")]
+    fn a_wait_ends_with_its_reason() {
+        Wait { end: Instant::now(), ..Wait::begin() }.next_pause("no primary");
+    }
+}

@@ -1,0 +1,46 @@
+//! What `Replicated` puts into log entries and checkpoints beside the bytes of the application.
+
+use rsl_core::node::replicated::{Clients, Kind, RequestId, Rules, Time};
+use rsl_core::storage::StoredPosition;
+use rsl_core::types::{CommandPosition, Decree};
+
+use crate::{Dump, SET};
+
+#[test]
+fn requests_and_states_keep_their_bytes() {
+    let (mut dump, id) = (Dump::default(), RequestId { client: 1, number: 2 });
+    for (name, kind) in [
+        ("command", Kind::Command),
+        ("write_once", Kind::Numbered(id)),
+        ("write_once_anywhere", Kind::Checked(id)),
+        ("checkpoint", Kind::Checkpoint),
+        ("alarm", Kind::Alarm),
+        ("check", Kind::Check { is_demanded: true }),
+        ("version", Kind::Version(3)),
+        ("reset time", Kind::ResetTime),
+    ] {
+        dump.add(&format!("request: {name}"), kind.bare(Some(Time(0x7171))));
+    }
+
+    let mut head = Vec::new();
+    let skipped = vec![CommandPosition { decree: Decree(33), index: 1 }];
+    Rules { version: 3, skipped }.save(&mut head).unwrap();
+    let (clients, time) = Clients::load(&mut &every_kind_of_client()[..]).unwrap();
+    clients.save(time, &mut head).unwrap();
+    dump.add("checkpoint, before the state of the application", head);
+
+    let mut pointer = Vec::new();
+    StoredPosition { set: Some(SET), decree: Decree(40) }.write_pointer(Decree(41), &mut pointer).unwrap();
+    dump.add("checkpoint of a state on disk", pointer);
+    dump.check("service");
+}
+
+/// Only executed requests fill the lists of clients, so these bytes follow docs/FORMATS.md.
+fn every_kind_of_client() -> Vec<u8> {
+    let numbers =
+        |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+    let forgotten = |client| [&[1][..], &numbers(&[3, 1, client, 9])].concat();
+    let time = [b"RSLAPP03", &numbers(&[0x7171])[..], &[1], &forgotten(7)].concat();
+    let remembered = [b"RSLAPP02", &numbers(&[2, 1, 2, 3])[..], b"yes", &numbers(&[4, 5, u64::MAX])].concat();
+    [time, remembered, forgotten(8)].concat()
+}
