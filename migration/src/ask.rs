@@ -8,7 +8,6 @@ use std::net::SocketAddrV4;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use migration::text_input::values::resolve;
 use rsl_core::format::{CheckpointHeader, PAGE};
 use rsl_core::net::address::{real, stand_in};
 use rsl_core::net::admin::{self, Way};
@@ -18,6 +17,8 @@ use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core::wire::admin::{Description, Request};
 use rsl_core::wire::{Announcement, Header, Message, StatusResponse};
+
+use crate::text_input::values::resolve;
 
 /// The maximum number of replicas queried concurrently.
 const AT_A_TIME: usize = 16;

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::fields::{contents, message_fields};
-use migration::output;
-use migration::text_input::{self, HexError};
+use crate::output;
+use crate::text_input::{self, HexError};
 
 /// The message limit of a replica with default settings, in MiB [WIRE-50].
 const MESSAGE_MIB: u64 = 100;

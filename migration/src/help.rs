@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use clap::Command;
-use migration::output;
+
+use crate::output;
 
 /// The commands by who needs them.
 const GROUPS: [(&str, &[&str]); 6] = [

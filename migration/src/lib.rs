@@ -4,9 +4,6 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads; see `output`.
 
-// The modules of the commands call this crate by its name.
-extern crate self as migration;
-
 mod admin;
 mod ask;
 mod bench;

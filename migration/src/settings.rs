@@ -2,8 +2,9 @@
 
 use std::process::ExitCode;
 
-use migration::output;
 use rsl_core::settings::{ALL, Group, Setting};
+
+use crate::output;
 
 const HEAD: &str = "# Settings
 

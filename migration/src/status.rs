@@ -5,14 +5,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-use migration::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
-use migration::output;
-use migration::text_input::values::duration;
-use migration::tls::TlsArgs;
 use rsl_core::types::{Ballot, Escaped};
 use serde_json::{Value, json};
 
 use crate::ask::{Answer, ask_all, role, version};
+use crate::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
+use crate::output;
+use crate::text_input::values::duration;
+use crate::tls::TlsArgs;
 
 /// Ask replicas, old or new, for decree, ballot, role, log, checkpoint and replica set.
 ///

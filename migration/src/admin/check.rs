@@ -150,7 +150,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         differences.into_iter().chain(survey.findings()).chain(survey.silent.clone()).chain(lacks_digests);
     let problems: Vec<String> = problems.map(line).collect();
     if !problems.is_empty() {
-        return Err(format!("the members are not shown to be the same\n{}", problems.join("\n")));
+        return Err(set.with_findings("the members are not shown to be the same", &problems));
     }
     let ids: BTreeSet<String> = survey.found.keys().map(ToString::to_string).collect();
     let decree = digests.map(|(decree, _)| decree.0);

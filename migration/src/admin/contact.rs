@@ -5,7 +5,6 @@ use std::net::SocketAddrV4;
 use std::path::{Component, Path, PathBuf, Prefix};
 use std::time::Duration;
 
-use migration::text_input::values::address;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
@@ -14,6 +13,7 @@ use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 
 use crate::ask;
+use crate::text_input::values::address;
 
 /// How long a replica may take to describe itself, and to answer anything else.
 const QUICK: Duration = Duration::from_secs(3);

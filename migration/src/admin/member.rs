@@ -4,8 +4,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use comfy_table::{ContentArrangement, Table, presets};
-use migration::host::Member;
-use migration::text_input::values::warn_about;
 use rsl_core::replica::Absence;
 use rsl_core::types::{Decree, MemberId, Node};
 use rsl_core::wire::admin::{Edit, Request};
@@ -17,6 +15,8 @@ use super::relocate::check_move;
 use super::set::{PRIMARY, Primary, SECONDARY, Set, Step, under_legacy};
 use super::{Common, Done, line, member_id};
 use crate::ask::host;
+use crate::host::Member;
+use crate::text_input::values::warn_about;
 
 /// How long a member may take to become primary, and the pause before it is asked again.
 const TRANSFER: Duration = Duration::from_secs(15);

@@ -15,9 +15,6 @@ mod skip;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use migration::output;
-use migration::text_input::values::{duration, member_id};
-use migration::tls::TlsArgs;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
@@ -27,6 +24,10 @@ pub(crate) use member::{MemberArgs, TransferArgs};
 pub(crate) use repair::{ResetTimeArgs, TakeStateArgs};
 pub(crate) use restore::RestoreArgs;
 use set::Set;
+
+use crate::output;
+use crate::text_input::values::{duration, member_id};
+use crate::tls::TlsArgs;
 pub(crate) use skip::SkipArgs;
 
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);

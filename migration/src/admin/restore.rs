@@ -3,9 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use migration::host::{Member, MemberList};
-use migration::text_input::Moment;
-use migration::text_input::values::warn_about;
 use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
 use rsl_core::storage::tools::{Until, member_directory, restored_members};
 use rsl_core::storage::{CheckpointReader, OsDisk};
@@ -13,6 +10,9 @@ use rsl_core::types::{MemberId, MemberSet, Node, SetId};
 use serde_json::json;
 
 use super::{Done, finish, line, member_id};
+use crate::host::{Member, MemberList};
+use crate::text_input::Moment;
+use crate::text_input::values::warn_about;
 
 /// Make the directories of a new set from a backup.
 ///

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use migration::output;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node};
 use rsl_core::wire::StatusResponse;
 use rsl_core::wire::admin::Request;
 
 use super::contact::{Contact, RUNS_LEGACY, legacy_status};
 use crate::ask::{for_all, learn_address};
+use crate::output;
 
 /// The pause between two looks, and between two lines of progress.
 const LOOK: Duration = Duration::from_millis(100);
@@ -86,6 +86,12 @@ impl Set {
         if self.shows_progress {
             output::print_error(text);
         }
+    }
+
+    /// An error with several findings. An error is printed on one line, so people get the findings before it, a line each.
+    pub(super) fn with_findings(&self, error: &str, findings: &[String]) -> String {
+        findings.iter().for_each(|finding| self.progress(finding));
+        if self.shows_progress { error.to_owned() } else { format!("{error}\n{}", findings.join("\n")) }
     }
 
     pub(super) fn node(&self, id: MemberId) -> Result<&Node, String> {

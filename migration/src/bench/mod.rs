@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use migration::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
-use migration::text_input::values::{milliseconds, seconds};
-
 use checkpoint::{Checkpoint, Piece};
 use measure::{Measured, Sample, Setting};
-use migration::output;
-use migration::tls::make_certificate;
+
+use crate::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
+use crate::output;
+use crate::text_input::values::{milliseconds, seconds};
+use crate::tls::make_certificate;
 pub(crate) use raw::RawArgs;
 
 /// Measure throughput and latency of replica processes on this machine, and of the bare disk for comparison.

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use migration::output;
 use rsl_core::storage::{Disk, OpenMode, OsDisk, Preallocation};
 use serde_json::{Value, json};
+
+use crate::output;
 
 /// Append records to a file with a sync after each: the reference of `rsl bench`.
 #[derive(Debug, clap::Args)]

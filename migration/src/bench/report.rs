@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::checkpoint::{Checkpoint, Piece};
 use super::measure::{Measured, Sample};
-use migration::output;
+use crate::output;
 
 /// Prints all measurements.
 pub(crate) fn print(results: &[Measured], as_json: bool) {

@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use migration::output;
 use rsl_core::replica::{
     Config, Cookie, Execution, Grouping, Refused, Replica, Setup, StateMachine, StateReader,
 };
@@ -18,6 +17,7 @@ use rsl_core::types::{MemberSet, Node, ProtocolVersion};
 use serde_json::json;
 
 use super::Args;
+use crate::output;
 
 type Failure = Box<dyn std::error::Error>;
 

@@ -1,6 +1,6 @@
 //! Generates unique requests and tracks the outcome of each batch.
 
-use migration::exec_log::History;
+use crate::exec_log::History;
 
 /// Requests per batch.
 pub(crate) const BATCH: u64 = 64;
@@ -118,7 +118,7 @@ impl Load {
 
 #[cfg(test)]
 mod tests {
-    use migration::exec_log::Row;
+    use crate::exec_log::Row;
 
     use super::*;
 

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use migration::host::{Control, HostError, private};
 use parking_lot::Mutex;
 
 use super::load::{BATCH, Load};
+use crate::host::{Control, HostError, private};
 
 /// The pause between batches, and between attempts to find the primary.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use migration::host::HostError;
 use serde_json::Value;
+
+use crate::host::HostError;
 
 /// Why a case did not pass.
 #[derive(Debug)]

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use migration::host::private;
-use migration::host_state::HostState;
-use migration::random_requests::Random;
 use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, Kind, ensure, fields, has, hash, number, same, text};
 use super::fixture::{Fixture, Running, SOON, pause};
+use crate::host::private;
+use crate::host_state::HostState;
+use crate::random_requests::Random;
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "status has every field", run: status },

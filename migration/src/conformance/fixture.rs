@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use migration::exec_log::{self, Row};
-use migration::host::ports::{self, PortLease};
-use migration::host::{Control, Host, HostSettings, Member, Template, private};
 use serde_json::Value;
 
 use super::checks::{Failure, ensure};
+use crate::exec_log::{self, Row};
+use crate::host::ports::{self, PortLease};
+use crate::host::{Control, Host, HostSettings, Member, Template, private};
 
 /// The timeout for operations that take milliseconds on an idle machine.
 pub(crate) const SOON: Duration = Duration::from_secs(20);

@@ -16,13 +16,14 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use migration::host::Template;
 use parking_lot::Mutex;
 use serde_json::json;
 
 use checks::Failure;
 use fixture::Fixture;
-use migration::output;
+
+use crate::host::Template;
+use crate::output;
 
 /// Check that a program follows the replica host contract.
 ///

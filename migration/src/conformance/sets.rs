@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use migration::exec_log::History;
-use migration::host::{Member, private};
-use migration::host_state::HostState;
-use migration::random_requests::Random;
 use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same, text};
 use super::fixture::{Fixture, LATER, SOON, Set, is_recovered_primary, pause};
+use crate::exec_log::History;
+use crate::host::{Member, private};
+use crate::host_state::HostState;
+use crate::random_requests::Random;
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "three hosts elect, replicate and agree", run: agree },

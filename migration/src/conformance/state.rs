@@ -1,12 +1,11 @@
 //! Cases: the state machine, its checkpoints, the logs of the host, restarts.
 
-use migration::exec_log::Row;
-use migration::host::private;
-use migration::host_state::{HostState, SAVE, pad_request};
-
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same};
 use super::fixture::{Fixture, LATER, Running, SOON, is_recovered_primary};
+use crate::exec_log::Row;
+use crate::host::private;
+use crate::host_state::{HostState, SAVE, pad_request};
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "the exec log has a row for every request", run: exec_log },

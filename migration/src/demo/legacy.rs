@@ -5,14 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use migration::exec_log::{self, Row};
-use migration::host::Member;
-use migration::host::ports::{self, PortLease};
-use migration::inspect::dir::WorkingDir;
-use migration::inspect::restart::{Members, plan_start};
-use migration::inspect::survey::require_directory;
-use migration::{inspect, text_input};
 use serde_json::Value;
+
+use crate::exec_log::{self, Row};
+use crate::host::Member;
+use crate::host::ports::{self, PortLease};
+use crate::inspect::dir::WorkingDir;
+use crate::inspect::restart::{Members, plan_start};
+use crate::inspect::survey::require_directory;
+use crate::{inspect, text_input};
 
 /// How long to wait for a set's ports while another demo of the same set is using them.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -10,10 +10,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use migration::host::{MemberList, Template};
-use migration::output;
-use migration::tls::make_certificate;
-
+use crate::host::{MemberList, Template};
+use crate::output;
+use crate::tls::make_certificate;
 use crate::upgrade::Scenario;
 use run::Plan;
 
@@ -94,7 +93,7 @@ impl Args {
         let mut template = first.mixed_with(others);
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        migration::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
+        crate::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
 
         let place = WorkDir::create("rsl-demo-", self.dir.as_ref())?;
         if self.tls {

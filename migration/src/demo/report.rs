@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-use migration::host::private;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
+
+use crate::host::private;
 
 /// The state of a replica outside the set.
 pub(crate) const INACTIVE: &str = "PaxosInactive";

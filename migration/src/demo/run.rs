@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use migration::exec_log::{self, History, Row};
-use migration::host::{Cluster, Host, HostError, HostSettings, Member, Template, ports};
-use migration::text_input;
+use rsl_core::storage::{OsDisk, read_promise};
 use serde_json::Value;
 
 use super::legacy::{Start, member_dir};
 use super::report::{Outcome, Replica};
 use crate::client::{BATCH, Load};
+use crate::exec_log::{self, History, Row};
+use crate::host::{Cluster, Host, HostError, HostSettings, Member, Template, ports};
+use crate::text_input;
 
 /// The parameters of a demo.
 pub(crate) struct Plan {
@@ -35,6 +36,9 @@ const ELECTION: Duration = Duration::from_secs(90);
 const BATCH_TIME: Duration = Duration::from_secs(60);
 /// The timeout for catching up and for checkpoints.
 const SETTLE: Duration = Duration::from_secs(90);
+
+/// The longest wait for a late member before the first kill.
+const JOINING: Duration = Duration::from_secs(10);
 
 /// Runs the plan in `dir`.
 pub(crate) fn run(
@@ -187,6 +191,9 @@ impl Demo<'_> {
             let command = self.load.next_command(left);
             let due = self.plan.requests * u64::from(kills + 1) / u64::from(self.plan.kills + 1);
             if killed.is_none() && kills < self.plan.kills && acknowledged + BATCH >= due {
+                if kills == 0 {
+                    self.wait_until_all_vote();
+                }
                 self.progress.set_message(format!("kill {} of {}", kills + 1, self.plan.kills));
                 let at = self.kill_under_load(primary, &command, kills)?;
                 killed = Some(Killed { place: primary, at });
@@ -206,6 +213,23 @@ impl Demo<'_> {
             self.progress.set_position(self.load.acknowledged().min(self.plan.requests));
         }
         Ok(())
+    }
+
+    /// A member that starts a moment after the others have begun the set gets its right to vote from them. If the primary dies before
+    /// that, one voter of three is left, and the set rightly stops.
+    fn wait_until_all_vote(&mut self) {
+        let begun = Instant::now();
+        for place in 0..self.members {
+            let directory = self.cluster.host(place).settings().dir.clone();
+            // Its directory has the mark that it does not vote before it has its first log entry.
+            let mut votes = || {
+                self.cluster.status(place).is_ok_and(|status| status["maxAcceptedDecree"].as_u64() > Some(0))
+                    && read_promise(&OsDisk, &directory).is_ok_and(|promise| promise.relearn.is_none())
+            };
+            while !votes() && begun.elapsed() < JOINING {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
     }
 
     fn restart(&mut self, place: usize) -> Result<(), String> {

@@ -13,13 +13,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use migration::output;
-use migration::text_input::values::{duration, listen_address};
-use migration::tls::TlsArgs;
 use parking_lot::Mutex;
 use rsl_core::types::Decree;
 
 use crate::ask;
+use crate::output;
+use crate::text_input::values::{duration, listen_address};
+use crate::tls::TlsArgs;
 use history::{History, Said, Sample, reason};
 
 /// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.

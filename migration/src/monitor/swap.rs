@@ -86,7 +86,7 @@ mod tests {
     }
 
     fn members(list: &str) -> MemberSet {
-        let node = |text: &str| text.parse::<migration::host::Member>().unwrap().node().unwrap();
+        let node = |text: &str| text.parse::<crate::host::Member>().unwrap().node().unwrap();
         MemberSet { nodes: list.split(' ').map(node).collect(), ..MemberSet::default() }
     }
 

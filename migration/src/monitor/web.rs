@@ -9,7 +9,6 @@ use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{Html, IntoResponse, Json};
 use axum::{Router, routing::get};
-use migration::output;
 use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::family::Family;
@@ -22,6 +21,7 @@ use super::health::health;
 use super::history::{History, PRIMARY, Said};
 use super::swap::against_swap;
 use crate::ask::role;
+use crate::output;
 
 type Shared = Arc<Mutex<History>>;
 

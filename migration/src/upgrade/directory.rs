@@ -3,15 +3,15 @@
 
 use std::path::Path;
 
-use migration::inspect::dir::WorkingDir;
-use migration::inspect::legacy::Outcome;
-use migration::inspect::restart::{Members, Restart};
-use migration::inspect::survey::survey;
 use rsl_core::format::IDENTITY_FILE;
 use rsl_core::storage::Note;
 
 use super::ledger::Votes;
 use super::plan::Side;
+use crate::inspect::dir::WorkingDir;
+use crate::inspect::legacy::Outcome;
+use crate::inspect::restart::{Members, Restart};
+use crate::inspect::survey::survey;
 
 /// The state of the process that owns the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

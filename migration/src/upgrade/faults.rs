@@ -6,13 +6,13 @@ use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use migration::host::{Link, Network};
-use migration::inspect::dir::WorkingDir;
-use migration::inspect::log::{Found, LogWalker};
 use rsl_core::format::round_to_page;
 
 use super::fleet::{Fleet, PATIENCE};
 use super::plan::Way;
+use crate::host::{Link, Network};
+use crate::inspect::dir::WorkingDir;
+use crate::inspect::log::{Found, LogWalker};
 
 /// How long the remaining replicas may take to elect a primary.
 const ELECTION: Duration = Duration::from_secs(60);

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use migration::host::ports::{self, PortLease};
-use migration::host::{Cluster, HostError, HostSettings, Member, Network, Template, private};
 use rsl_core::replica::Tls;
 use serde_json::Value;
 
@@ -21,6 +19,8 @@ use super::sampler::Sampler;
 use super::view::Board;
 use crate::client::{Load, Traffic};
 use crate::demo::report::{INACTIVE, Replica};
+use crate::host::ports::{self, PortLease};
+use crate::host::{Cluster, HostError, HostSettings, Member, Network, Template, private};
 
 /// The argument that starts a host without a member list.
 const WITHOUT_LIST: &str = "--new-api";

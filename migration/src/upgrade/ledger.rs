@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use migration::inspect::checkpoint::CheckpointView;
-use migration::inspect::log::{Body, Entry, Found};
-use migration::inspect::survey::Show;
 use rsl_core::types::{Decree, MemberSet};
 use rsl_core::wire::{Checksum, Message, Vote};
+
+use crate::inspect::checkpoint::CheckpointView;
+use crate::inspect::log::{Body, Entry, Found};
+use crate::inspect::survey::Show;
 
 /// Maps each decree in one directory to the hash of its last vote's value.
 #[derive(Debug, Default)]

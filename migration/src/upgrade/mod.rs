@@ -45,13 +45,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use migration::host::Template;
-use migration::text_input::values::seconds;
-
 use crate::demo::{NO_EXEC_LOG, WorkDir};
+use crate::host::Template;
+use crate::text_input::values::seconds;
+use crate::tls::{self, make_certificate};
+use crate::{output, text_input};
 use fleet::Hosts;
-use migration::tls::{self, make_certificate};
-use migration::{output, text_input};
 use plan::Plan;
 use report::Rehearsal;
 use rsl_core::replica::Tls;
@@ -179,7 +178,7 @@ impl Args {
         }
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        migration::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
+        crate::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
         let place = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
         if self.tls {
             let certificates = place.path.join("certificates");
@@ -293,10 +292,7 @@ fn write(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::Run(format!("{}: {error}", path.display())))
 }
 
-fn mapped(
-    template: Result<Template, migration::host::HostError>,
-    maps: &[String],
-) -> Result<Template, String> {
+fn mapped(template: Result<Template, crate::host::HostError>, maps: &[String]) -> Result<Template, String> {
     let template = template.map_err(|error| error.to_string())?;
     maps.iter()
         .try_fold(template, |template, map| template.with_dir_map(map))

@@ -3,12 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use migration::host::private;
 use serde_json::Value;
 
 use super::checks::Check;
 use super::fleet::{Fleet, PATIENCE, number};
 use super::plan::Side;
+use crate::host::private;
 
 /// A command that has had no effect is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(5);

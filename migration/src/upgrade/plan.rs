@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use migration::text_input;
 use serde::Deserialize;
+
+use crate::text_input;
 
 /// Which of the two hosts a replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use migration::host::Network;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
@@ -19,6 +18,7 @@ use super::soak::Soak;
 use super::verdict;
 use super::view::{Board, View};
 use crate::client::Load;
+use crate::host::Network;
 
 /// Runs a plan in `dir` with requests of `size` bytes, followed by the steps of a soak if there is
 /// one. `watched` enables the live terminal view.

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use comfy_table::{Table, presets};
-use migration::host::Traffic;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
@@ -16,6 +15,7 @@ use super::plan::Side;
 use super::sampler::{Sample, without_primary};
 use crate::client::Batch;
 use crate::demo::report::Replica;
+use crate::host::Traffic;
 
 /// The final state of a replica.
 pub(super) struct AtEnd {

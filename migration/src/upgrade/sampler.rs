@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use migration::host::Control;
 use parking_lot::Mutex;
 use serde_json::Value;
+
+use crate::host::Control;
 
 /// The interval between polls.
 const LOOK: Duration = Duration::from_millis(20);

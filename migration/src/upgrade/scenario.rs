@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use migration::host::Template;
 use rsl_core::replica::Tls;
 
 use super::builtin;
@@ -11,6 +10,7 @@ use super::fleet::Hosts;
 use super::plan::Plan;
 use super::rehearse::rehearse;
 use crate::demo::report::Outcome;
+use crate::host::Template;
 
 /// The maximum number of problems in the error message of an unfinished scenario.
 const SHOWN: usize = 10;

@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use migration::host::private;
 use serde_json::Value;
 
 use super::checks::Check;
@@ -11,6 +10,7 @@ use super::directory::{self, Directory, State};
 use super::fleet::{Fleet, LOOK, PATIENCE, Seat, number};
 use super::ledger::Votes;
 use super::plan::Side;
+use crate::host::private;
 
 /// How long a host may take to exit when asked to.
 const STOP: Duration = Duration::from_secs(20);

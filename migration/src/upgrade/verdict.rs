@@ -1,14 +1,13 @@
 //! The final checks: all replicas share one history, which is recomputed from the submitted
 //! requests.
 
-use migration::exec_log::{self, History};
-use migration::host_state::{HostState, PAD, SAVE};
-use migration::text_input;
-
 use super::checks::{Check, Findings};
 use super::fleet::Fleet;
 use crate::client::Load;
 use crate::demo::report::Replica;
+use crate::exec_log::{self, History};
+use crate::host_state::{HostState, PAD, SAVE};
+use crate::text_input;
 
 /// The result of checking the exec logs.
 pub(super) struct Judgement {
@@ -80,7 +79,7 @@ fn claim(history: &History, replica: &Replica) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use migration::exec_log::Row;
+    use crate::exec_log::Row;
 
     use super::*;
 
