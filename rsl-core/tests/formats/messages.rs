@@ -53,6 +53,8 @@ fn administration_keeps_its_bytes() {
         ("add", change(Edit::Add(members.nodes[1].clone()))),
         ("promote", change(Edit::Promote(id))),
         ("remove", change(Edit::Remove(id))),
+        ("demote", change(Edit::Demote(id))),
+        ("move", change(Edit::Move(members.nodes[1].clone()))),
         ("transfer", Request::Transfer(id)),
         ("checkpoint", Request::Checkpoint(decree)),
         ("backup", Request::Backup),
