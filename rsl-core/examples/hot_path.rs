@@ -4,7 +4,7 @@
 //! Arguments: decrees, requests per decree, bytes per request.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use rsl_core::engine::{
     Answer, Apply, Command, ConnectionId, Destination, Direction, Effect, Engine, Event, Origin, Outbox,
-    Output, PeerLink, Question, Request, RequestToken, Settings,
+    Output, PeerLink, Question, Request, RequestToken, Role, Settings,
 };
+use rsl_core::format::ReadAt;
 use rsl_core::storage::{
-    CheckpointReader, Directory, LogWriter, MemDisk, RestoreSettings, RestoreTarget, Restored, Retention,
-    SaveAnswer, restore,
+    CheckpointReader, Directory, DiskFile, IndexedLog, LogIndex, LogWriter, MemDisk, RestoreSettings,
+    RestoreTarget, Restored, Retention, SaveAnswer, restore,
 };
-use rsl_core::types::{Configuration, Instant, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core::wire::{Message, PACKET_HEADER_SIZE, PacketDecoder, Vote, packet_header};
 
 const REPLICAS: u8 = 3;
@@ -30,9 +31,11 @@ struct Replica {
     outbox: Outbox,
     log: LogWriter,
     events: Vec<Event>,
+    output: Output,
     /// A stream from each replica.
     decoders: Vec<PacketDecoder>,
     executed: u64,
+    deadline: Option<Instant>,
 }
 
 /// A packet under way.
@@ -65,6 +68,37 @@ impl RestoreTarget for Nothing {
 
     fn save(&mut self, _into: &mut dyn Write) -> SaveAnswer {
         SaveAnswer::Refused
+    }
+}
+
+/// A log file that keeps nothing, so that no stand-in for a disk is counted.
+struct Sink;
+
+impl ReadAt for Sink {
+    fn size(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
+    fn read_at(&self, _offset: u64, _into: &mut [u8]) -> io::Result<usize> {
+        Ok(0)
+    }
+}
+
+impl DiskFile for Sink {
+    fn write_at(&self, _offset: u64, _bytes: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write_parts(&self, _offset: u64, _parts: &[&[u8]]) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn set_len(&self, _size: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -173,17 +207,24 @@ impl Cluster {
     /// One turn, as the driver does it; false when there is nothing to do.
     fn turn(&mut self, place: usize) -> bool {
         let replica = &mut self.replicas[place];
-        let due = replica.engine.deadline().is_some_and(|deadline| deadline <= self.now);
-        if replica.events.is_empty() && !due {
+        let due = replica.deadline.is_some_and(|deadline| deadline <= self.now);
+        // The progress of the execution waits for the next turn, and so does the end of a secondary's write.
+        let waits = |event: &Event| match event {
+            Event::Executed { .. } => true,
+            Event::Appended { .. } => replica.engine.role() == Role::Secondary,
+            _ => false,
+        };
+        if replica.events.iter().all(waits) && !due {
             return false;
         }
         if due {
             replica.events.push(Event::Links(links(place)));
         }
-        let mut output = Output::default();
-        replica.engine.handle(self.now, std::mem::take(&mut replica.events), &mut output);
+        replica.engine.handle(self.now, std::mem::take(&mut replica.events), &mut replica.output);
+        replica.events = std::mem::take(&mut replica.output.emptied);
+        replica.deadline = replica.engine.deadline();
         let (mut sent, mut appended) = (Vec::new(), None);
-        for effect in output.effects {
+        for effect in replica.output.effects.drain(..) {
             match effect {
                 Effect::Send { to, message, after } => sent.extend(replica.outbox.submit(to, message, after)),
                 Effect::Append { seq, record, new_log } => {
@@ -248,7 +289,14 @@ impl Replica {
             refuse_damaged_tail: false,
             zeroes_ahead: 0,
         };
-        let Restored { recovered, log, .. } = restore(&directory, &settings, &mut Nothing)?;
+        let Restored { recovered, .. } = restore(&directory, &settings, &mut Nothing)?;
+        let newest = IndexedLog::new(Decree::ZERO, Arc::new(Sink));
+        let log = LogWriter::new(
+            Arc::clone(directory.disk()),
+            LogIndex::new(place.to_owned(), vec![newest.clone()]),
+            &newest,
+            0,
+        );
         let engine = Engine::open(
             engine_settings(member).into(),
             recovered.into(),
@@ -256,7 +304,16 @@ impl Replica {
             Instant(1_000_000),
         );
         let decoders = (0..REPLICAS).map(|_| PacketDecoder::new(PACKET_LIMIT)).collect();
-        Ok(Replica { engine, outbox: Outbox::default(), log, events: Vec::new(), decoders, executed: 0 })
+        Ok(Replica {
+            engine,
+            outbox: Outbox::default(),
+            log,
+            events: Vec::new(),
+            output: Output::default(),
+            decoders,
+            executed: 0,
+            deadline: Some(Instant(0)),
+        })
     }
 }
 

@@ -90,6 +90,7 @@ impl Appended {
 
     /// Writes what may follow only when the records are durable, which `took` this time.
     pub fn finish(self, files: &Files, took: Duration) -> Written {
+        files.note_log_write(took);
         self.defunct.into_iter().for_each(|number| files.write_defunct(number));
         if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
             // An older file is still true, and a disk that fails shows in the log writes.

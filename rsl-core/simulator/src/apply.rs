@@ -20,12 +20,30 @@ impl World<'_> {
     /// Lets the execution thread begin its next step, and the callback thread do what it can.
     pub(super) fn work(&mut self, end: End) -> Check {
         let slow = self.nodes[end.node].conditions.slow_execution > self.now;
+        let applies_on_loop = self.plan.node.applies_on_loop;
         loop {
             self.run_callbacks(end)?;
             let Some(process) = self.process(end).filter(|process| process.work.is_none()) else {
                 return Ok(());
             };
-            let due = process.state.order.lock().next(&process.state);
+            let mut order = process.state.order.lock();
+            let (has_work, lent) = (
+                order.has_work(&process.state),
+                applies_on_loop.then(|| order.lend(&process.state)).flatten(),
+            );
+            process.is_lent = lent.is_some();
+            // The execution thread may wake at any time, also while the loop has a step.
+            let due = match (lent, order.next(&process.state)) {
+                (Some(step), Due::Nothing) => Due::Step(step),
+                (None, due) if has_work || matches!(due, Due::Nothing) => due,
+                (_, due) => {
+                    return Err(Violation::new(
+                        "PROTO-136",
+                        format!("node {} has {due:?} out of turn", end.node),
+                    ));
+                }
+            };
+            drop(order);
             let step = match due {
                 Due::Step(step) => step,
                 Due::Notifications => continue,
@@ -114,7 +132,11 @@ impl World<'_> {
         self.prepare_call(end.node);
         let Some(process) = self.process(end) else { return Ok(()) };
         let now = process.machine.now.get();
-        if let Performed::Snapshot(save) = process.machine.executor().perform(step, &*process.files, now) {
+        let performed = process.machine.executor().perform(step, &*process.files, now);
+        if std::mem::take(&mut process.is_lent) {
+            process.state.order.lock().take_back(true);
+        }
+        if let Performed::Snapshot(save) = performed {
             if process.snapshot.replace(save).is_some() {
                 return Err(Violation::new(
                     "XFER-33",

@@ -108,6 +108,8 @@ pub(super) struct Process {
 
     // The threads that call the application.
     pub(super) work: Option<Work>,
+    /// The thread of the loop does that work.
+    pub(super) is_lent: bool,
     pub(super) snapshot: Option<Box<SnapshotSave>>,
     pub(super) callbacks: VecDeque<CallbackTask>,
     pub(super) alarm_at: Instant,
@@ -166,6 +168,7 @@ impl Process {
             last_send: BTreeMap::new(),
             transfers: BTreeMap::new(),
             work: None,
+            is_lent: false,
             snapshot: None,
             callbacks: VecDeque::new(),
             alarm_at: Instant(0),

@@ -148,6 +148,7 @@ impl Start<'_> {
         engine.steps_down_in_place = plan.steps_down_in_place;
         engine.window = plan.window.unwrap_or_default();
         engine.prefers_to_lead = plan.preferred == Some(self.node);
+        engine.spreads_primaries = plan.node.spreads_primaries;
         engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
         engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
         engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));

@@ -238,6 +238,12 @@ impl TemporaryCheckpoint<'_> {
     pub fn path(&self) -> &std::path::Path {
         &self.scratch.path
     }
+
+    /// The open file.
+    #[must_use]
+    pub fn file(&self) -> Arc<dyn DiskFile> {
+        Arc::clone(&self.scratch.file)
+    }
 }
 
 /// Bytes of a raw body that are buffered before a write.

@@ -34,6 +34,20 @@ pub trait DiskFile: ReadAt + Send + Sync {
         self.write_at(offset, bytes)
     }
 
+    /// Like [`write_uncached`](Self::write_uncached), for bytes that lie in several places of the memory.
+    ///
+    /// # Errors
+    /// Like [`write_at`](Self::write_at).
+    fn write_parts(&self, offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_uncached(offset, &parts.concat())
+    }
+
+    /// Releases the disk blocks of bytes that nobody reads again, if the file system supports that. The size stays, and the
+    /// contents of the range are undefined afterwards.
+    fn discard(&self, offset: u64, length: u64) {
+        let _ = (offset, length);
+    }
+
     /// Truncates the file, or extends it with zeroes.
     ///
     /// # Errors

@@ -79,6 +79,7 @@ mod older_logs;
 #[cfg(feature = "os")]
 mod os;
 mod outcome;
+mod parts;
 mod plan;
 mod preallocation;
 mod progress;

@@ -1,11 +1,13 @@
 //! Appending to the log: one write and one sync for all records of a turn.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::journal::{Journal, JournaledLog};
 use super::log_index::{IndexedLog, LogIndex};
+use super::parts::{Parts, UNCACHED, pieces};
 use super::preallocation::Preallocation;
 use crate::format::{FileName, JournalKey, Record};
 use crate::types::Decree;
@@ -105,7 +107,7 @@ pub struct LogWriter {
     /// Records that a journal makes durable: their votes, and the end of the log after them.
     unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
     /// An empty buffer for the next batch.
-    spare: (Vec<u8>, Vec<(Decree, u64)>),
+    spare: (Parts, Vec<(Decree, u64)>),
     failed: Option<LogWriteError>,
 }
 
@@ -120,9 +122,6 @@ const CACHED: u64 = 4 * 1024 * 1024;
 /// Over zeroes every record takes a sync. More than so many are better appended together.
 const MOST_ALONE: usize = 8;
 
-/// From this length on, a write is faster past the page cache.
-const UNCACHED: usize = 128 * 1024;
-
 /// A longer buffer is released after a flush.
 const KEPT_BUFFER: usize = 1024 * 1024;
 
@@ -131,7 +130,7 @@ const KEPT_BUFFER: usize = 1024 * 1024;
 struct Batch {
     /// The name of the log file to create for these records.
     new_log: Option<Decree>,
-    bytes: Vec<u8>,
+    bytes: Parts,
     /// The votes among the records, with their offsets from the start of the batch.
     votes: Vec<(Decree, u64)>,
 }
@@ -144,7 +143,7 @@ impl Batch {
         }
         let start = self.bytes.len() as u64;
         self.votes.extend(next.votes.iter().map(|(decree, offset)| (*decree, start + offset)));
-        self.bytes.extend_from_slice(&next.bytes);
+        self.bytes.extend(&next.bytes);
         true
     }
 }
@@ -215,7 +214,7 @@ impl LogWriter {
         }
         let Some(batch) = self.pending.last_mut() else { return Ok(()) };
         let offset = batch.bytes.len() as u64;
-        if let Err(error) = record.append_to(&mut batch.bytes) {
+        if let Err(error) = batch.bytes.push(record) {
             let name = batch.new_log.unwrap_or(self.name);
             return Err(self.fail(name, &error));
         }
@@ -306,9 +305,11 @@ impl LogWriter {
     ) -> std::io::Result<()> {
         let (start, end) = (self.end, self.end + batch.bytes.len() as u64);
         self.preallocation.reserve(&*self.file, start, end)?;
-        self.file.write_at(start, &batch.bytes)?;
+        let bytes =
+            batch.bytes.whole().map_or_else(|| Cow::Owned(batch.bytes.slices().concat()), Cow::Borrowed);
+        self.file.write_at(start, &bytes)?;
         let file = self.journaled_file.get_or_insert_with(|| JournaledLog::around(&self.file));
-        journal.add(key, self.name, file, start, &batch.bytes);
+        journal.add(key, self.name, file, start, &bytes);
         self.end = end;
         let votes = batch.votes.iter().map(|(decree, offset)| (*decree, offset + start)).collect();
         self.unpublished.push((votes, end));
@@ -344,23 +345,22 @@ impl LogWriter {
         let end = start + batch.bytes.len() as u64;
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
-        let mut offset = start;
-        for piece in batch.bytes.chunks(MOST_UNSYNCED) {
-            let written = if piece.len() < UNCACHED {
-                file.write_at(offset, piece)
-            } else {
-                file.write_uncached(offset, piece)
-            };
-            if let Err(error) = written {
-                // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This
-                // is best effort: the next start truncates the file as well.
-                if self.can_cut || created.is_some() {
-                    let _ = file.set_len(start).and_then(|()| file.sync());
-                }
-                return Err(error);
+        let sync_after = |written: std::io::Result<()>| {
+            // The rest of a record would prevent a legacy replica from starting on this directory [HARD-33]. This
+            // is best effort: the next start truncates the file as well.
+            if written.is_err() && (self.can_cut || created.is_some()) {
+                let _ = file.set_len(start).and_then(|()| file.sync());
             }
-            file.sync()?;
-            offset += piece.len() as u64;
+            written.and_then(|()| file.sync())
+        };
+        if let Some(bytes) = batch.bytes.whole().filter(|bytes| bytes.len() < UNCACHED) {
+            sync_after(file.write_at(start, bytes))?;
+        } else {
+            for (piece, offset) in
+                pieces(&batch.bytes.slices(), MOST_UNSYNCED).zip((start..).step_by(MOST_UNSYNCED))
+            {
+                sync_after(file.write_parts(offset, &piece))?;
+            }
         }
         if let Some((name, file)) = created {
             self.disk.sync_dir(&self.directory)?;

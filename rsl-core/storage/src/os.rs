@@ -70,11 +70,23 @@ impl DiskFile for OsFile {
     }
 
     fn write_uncached(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        if !self.needs_cache.load(Ordering::Relaxed) && sys::write_direct(&self.file, offset, bytes)? {
+        self.write_parts(offset, &[bytes])
+    }
+
+    fn write_parts(&self, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
+        if !self.needs_cache.load(Ordering::Relaxed) && sys::write_direct(&self.file, offset, parts)? {
             return Ok(());
         }
         self.needs_cache.store(true, Ordering::Relaxed);
-        self.write_at(offset, bytes)
+        for part in parts {
+            self.write_at(offset, part)?;
+            offset += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn discard(&self, offset: u64, length: u64) {
+        sys::discard(&self.file, offset, length);
     }
 
     fn set_len(&self, size: u64) -> io::Result<()> {

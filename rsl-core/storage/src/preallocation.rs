@@ -13,6 +13,10 @@ const BLOCKS: u64 = 4 * 1024 * 1024;
 /// The fewest zeroes after a linked vote. Their number grows with the file, so that quiet sets stay small.
 const FIRST_ZEROES: u64 = 16 * 1024;
 
+/// Short records in a long log get so many times the usual zeroes at once, so that far fewer than one write in a hundred waits for
+/// zeroes. Longer records would use them up too soon for that, and only wait longer.
+pub(super) const GROWTH: u64 = 4;
+
 /// For so many flushes a log is appended to after records have last piled up. Removing and writing zeroes takes several syncs'
 /// time. A long pause would keep a busy log slow, because each stall of the disk piles up records.
 const PAUSE: u32 = 16;
@@ -38,7 +42,7 @@ pub struct Preallocation {
 }
 
 impl Preallocation {
-    /// The number of bytes that a replica zeroes at a time. One vote waits for them, so more would show in the slowest requests.
+    /// The number of bytes that a replica zeroes at a time in a short log.
     pub const ZEROES: usize = 128 * 1024;
 
     /// For a file that ends at `end`.
@@ -95,10 +99,12 @@ impl Preallocation {
         if end <= self.zeroed_until {
             return Ok(());
         }
-        let ahead = match self.zeroes {
-            0 => start.clamp(FIRST_ZEROES, Preallocation::ZEROES as u64),
-            zeroes => zeroes as u64,
+        let (usual, fewest) = match self.zeroes as u64 {
+            0 => (Preallocation::ZEROES as u64, FIRST_ZEROES),
+            zeroes => (zeroes, zeroes),
         };
+        let is_short = end - start <= usual / 32;
+        let ahead = if start >= usual && is_short { GROWTH * usual } else { start.clamp(fewest, usual) };
         self.zeroed_until = if end - start > ahead / 4 {
             // A long record takes most of its time for its own bytes. Writing zeroes first would double that.
             self.reserve_blocks(file, end);

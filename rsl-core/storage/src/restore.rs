@@ -251,7 +251,8 @@ fn make_newest_durable(
     let names = listing.logs.iter().rev().map(|log| FileName::Log(*log));
     let Some(newest) = names.into_iter().find(|name| listing.size(*name) > 0) else { return Ok(()) };
     let path = directory.file(newest);
-    let unproved = MOST_UNSYNCED as u64 + settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
+    let unproved = MOST_UNSYNCED as u64
+        + super::preallocation::GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
     let prove = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(unproved));
     directory
         .disk()

@@ -67,6 +67,16 @@ impl Directory {
     /// # Errors
     /// None: the files that could not be deleted or listed are returned [STOR-58] [HARD-362].
     pub fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
+        self.retain_slowly(retention, needed, &mut || {})
+    }
+
+    /// Like [`retain_from`](Self::retain_from), and calls `pause` after each file.
+    pub fn retain_slowly(
+        &self,
+        retention: Retention,
+        needed: Decree,
+        pause: &mut dyn FnMut(),
+    ) -> Vec<DeleteError> {
         let listing = match Listing::read(&*self.disk, self.path()) {
             Ok(listing) => listing,
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
@@ -83,7 +93,9 @@ impl Directory {
             .filter(|name| !matches!(name, FileName::Log(log) if *log >= needed))
             .map(|name| self.file(name))
             .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
-            .filter_map(|path| self.disk.remove(&path).err().map(|error| DeleteError { path, error }))
+            .filter_map(|path| {
+                self.disk.remove(&path).map(|()| pause()).err().map(|error| DeleteError { path, error })
+            })
             .collect()
     }
 

@@ -42,7 +42,7 @@ pub(super) fn write_some_at(file: &File, offset: u64, bytes: &[u8]) -> io::Resul
 /// Writes with direct I/O. False if the file system or the device does not allow that for these bytes, such as one with sectors
 /// of 4 KiB.
 #[cfg(target_os = "linux")]
-pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result<bool> {
+pub(super) fn write_direct(file: &File, offset: u64, parts: &[&[u8]]) -> io::Result<bool> {
     use std::cell::RefCell;
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -66,10 +66,13 @@ pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result
     let written = BUFFER.with_borrow_mut(|buffer| {
         let Some(buffer) = buffer else { return Ok(false) };
         let start = buffer.as_ptr().align_offset(PIECE);
-        for (piece, at) in bytes.chunks(PIECE).zip((offset..).step_by(PIECE)) {
-            let aligned = &mut buffer[start..start + piece.len()];
-            aligned.copy_from_slice(piece);
-            direct.write_all_at(aligned, at)?;
+        for (piece, at) in crate::parts::pieces(parts, PIECE).zip((offset..).step_by(PIECE)) {
+            let mut end = start;
+            for part in piece {
+                buffer[end..end + part.len()].copy_from_slice(part);
+                end += part.len();
+            }
+            direct.write_all_at(&buffer[start..end], at)?;
         }
         Ok::<_, io::Error>(true)
     });
@@ -81,7 +84,7 @@ pub(super) fn write_direct(file: &File, offset: u64, bytes: &[u8]) -> io::Result
 
 /// Writes nothing: direct I/O is used on Linux only.
 #[cfg(not(target_os = "linux"))]
-pub(super) const fn write_direct(_file: &File, _offset: u64, _bytes: &[u8]) -> io::Result<bool> {
+pub(super) const fn write_direct(_file: &File, _offset: u64, _parts: &[&[u8]]) -> io::Result<bool> {
     Ok(false)
 }
 
@@ -95,6 +98,19 @@ pub(super) fn reserve(file: &File, end: u64) {
 /// Reserves disk blocks. Only Linux can do that without changing the file size.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn reserve(_file: &File, _end: u64) {}
+
+/// Releases the disk blocks of a range without changing the file size.
+#[cfg(target_os = "linux")]
+pub(super) fn discard(file: &File, offset: u64, length: u64) {
+    use rustix::fs::FallocateFlags;
+    // This is a hint: if it fails, the blocks go with the file.
+    let _ =
+        rustix::fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length);
+}
+
+/// Releases nothing: other systems do that when the file is deleted.
+#[cfg(not(target_os = "linux"))]
+pub(super) const fn discard(_file: &File, _offset: u64, _length: u64) {}
 
 /// Removes the clean pages of a file after `offset` from the page cache, so that they are read from the device again.
 /// Without a length, that is all up to the end.

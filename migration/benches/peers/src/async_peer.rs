@@ -80,6 +80,8 @@ pub async fn start(
             _ => Settings::joining(own, member(id, set)?),
         };
         let tls = if who == Library::RslTls { tls(dir)? } else { Tls::plain() };
+        // The peers apply on the thread of their protocol, too.
+        let settings = settings.setup(|setup| setup.apply_on_loop(true));
         let settings = settings.setup(move |setup| match who {
             Library::RslTls => setup.tls(tls.clone()),
             Library::RslLeaseReads => setup.read_lease(LEASE),

@@ -76,6 +76,11 @@ pub trait ExecutionDisk {
     /// # Errors
     /// When the log is damaged.
     fn read_votes(&self, first: Decree, last: Decree, bytes: u64) -> io::Result<Vec<Vote>>;
+
+    /// Paces a save that the execution does not wait for.
+    fn pacer(&self) -> Option<crate::files::Pacer> {
+        None
+    }
 }
 
 impl ExecutionDisk for Files {
@@ -92,5 +97,9 @@ impl ExecutionDisk for Files {
         let mut votes = self.index().read_votes(first, bytes).map_err(io::Error::other)?;
         votes.retain(|vote| vote.decree() <= last);
         Ok(votes)
+    }
+
+    fn pacer(&self) -> Option<crate::files::Pacer> {
+        Some(Files::pacer(self))
     }
 }

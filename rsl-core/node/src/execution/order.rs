@@ -84,11 +84,22 @@ pub enum Due {
     End,
 }
 
+/// Who performs a step at present.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Performer {
+    #[default]
+    Nobody,
+    ExecutionThread,
+    Loop,
+}
+
 /// The queue between the loop and the application. Jobs run in order, with two exceptions: saves come first
 /// [XFER-33] [XFER-35], and a promotion is announced before further decrees [PROTO-129].
 #[derive(Debug, Default)]
 pub struct ExecutionOrder {
     jobs: VecDeque<Job>,
+    /// Invariant: one step is performed at a time.
+    performer: Performer,
     /// The size of the votes in `jobs`. If it exceeds the limit, further votes stay on disk [PROTO-134].
     bytes: u64,
     limit: u64,
@@ -191,8 +202,53 @@ impl ExecutionOrder {
         (self.queued > before).then_some(self.queued)
     }
 
-    /// Decides what the execution thread does next.
+    /// Decides what the execution thread does next. It has finished its last step.
     pub fn next(&mut self, state: &NodeState) -> Due {
+        if self.performer == Performer::Loop {
+            return Due::Nothing;
+        }
+        let due = self.decide(state);
+        self.performer =
+            if matches!(due, Due::Nothing) { Performer::Nobody } else { Performer::ExecutionThread };
+        due
+    }
+
+    /// Gives the loop the next step, if that only executes requests on a state in memory, and the execution thread is idle.
+    /// [`take_back`](Self::take_back) must follow.
+    pub fn lend(&mut self, state: &NodeState) -> Option<Step> {
+        let is_plain =
+            matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if vote.reconfiguration().is_none());
+        if self.performer != Performer::Nobody
+            || !is_plain
+            || self.has_more_than_jobs(state)
+            || state.stored.is_on()
+        {
+            return None;
+        }
+        // Nothing else is due before the first job, but that may have to wait.
+        let Due::Step(step) = self.decide(state) else { return None };
+        self.performer = Performer::Loop;
+        Some(step)
+    }
+
+    /// The loop has ended the step that it was lent. After one that is not whole, no further decree is executed.
+    pub fn take_back(&mut self, is_whole: bool) {
+        assert_eq!(self.performer, Performer::Loop, "only a lent step comes back");
+        self.performer = Performer::Nobody;
+        self.gap |= !is_whole;
+    }
+
+    /// Whether the execution thread may have something to do.
+    #[must_use]
+    pub fn has_work(&self, state: &NodeState) -> bool {
+        !self.jobs.is_empty() || self.has_more_than_jobs(state)
+    }
+
+    fn has_more_than_jobs(&self, state: &NodeState) -> bool {
+        !self.saves.is_empty() || !self.has_loop() || state.progress.lacks_state()
+    }
+
+    fn decide(&mut self, state: &NodeState) -> Due {
         let has_loop = self.has_loop();
         if !has_loop {
             self.hold = false;

@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 
 use super::{ExecutionDisk, Executor, NextVote, Notification, Performed, Snapshot};
 use crate::engine::{Command, Event, SaveOutcome, SaveRequest};
-use crate::files::Saved;
+use crate::files::{Saved, Yielding};
 use crate::shared::NodeState;
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::wire::Vote;
@@ -54,7 +54,8 @@ impl Executor<'_> {
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) {
         let mut snapshot = Some(save.snapshot);
         let saved = disk.save(&save.request, &save.next_vote, &mut |into| {
-            let mut into = BufWriter::with_capacity(64 << 10, WhileRunning(into, self.state));
+            let mut into =
+                BufWriter::with_capacity(64 << 10, Yielding(WhileRunning(into, self.state), disk.pacer()));
             match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
                 Some(Ok(())) => SaveAnswer::Saved,
                 failed => {

@@ -228,9 +228,13 @@ impl<'a> Executor<'a> {
         match watch.receive_answer(stream)? {
             Answer::State(decree, number, members) if decree >= self.needed_decree() => {
                 let configuration = Configuration { number, initial_decree: decree, members: members.into() };
-                let file = files
+                let mut file = files
                     .keep_copy(decree, configuration, |into| watch.receive_state(stream, into))
                     .map_err(io::Error::other)?;
+                // Only the application of a `Replicated` cannot seek, and does not know the path.
+                if self.state.service.is_on() {
+                    files.read_once(&mut file)?;
+                }
                 Ok((file, CopyPosition { decree, promised: receive_ballot(stream, watch) }))
             }
             Answer::Failed(why) => Err(io::Error::other(why)),

@@ -1,8 +1,9 @@
 //! The files of a running replica, apart from the log that it appends to: saves and copies checkpoints, and deletes old files.
 
 mod journal;
+mod pacing;
 mod presence;
-mod rate_limit;
+mod read_once;
 mod room;
 mod scrub;
 mod state_stream;
@@ -17,20 +18,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 
 pub use journal::{Releaser, open_journal, rotate_journal};
-pub use rate_limit::{StoppedTimer, Timer};
+pub(crate) use pacing::Yielding;
+pub use pacing::{Pacer, StoppedTimer, Timer};
 pub use room::reserve_for;
 pub use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};
 pub use watch::Watch;
 
-use rate_limit::RateLimited;
+use pacing::{LogTime, RateLimited};
+use read_once::ReadOnce;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
-    CheckpointWriter, CopyRequest, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
-    SaveAnswer, TemporaryCheckpoint, copy_checkpoint,
+    CheckpointReader, CheckpointWriter, CopyRequest, Directory, Listing, LogIndex, NewCheckpoint,
+    PublishError, Retention, SaveAnswer, TemporaryCheckpoint, copy_checkpoint,
 };
 
 /// There is no current checkpoint.
@@ -44,6 +47,7 @@ pub struct Files {
     /// The settings.
     pub settings: FileSettings,
     timer: Arc<dyn Timer>,
+    log_time: Arc<LogTime>,
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
     /// For the metrics.
@@ -143,11 +147,34 @@ impl Files {
             index,
             settings,
             timer,
+            log_time: Arc::default(),
             checkpoint,
             checkpoints,
             scrubbing: Mutex::default(),
             identity: Default::default(),
         }
+    }
+
+    /// Notes a write of the log, to which background work yields.
+    pub(crate) fn note_log_write(&self, took: Duration) {
+        self.log_time.add(took);
+    }
+
+    /// For a piece of background work that begins now.
+    pub(crate) fn pacer(&self) -> Pacer {
+        Pacer::new(&self.log_time, &self.timer)
+    }
+
+    /// A stream of a copy: it makes room, yields to the log, and keeps the rate of the settings.
+    fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
+        let stream = Yielding(self.making_room(stream), Some(self.pacer()));
+        RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
+    }
+
+    /// Prepares a copy for an application that reads it only once, in order.
+    pub(crate) fn read_once(&self, copy: &mut TemporaryCheckpoint<'_>) -> io::Result<()> {
+        let file = Arc::new(ReadOnce::new(copy.file(), self.pacer()));
+        CheckpointReader::new(file).map(|reader| copy.reader = reader).map_err(io::Error::other)
     }
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
@@ -216,7 +243,8 @@ impl Files {
         if self.directory.reclaim().is_err() {
             return;
         }
-        for failure in self.directory.retain_from(self.settings.retention, self.index.oldest()) {
+        let (needed, mut pacer) = (self.index.oldest(), self.pacer());
+        for failure in self.directory.retain_slowly(self.settings.retention, needed, &mut || pacer.pause()) {
             // Two clean-ups may run at once.
             if failure.error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
@@ -245,8 +273,7 @@ impl Files {
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let mut source =
-            RateLimited::new(self.making_room(source), self.settings.checkpoint_rate, &*self.timer);
+        let mut source = self.copying(source);
         let started = self.timer.elapsed();
         copy_checkpoint(&self.directory, request, &mut source).inspect(|info| {
             let mut checkpoints = self.checkpoints.lock();
@@ -277,11 +304,7 @@ impl Files {
             state_saved: true,
         };
         let mut writer = CheckpointWriter::new(&self.directory, new)?;
-        write(&mut RateLimited::new(
-            self.making_room(&mut writer),
-            self.settings.checkpoint_rate,
-            &*self.timer,
-        ))?;
+        write(&mut self.copying(&mut writer))?;
         writer.finish_temporary()
     }
 

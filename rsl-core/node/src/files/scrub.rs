@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rate_limit::RateLimited;
+use super::pacing::RateLimited;
 use super::{Files, Timer};
 use rsl_core_protocol::format::{FileName, LogScanner, ReadAt, Step};
 use rsl_core_protocol::types::{Decree, Instant};

@@ -60,6 +60,8 @@ use crate::types::{Instant, MemberId};
 
 /// The shortest time between two questions for consistent reads while legacy members are connected: they log each.
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest time for which a secondary's engine does not know that a write has ended.
+const AFTER_WRITE: Duration = Duration::from_millis(5);
 
 /// The settings of a node. The fields have the names of the service's settings.
 #[derive(Clone, Debug)]
@@ -131,6 +133,8 @@ pub struct ReplicaNode<C> {
     abstains_until: Instant,
     /// The events for the engine's next turn.
     events: Vec<Event>,
+    /// When the last write of the log has ended.
+    written_at: Instant,
     /// Empty between turns. They keep their memory.
     arrived: Vec<NodeEvent>,
     output: Output,
@@ -207,6 +211,7 @@ impl<C: Consensus> ReplicaNode<C> {
                 _ => now,
             },
             events: refusal.into_iter().chain(differs.then_some(Event::Differs)).collect(),
+            written_at: now,
             arrived: Vec::new(),
             output: Output::default(),
             wants_links: false,
@@ -227,7 +232,7 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             NodeEvent::Engine(event) => self.queue(now, event),
             NodeEvent::Reset(member) => self.links.ended(now, member),
-            NodeEvent::Written(Ok(written)) => self.written(written, actions),
+            NodeEvent::Written(Ok(written)) => self.written(now, written, actions),
             NodeEvent::Written(Err(error)) => {
                 tracing::error!(%error, see = "docs/RECOVERY.md#a-disk-is-full", "the log cannot be written: the replica stops");
                 actions.push(Action::Stop(StopReason::LogFailed(error.to_string())));
@@ -268,7 +273,7 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Releases the messages that have waited for these batches.
-    fn written(&mut self, written: Written, actions: &mut Vec<Action>) {
+    fn written(&mut self, now: Instant, written: Written, actions: &mut Vec<Action>) {
         if let Some((request, written)) = written.members {
             self.is_persisting = false;
             if written {
@@ -288,6 +293,7 @@ impl<C: Consensus> ReplicaNode<C> {
         actions.extend(released.into_iter().map(|(to, message)| Action::Send(to, message)));
         actions.push(Action::Flush);
         self.events.push(Event::Appended { through });
+        self.written_at = now;
     }
 
     /// The latest time for the next turn. `None` if only an event requires one.
@@ -295,16 +301,26 @@ impl<C: Consensus> ReplicaNode<C> {
     pub fn deadline(&self) -> Option<Instant> {
         if self.is_persisting {
             return None;
-        } else if !self.events.is_empty() || self.wants_links {
-            return Some(Instant(0));
         }
+        let events = match self.events[..] {
+            _ if self.wants_links => return Some(Instant(0)),
+            [] => None,
+            // The acknowledgement has left, so the engine can learn of the write together with the next vote.
+            [Event::Appended { .. }] if self.core.role() == Role::Secondary && self.identity.is_some() => {
+                Some(self.written_at + AFTER_WRITE)
+            }
+            _ => return Some(Instant(0)),
+        };
         let identity = self.identity.as_ref().and_then(|identity| identity.deadline(&self.core));
         // A member without a timer would never notice that its application hangs, or that its files are gone.
         let core = self
             .core
             .deadline()
             .or_else(|| Some(self.absences.check_at()).filter(|_| self.identity.is_some()));
-        [core, self.batch_delay.deadline(), self.links.deadline(), identity].into_iter().flatten().min()
+        [events, core, self.batch_delay.deadline(), self.links.deadline(), identity]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Runs the engine once, over the events so far, the messages that have arrived and the requests that are due. Returns the time
@@ -334,6 +350,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
 
         self.core.handle(now, mem::take(&mut self.events), &mut self.output);
+        self.events = mem::take(&mut self.output.emptied);
         if self.settings.accept_all_messages {
             self.accept_messages(now);
         }

@@ -26,6 +26,7 @@ use super::reads::ReadIndex;
 use super::recovered::Restart;
 use super::settings::Parameters;
 use super::subscription::Subscription;
+use super::turn::Deferred;
 use super::window::LogWindow;
 use crate::types::Instant;
 
@@ -60,6 +61,7 @@ pub struct Engine {
     pub(super) pace: Pace,
     pub(super) lease: Lease,
     pub(super) forwarder: Forwarder,
+    pub(super) deferred: Deferred,
 }
 
 impl Engine {
@@ -101,6 +103,7 @@ impl Engine {
             pace: Pace::default(),
             lease: Lease::new(settings.read_lease, now),
             forwarder: Forwarder::default(),
+            deferred: Deferred::default(),
             cx: Context {
                 version: settings.version,
                 vote_limit: settings.max_vote_len,

@@ -60,6 +60,7 @@ pub struct Options {
     pub watches_execution: bool,
     pub lacks_state: bool,
     pub waits_for_all_founders: bool,
+    pub spreads_primaries: bool,
 }
 
 /// An [`Event`] for [`Engine::step`].
@@ -128,7 +129,7 @@ same_fields! {
         join_messages_interval max_checkpoint_interval max_log_len log_len_randomize_percent max_cache_len
         max_vote_len promote_while_catching_up remote_bootstrap use_global_accept_flag;
     Options: majority_timeout steps_down_in_place window spare_logs prefers_to_lead fast_failover read_lease
-        saves_in_turn stores_state watches_execution waits_for_all_founders
+        saves_in_turn stores_state watches_execution waits_for_all_founders spreads_primaries
 }
 
 impl From<Settings> for Parameters {
@@ -209,7 +210,7 @@ impl Engine {
 
     /// A turn that returns only its effects.
     pub fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
-        self.run_turn(now, inputs.into_iter().map(Event::from).collect(), effects);
+        self.run_turn(now, &mut inputs.into_iter().map(Event::from).collect(), effects);
     }
 }
 

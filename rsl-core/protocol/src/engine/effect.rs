@@ -316,4 +316,6 @@ pub struct Output {
     pub returned: Vec<(Write, Fate)>,
     /// Until this time a read needs only what has passed here. It counts, and so does its end, before any of the effects.
     pub lease: Option<Instant>,
+    /// The list of the last turn's events, which is empty. The driver may fill it for the next turn.
+    pub emptied: Vec<super::Event>,
 }

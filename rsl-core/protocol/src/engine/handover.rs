@@ -10,9 +10,10 @@ use super::checkpointing::Checkpointing;
 use super::context::{Context, Role};
 use super::effect::Destination;
 use super::emitter::Emitter;
+use super::prng::Prng;
 use super::proposer::Proposer;
-use crate::types::{Instant, MemberId, Position};
-use crate::wire::Named;
+use crate::types::{Instant, MemberId, MemberSet, Node, Position};
+use crate::wire::{Named, checksum};
 
 /// The longest time for which requests wait for a successor.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,6 +22,8 @@ const LONGEST_PAUSE: u32 = 8;
 /// A preferred member asks for leadership when it has followed one primary for this long, and again after each further minute.
 const STEADY: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_secs(60);
+/// A request may hold up the clients, so a member that is preferred only by its hash doubles the pause with each one, up to this.
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(640);
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
@@ -36,6 +39,22 @@ pub(super) struct Handover {
     needs_vote: bool,
     /// When this replica next asks for leadership, if its settings prefer it.
     asks_at: Option<Instant>,
+    /// When it has last asked because of its hash, and the pause after that.
+    asked: Option<(Instant, Duration)>,
+    /// When it was told to take over, as long as that election or the term from it lasts.
+    named_at: Option<Instant>,
+}
+
+/// The voting member with the highest hash. The members of each set have their own addresses, so the sets choose independently. A
+/// change of the members moves the choice only to a member that joins, or from one that leaves.
+pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
+    let hash = |node: &&Node| {
+        let entry =
+            [node.id.as_bytes(), &node.ip.octets(), &node.rsl_port.to_le_bytes(), &node.host_name].concat();
+        // A checksum alone is linear, so similar sets would choose alike.
+        (Prng::new(checksum(&entry)).next_u64(), node.id)
+    };
+    members.voters().max_by_key(hash).map(|node| node.id)
 }
 
 #[derive(Debug)]
@@ -80,6 +99,36 @@ impl Handover {
         self.wanted.take()
     }
 
+    /// The primary has told this replica to take over.
+    pub(super) const fn on_named(&mut self, cx: &Context) {
+        self.named_at = Some(cx.now);
+    }
+
+    /// Whether this primary hands over to a member that says that it is preferred. Spreading does not undo a transfer.
+    pub(super) const fn yields_to_preferred(&self, cx: &Context) -> bool {
+        !cx.settings.prefers_to_lead && !(cx.settings.spreads_primaries && self.named_at.is_some())
+    }
+
+    /// Asks for leadership if this secondary is preferred, has followed for long enough, and could serve at once.
+    fn ask_if_preferred(&mut self, cx: &Context, out: &mut Emitter, checkpoints: &Checkpointing) {
+        let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
+        if cx.now < asks_at || cx.passed.0 - cx.executed.0 > 1 || checkpoints.is_saving() {
+            return;
+        }
+        if cx.settings.prefers_to_lead {
+            self.asks_at = Some(cx.now + ASK_AGAIN);
+            return out.ask_for_leadership(cx, Named::PreferredTransferRequest);
+        }
+        self.asks_at = Some(cx.now + STEADY);
+        let last = self.asked.filter(|(at, _)| cx.now.since(*at) < 2 * LONGEST_BACK_OFF);
+        if last.is_none_or(|(at, pause)| cx.now >= at + pause)
+            && spread_primary(&cx.configuration.members) == Some(cx.settings.member)
+        {
+            self.asked = Some((cx.now, LONGEST_BACK_OFF.min(2 * last.map_or(STEADY, |(_, pause)| pause))));
+            out.ask_for_leadership(cx, Named::PreferredTransferRequest);
+        }
+    }
+
     /// Returns true if this primary begins to transfer its leadership to `member`.
     pub(super) fn begin(&mut self, cx: &Context, proposer: &Proposer, member: MemberId) -> bool {
         let begins =
@@ -122,11 +171,10 @@ impl Handover {
         proposer: &Proposer,
         checkpoints: &Checkpointing,
     ) {
-        if cx.settings.prefers_to_lead && cx.role == Role::Secondary {
-            let asks_at = *self.asks_at.get_or_insert(cx.now + STEADY);
-            if cx.now >= asks_at && cx.passed.0 - cx.executed.0 <= 1 && !checkpoints.is_saving() {
-                self.asks_at = Some(cx.now + ASK_AGAIN);
-                out.ask_for_leadership(cx, Named::PreferredTransferRequest);
+        if cx.role == Role::Secondary {
+            self.named_at.take_if(|at| cx.now.since(*at) >= TRANSFER_TIMEOUT);
+            if cx.settings.prefers_to_lead || cx.settings.spreads_primaries {
+                self.ask_if_preferred(cx, out, checkpoints);
             }
         }
         // No empty vote follows the last request, so the queue would wait for ever.

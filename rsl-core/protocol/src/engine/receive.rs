@@ -336,11 +336,12 @@ impl Engine {
             }
             Named::TakeOver(_) if is_from_owner && header.decree == self.cx.accepted.decree() => {
                 RareBranch::TookOver.reached();
+                self.handover.on_named(&self.cx);
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
             Named::TransferRequest(_) => self.hand_over_to(header.member),
-            Named::PreferredTransferRequest(_) if !self.cx.settings.prefers_to_lead => {
+            Named::PreferredTransferRequest(_) if self.handover.yields_to_preferred(&self.cx) => {
                 self.hand_over_to(header.member)
             }
             _ => {}

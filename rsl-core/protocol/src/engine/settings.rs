@@ -68,6 +68,8 @@ pub struct Parameters {
     pub spare_logs: u64,
     /// This replica asks for leadership whenever it has followed another primary for a while.
     pub prefers_to_lead: bool,
+    /// The voting member with the highest hash asks for leadership, unless an operator has chosen the primary.
+    pub spreads_primaries: bool,
     /// Elections take milliseconds, and an idle set writes nothing.
     pub fast_failover: bool,
     /// A primary whose execution hangs steps down, and it slows its writes while no secondary is near.

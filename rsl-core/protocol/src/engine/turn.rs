@@ -9,11 +9,16 @@ use super::leadership::{Candidacy, Reason, Tenure};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Message, Named};
 
-/// The events that wait for their step of the turn.
-#[derive(Default)]
+/// The events that wait for their step of the turn. The lists are empty between turns, and keep their memory.
+#[derive(Debug, Default)]
 pub(super) struct Deferred {
     commands: Vec<Command>,
     messages: Vec<(Origin, Named)>,
+}
+
+/// An emptied list for the next turn. That saves an allocation, unless a burst has made the list too long to keep.
+fn kept<T>(list: Vec<T>) -> Vec<T> {
+    if list.capacity() <= 16 { list } else { Vec::new() }
 }
 
 /// The first of these times. Every turn needs it, and plain numbers are compared without branches.
@@ -25,9 +30,10 @@ fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
 
 impl Engine {
     /// Runs one turn, and adds all its results to `output`. `now` never goes backwards.
-    pub fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
+    pub fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         let last = self.cx.log.last();
-        self.run_turn(now, events, &mut output.effects);
+        self.run_turn(now, &mut events, &mut output.effects);
+        output.emptied = kept(events);
         output.reads = self.reads.take_found().max(output.reads);
         self.forwarder.take_returned(&mut output.returned);
         output.lease = self.lease_until();
@@ -37,25 +43,26 @@ impl Engine {
     }
 
     /// Handles the events, proposals and timers. The documentation of the module lists the steps [PROTO-53].
-    pub(super) fn run_turn(&mut self, now: Instant, events: Vec<Event>, effects: &mut Vec<Effect>) {
+    pub(super) fn run_turn(&mut self, now: Instant, events: &mut Vec<Event>, effects: &mut Vec<Effect>) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
         self.out.swap(effects);
         let before = Snapshot::of(self);
-        let mut deferred = Deferred::default();
+        let mut deferred = std::mem::take(&mut self.deferred);
         self.leadership.expire_take_over(&self.cx, false);
-        for event in events {
+        for event in events.drain(..) {
             self.take_event(event, &mut deferred);
         }
         self.on_traffic();
         self.enter_configuration();
         // Commands come before anything that can end this replica's term as primary. The application then sees the aborts
         // of its requests before the notification that it is no longer primary [API-105].
-        for command in deferred.commands {
+        for command in deferred.commands.drain(..) {
             self.on_command(command);
         }
         self.on_cached_votes();
-        self.on_messages(deferred.messages);
+        self.on_messages(&mut deferred.messages);
+        self.deferred = Deferred { commands: kept(deferred.commands), messages: kept(deferred.messages) };
         self.leadership.on_closed_connections(&self.cx, &mut self.subscription);
         self.review_admission();
         self.pass_chosen();
@@ -253,9 +260,9 @@ impl Engine {
     }
 
     /// A change of the configuration drops the messages that the turn has not handled yet [PROTO-52].
-    fn on_messages(&mut self, messages: Vec<(Origin, Named)>) {
+    fn on_messages(&mut self, messages: &mut Vec<(Origin, Named)>) {
         let configuration = self.cx.configuration.number;
-        for (from, message) in messages {
+        for (from, message) in messages.drain(..) {
             if self.cx.stopped || self.cx.differs || self.cx.configuration.number != configuration {
                 break;
             }

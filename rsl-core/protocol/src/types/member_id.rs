@@ -45,6 +45,19 @@ impl MemberId {
         Ok(MemberId { length, bytes })
     }
 
+    /// The id in a field of a message. `None` if the field has no terminator.
+    pub(crate) fn before_nul(field: &[u8; MAX_MEMBER_ID + 1]) -> Option<MemberId> {
+        let mut id = MemberId::EMPTY;
+        // Ids are short, so a loop is faster than calls that search and copy.
+        for (byte, found) in id.bytes.iter_mut().zip(field) {
+            if *found == 0 {
+                return Some(id);
+            }
+            (*byte, id.length) = (*found, id.length + 1);
+        }
+        (field[MAX_MEMBER_ID] == 0).then_some(id)
+    }
+
     /// The bytes of the id, without terminator.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {

@@ -50,6 +50,20 @@ static POWERS: [u64; 64] = {
     powers
 };
 
+/// Up to this length, as of a packet header or a typical answer, a table is faster than setting up the vector instructions.
+const SHORT: usize = 24;
+
+/// The product of each lowest byte of the register and x^8.
+static BYTES: [u64; 256] = {
+    let mut products = [0; 256];
+    let mut byte = 0;
+    while byte < 256 {
+        products[byte] = multiply(byte as u64, POWERS[0]);
+        byte += 1;
+    }
+    products
+};
+
 /// The product of two polynomials, modulo the polynomial of the checksum.
 const fn multiply(a: u64, mut b: u64) -> u64 {
     let mut product = 0;
@@ -66,6 +80,11 @@ const fn multiply(a: u64, mut b: u64) -> u64 {
 
 /// The register after `bytes` when it starts as `register`.
 fn advance(register: u64, bytes: &[u8]) -> u64 {
+    if bytes.len() <= SHORT {
+        let step =
+            |register: u64, byte: &u8| BYTES[usize::from(register.to_le_bytes()[0] ^ byte)] ^ register >> 8;
+        return bytes.iter().fold(register, step);
+    }
     let mut parameters = *PARAMETERS;
     parameters.init = register;
     parameters.init_algorithm = register;

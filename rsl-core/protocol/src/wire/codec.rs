@@ -136,9 +136,7 @@ impl<'a> Reader<'a> {
         if !version.has_string_ids() {
             return Ok(MemberId::from_number(self.u64("member id")?));
         }
-        let field: [u8; 64] = self.array("member id")?;
-        let length = field.iter().position(|&byte| byte == 0).ok_or(DecodeError::UnterminatedId)?;
-        MemberId::from_bytes(&field[..length]).map_err(|_| DecodeError::UnterminatedId)
+        MemberId::before_nul(&self.array("member id")?).ok_or(DecodeError::UnterminatedId)
     }
 
     /// A ballot.

@@ -1,9 +1,9 @@
 //! Packets: a message after a 20-byte header, which has the size, two zero words and the checksum.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
 use super::header::CHECKSUM_FROM;
-use super::{Checksum, DecodeError, EncodeError};
+use super::{Checksum, DecodeError, EncodeError, checksum};
 
 /// Size of the packet header [WIRE-45].
 pub const PACKET_HEADER_SIZE: usize = 20;
@@ -116,10 +116,9 @@ impl PacketDecoder {
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, DecodeError> {
-        let Some(mut header) = self.buffer.first_chunk::<PACKET_HEADER_SIZE>().copied() else {
+        let Some(&[s0, s1, s2, s3, ..]) = self.buffer.first_chunk::<PACKET_HEADER_SIZE>() else {
             return Ok(None);
         };
-        let [s0, s1, s2, s3, ..] = header;
         let size = u32::from_le_bytes([s0, s1, s2, s3]);
         if u64::from(size) < PACKET_HEADER_SIZE as u64 || u64::from(size) > self.limit {
             return Err(DecodeError::BadPacketSize { size, limit: self.limit });
@@ -128,18 +127,14 @@ impl PacketDecoder {
         if self.buffer.len() < length {
             return Ok(None);
         }
-        let mut message = self.buffer.split_to(length).freeze();
-        message = message.slice(PACKET_HEADER_SIZE..);
+        let mut packet = self.buffer.split_to(length);
         let mut found = [0; 8];
-        found.copy_from_slice(&header[CHECKSUM_AT..]);
-        header[CHECKSUM_AT..].fill(0);
-        let mut sum = Checksum::new();
-        sum.update(&header);
-        sum.update(&message);
-        let found = u64::from_le_bytes(found);
-        if sum.value() != found {
-            return Err(DecodeError::BadChecksum { expected: sum.value(), found });
+        found.swap_with_slice(&mut packet[CHECKSUM_AT..PACKET_HEADER_SIZE]);
+        let (found, expected) = (u64::from_le_bytes(found), checksum(&packet));
+        if expected != found {
+            return Err(DecodeError::BadChecksum { expected, found });
         }
-        Ok(Some(message))
+        packet.advance(PACKET_HEADER_SIZE);
+        Ok(Some(packet.freeze()))
     }
 }

@@ -10,6 +10,8 @@ pub(crate) struct NodePlan {
     pub(crate) pipelining: bool,
     pub(crate) found_with_pipelining: bool,
     pub(crate) accept_all_messages: bool,
+    pub(crate) applies_on_loop: bool,
+    pub(crate) spreads_primaries: bool,
     pub(crate) scrub_interval: Option<Duration>,
     pub(crate) queue_limit: u64,
     pub(crate) execution_limit: u64,
@@ -41,8 +43,12 @@ impl Plan {
             skips_batching: rng.chance(500),
             waits_for_all_founders: rng.chance(150) && self.liar.is_none(),
             swaps: false,
+            applies_on_loop: false,
+            spreads_primaries: false,
         };
         self.node.swaps = has_legacy && !self.node.pipelining && rng.chance(600);
+        self.node.applies_on_loop = rng.chance(300);
+        self.node.spreads_primaries = rng.chance(150) && self.preferred.is_none();
         self
     }
 }

@@ -16,7 +16,7 @@ use crate::storage::{LogWriteError, LogWriter};
 use crate::threads::Signal;
 use crate::types::Instant;
 
-/// If a write on the loop's thread takes longer than this, the other thread takes over the turns.
+/// If a write or an execution on the loop's thread takes longer than this, the other thread takes over the turns.
 const PATIENCE: Duration = Duration::from_millis(20);
 /// If two of the last eight writes took longer than this, the second thread does the next write, because its wake-up
 /// then costs little in comparison. A single slow write says nothing about the next one, because every disk has
@@ -44,7 +44,7 @@ struct Write {
 /// The next task of the second thread.
 #[derive(Debug)]
 pub(crate) enum Duty {
-    /// Run the turns, because the thread that ran them is blocked in a write.
+    /// Run the turns, because the thread that ran them is blocked in a write or in the application.
     RunTurns,
     /// Call [`Log::write`].
     Write,
@@ -61,13 +61,17 @@ struct State {
     writing: Option<Instant>,
     /// Whether the loop's thread does this write, so that the turns wait for it.
     turns_wait: bool,
+    /// Since when the loop's thread executes decrees, while the turns wait for it.
+    executing: Option<Instant>,
+    /// That has taken too long. Until it ends, the other thread both runs the turns and writes.
+    is_alone: bool,
     /// The result of such a write, for the thread that did it.
     result: Option<(ThreadId, Result<Written, LogWriteError>)>,
     /// One bit for each recent write, the newest in the lowest place. It is set if the write was slow.
     slow: u8,
     /// Whether the second thread monitors the duration of the write.
     watched: bool,
-    /// The number of writes started so far.
+    /// The number of writes and executions started so far.
     count: u64,
     /// When the current or last write was reported as hanging.
     reported: Option<Instant>,
@@ -138,7 +142,8 @@ impl Log {
             }
             return false;
         }
-        let here = may_wait && state.slow.count_ones() < SLOW_WRITES && state.writing.is_none() && is_first;
+        let is_worth_it = may_wait && state.slow.count_ones() < SLOW_WRITES;
+        let here = (is_worth_it || state.is_alone) && state.writing.is_none() && is_first;
         if here {
             self.begin(&mut state, self.shared.clock.now());
             state.turns_wait = true;
@@ -158,6 +163,28 @@ impl Log {
             .result
             .take_if(|(writer, _)| *writer == thread::current().id())
             .map(|(_, result)| result)
+    }
+
+    /// Returns true if the loop's thread may execute decrees, because the second thread is free to take over.
+    /// [`end_execution`](Self::end_execution) must follow then.
+    pub(crate) fn begin_execution(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.is_alone || state.writing.is_some() || !state.queue.is_empty() {
+            return false;
+        }
+        state.executing = Some(self.shared.clock.now());
+        state.count += 1;
+        if !std::mem::replace(&mut state.watched, true) {
+            self.duty.notify_all();
+        }
+        true
+    }
+
+    /// Returns false if the execution took so long that the other thread runs the turns now.
+    pub(crate) fn end_execution(&self) -> bool {
+        let mut state = self.state.lock();
+        state.is_alone = false;
+        state.executing.take().is_some()
     }
 
     /// Hands the waiting batches to the device.
@@ -185,6 +212,10 @@ impl Log {
             }
             if state.turns_wait && state.writing.is_some_and(|since| now.since(since) >= PATIENCE) {
                 state.turns_wait = false;
+                return Duty::RunTurns;
+            }
+            if state.executing.take_if(|since| now.since(*since) >= PATIENCE).is_some() {
+                state.is_alone = true;
                 return Duty::RunTurns;
             }
             if self.duty.has_tasks() {

@@ -42,6 +42,11 @@ impl<C: Consensus> Driver<C> {
             Action::Disconnect(connection) => self.net.disconnect(connection),
             Action::Redial(member) => self.net.redial(now, member, &mut self.events),
             Action::Flush => self.net.flush(now, &mut self.events),
+            Action::Apply(work) if self.applies_here && !self.has_ended => {
+                let last = self.shared.order.lock().submit(&self.shared, now, work);
+                self.has_unapplied = true;
+                self.notify(last);
+            }
             Action::Apply(work) => {
                 self.notify(self.shared.execution.change(|order, state| order.submit(state, now, work)))
             }

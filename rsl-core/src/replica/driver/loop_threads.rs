@@ -1,9 +1,9 @@
 //! The two threads of a replica's loop. One runs the turns and usually writes the log itself. The other one helps
 //! when the disk is slow or hangs.
 
-use std::io;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
+use std::{io, mem};
 
 use parking_lot::Mutex;
 
@@ -11,16 +11,19 @@ use super::hosted_loop::HostedLoop;
 use super::{Driver, Turned};
 use crate::engine::{Consensus, StopReason};
 use crate::node::NodeEvent;
+use crate::replica::api::StateMachine;
+use crate::replica::apply::execute_on_loop;
 use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Duty, Log};
 use crate::replica::shared::Shared;
 use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
 use crate::threads::event_loop::Place;
 
-/// The thread that holds the driver's lock runs the turns. It releases the lock while it writes the log. If the write
+/// The thread that holds the driver's lock runs the turns. It releases the lock while it writes the log or executes. If that
 /// takes too long, the other thread takes the lock, and the two exchange their roles.
 pub(crate) struct LoopThreads<C> {
     shared: Arc<Shared>,
+    machine: Arc<dyn StateMachine>,
     pub(crate) driver: Mutex<Driver<C>>,
     pub(crate) log: Arc<Log>,
     servers: Mutex<Option<Servers>>,
@@ -31,10 +34,18 @@ pub(crate) struct LoopThreads<C> {
 }
 
 impl<C: Consensus + 'static> LoopThreads<C> {
-    pub(crate) fn new(driver: Driver<C>, log: Arc<Log>, servers: Servers, own: Option<Counted>) -> Arc<Self> {
+    pub(crate) fn new(
+        mut driver: Driver<C>,
+        log: Arc<Log>,
+        servers: Servers,
+        own: Option<Counted>,
+    ) -> Arc<Self> {
+        // On a shared thread nobody could take over, and other replicas would wait.
+        driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
         let (shared, servers) = (Arc::clone(&driver.shared), Mutex::new(Some(servers)));
         Arc::new(LoopThreads {
             shared,
+            machine: Arc::clone(&driver.machine),
             driver: Mutex::new(driver),
             log,
             servers,
@@ -136,11 +147,27 @@ impl<C: Consensus + 'static> LoopThreads<C> {
             if let Some(reason) = driver.ending.take() {
                 return Some(reason);
             }
+            if mem::take(&mut driver.has_unapplied) {
+                if self.log.begin_execution() {
+                    drop(driver);
+                    execute_on_loop(&self.shared, &*self.machine, &self.log.files);
+                    if !self.log.end_execution() {
+                        return None;
+                    }
+                    driver = self.driver.lock();
+                } else {
+                    self.shared.execution.changed.notify_one();
+                }
+            }
             let wake_at = if driver.node.is_writing() { self.log.report() } else { None };
             let Turned { batch, is_urgent, stop } = driver.step(wake_at);
             driver.ending = stop;
             if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
                 continue;
+            }
+            // The clients of a primary must not wait for the write of the next vote. A secondary acknowledges first.
+            if driver.node.core().is_primary() && mem::take(&mut driver.has_unapplied) {
+                self.shared.execution.changed.notify_one();
             }
             drop(driver);
             let result = self.log.write_here()?;

@@ -46,6 +46,9 @@ pub(crate) struct Driver<C> {
     /// What the node has asked for, and what the network has reported for its next turn.
     actions: Vec<Action>,
     events: Vec<NetEvent>,
+    /// Whether the thread of the loop executes decrees, and whether the order has jobs that no thread was woken for.
+    applies_here: bool,
+    has_unapplied: bool,
     paused: bool,
     has_ended: bool,
     /// The reason for ending the replica after its last batch is submitted.
@@ -104,6 +107,8 @@ impl<C: Consensus> Driver<C> {
             announcement: None,
             actions,
             events: Vec::new(),
+            applies_here: false,
+            has_unapplied: false,
             paused: false,
             has_ended: false,
             ending: None,

@@ -173,6 +173,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     // Retention keeps as many files on the disk anyway.
     engine.spare_logs = u64::from(config.max_logs).saturating_mul(config.max_log_len.as_bytes());
     engine.prefers_to_lead = config.preferred_primary == Some(setup.node.id);
+    engine.spreads_primaries = config.spread_primaries && config.preferred_primary.is_none();
     engine.fast_failover = config.fast_failover;
     engine.watches_execution = config.watch_execution;
     engine.waits_for_all_founders = config.wait_for_all_founders;

@@ -8,6 +8,7 @@ mod guest;
 mod late;
 mod many;
 mod on_disk;
+mod on_loop;
 mod once;
 mod time;
 mod timeouts;

@@ -176,3 +176,26 @@ fn a_missing_page_before_whole_records_is_a_damage() {
         assert_eq!(file(&disk, 0), content, "nothing is cut off");
     }
 }
+
+/// Each write that needs new zeroes is slow. With short records those are rare, and with longer ones they stay short.
+#[test]
+fn short_records_rarely_wait_for_zeroes() {
+    let usual = crate::Preallocation::ZEROES as u64;
+    for (length, expected) in [(512, 4 * usual), (4096, 4 * usual), (8192, usual)] {
+        let file = disk().open(&log_name(0), crate::OpenMode::Create).unwrap();
+        let mut preallocation = crate::Preallocation::new(0, crate::Preallocation::ZEROES);
+        let mut added = Vec::new();
+        for start in (0..2 << 20).step_by(512).filter(|start| start % length == 0) {
+            let before = file.size().unwrap();
+            preallocation.reserve(&*file, start, start + length).unwrap();
+            added.extend(
+                Some(file.size().unwrap() - start - length).filter(|_| file.size().unwrap() > before),
+            );
+        }
+        assert_eq!(added[0], usual);
+        assert!(
+            added.len() > 3 && added[1..].iter().all(|zeroes| *zeroes == expected),
+            "{length}: {added:?}"
+        );
+    }
+}

@@ -32,6 +32,14 @@ pub fn become_loop_thread() {
     IS_LOOP.set(true);
 }
 
+/// Runs `body` on the thread of a loop that another thread takes over if need be. So `body` may wait for that loop.
+pub fn beside_loop<T>(body: impl FnOnce() -> T) -> T {
+    let was_loop = IS_LOOP.replace(false);
+    let result = body();
+    IS_LOOP.set(was_loop);
+    result
+}
+
 /// Whether this thread runs the loop of a replica, and so must not wait for one.
 pub fn is_loop_thread() -> bool {
     IS_LOOP.get()

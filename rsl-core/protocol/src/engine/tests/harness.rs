@@ -88,6 +88,7 @@ pub(super) fn settings(member: u64) -> Parameters {
         window: Window::default(),
         spare_logs: 0,
         prefers_to_lead: false,
+        spreads_primaries: false,
         fast_failover: false,
         read_lease: None,
         saves_in_turn: false,

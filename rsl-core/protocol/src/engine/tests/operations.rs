@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::harness::*;
+use crate::engine::handover::spread_primary;
 use crate::engine::{Absence, CheckpointInfo, Command, Event, Report, Role, Unready};
 use crate::types::{Ballot, Configuration, Decree, MemberSet, Position};
 use crate::wire::{Kind, Message, Named, StatusResponse};
@@ -73,6 +74,59 @@ fn leadership_goes_to_the_named_member_and_returns_to_the_preferred_one() {
     cluster.run(9 * SECOND);
     assert_eq!(cluster.primary(), Some(third));
     cluster.run_until(4 * SECOND, |cluster| cluster.primary() == Some(first));
+}
+
+/// A set whose members spread their primaries, and the member that it prefers.
+fn spreading() -> (Cluster, u64) {
+    let mut cluster = with_voters(3, 3);
+    cluster.replicas.values_mut().for_each(|replica| replica.engine.cx.settings.spreads_primaries = true);
+    let preferred = spread_primary(&cluster.replicas[&1].engine.cx.configuration.members);
+    (cluster, preferred.unwrap().as_number().unwrap())
+}
+
+#[test]
+fn spreading_does_not_undo_a_transfer() {
+    let (mut cluster, preferred) = spreading();
+    cluster.replicas.get_mut(&preferred).unwrap().may_lead = false;
+    cluster.run(5 * SECOND);
+    assert_ne!(cluster.primary().unwrap(), preferred);
+    cluster.replicas.get_mut(&preferred).unwrap().may_lead = true;
+    cluster.run_until(15 * SECOND, |cluster| cluster.primary() == Some(preferred));
+    cluster.run(SECOND);
+    let named = preferred % 3 + 1;
+    cluster.replicas.get_mut(&preferred).unwrap().queued.push(Event::HandOver(id(named)));
+    cluster.run(100 * SECOND);
+    assert_eq!(cluster.primary(), Some(named));
+}
+
+#[test]
+fn a_member_that_does_not_take_over_asks_ever_more_rarely() {
+    let (mut cluster, preferred) = spreading();
+    cluster.replicas.get_mut(&preferred).unwrap().may_lead = false;
+    cluster.run(5 * SECOND);
+    let primary = cluster.primary().unwrap();
+    let mut holds = vec![false];
+    for _ in 0..400 {
+        cluster.run(SECOND / 2);
+        holds.push(cluster.replicas[&primary].engine.handover.holds_requests());
+    }
+    // After 10, 30, 70 and 150 s.
+    assert_eq!(holds.windows(2).filter(|pair| *pair == [false, true]).count(), 4);
+}
+
+#[test]
+fn sets_on_the_same_machines_prefer_each_of_them_alike() {
+    let members = with_voters(3, 3).replicas[&1].engine.cx.configuration.members.clone();
+    for step in [2, 3, 10, 100] {
+        let mut led = [0; 3];
+        for set in 0..300 {
+            let mut members = (*members).clone();
+            members.nodes.iter_mut().for_each(|node| node.rsl_port = 20_000 + set * step);
+            let preferred = spread_primary(&members).unwrap();
+            led[members.nodes.iter().position(|node| node.id == preferred).unwrap()] += 1;
+        }
+        assert!(led.iter().all(|count| (70..=130).contains(count)), "{step}: {led:?}");
+    }
 }
 
 #[test]

@@ -1,10 +1,15 @@
-//! Limits the rate of reads and writes, so that a checkpoint leaves enough disk bandwidth to the log.
+//! Paces background work on files, so that it leaves enough of the disk to the log.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Shorter pauses are accumulated.
+/// Shorter pauses for a rate, and for the log, are accumulated.
 const PAUSE: Duration = Duration::from_millis(5);
+const SHORTEST_YIELD: Duration = Duration::from_millis(1);
+/// The end of a replica may have to wait for a pause.
+const LONGEST_YIELD: Duration = Duration::from_millis(100);
 
 /// The time, for pacing and for metrics. No decision depends on it.
 pub trait Timer: std::fmt::Debug + Send + Sync {
@@ -32,6 +37,67 @@ impl Timer for StoppedTimer {
     }
 
     fn sleep(&self, _: Duration) {}
+}
+
+/// The time that the writes of a log have taken so far.
+#[derive(Debug, Default)]
+pub(super) struct LogTime(AtomicU64);
+
+impl LogTime {
+    pub(super) fn add(&self, took: Duration) {
+        self.0.fetch_add(u64::try_from(took.as_micros()).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    fn sum(&self) -> Duration {
+        Duration::from_micros(self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// Lets one piece of background work yield to the log: it pauses for as long as the log has been writing beside it. So it runs at
+/// full speed beside an idle log, slows down as the log gets busier or slower, and keeps half of its speed in any case.
+#[derive(Debug)]
+pub struct Pacer {
+    log: Arc<LogTime>,
+    timer: Arc<dyn Timer>,
+    /// The time, and that of the log, at the end of the last pause.
+    resumed: (Duration, Duration),
+}
+
+impl Pacer {
+    pub(super) fn new(log: &Arc<LogTime>, timer: &Arc<dyn Timer>) -> Pacer {
+        Pacer { resumed: (timer.elapsed(), log.sum()), log: Arc::clone(log), timer: Arc::clone(timer) }
+    }
+
+    /// Called between two steps of the work.
+    pub(super) fn pause(&mut self) {
+        let writing = self.log.sum().saturating_sub(self.resumed.1);
+        if writing >= SHORTEST_YIELD {
+            self.timer
+                .sleep(writing.min(self.timer.elapsed().saturating_sub(self.resumed.0)).min(LONGEST_YIELD));
+            self.resumed = (self.timer.elapsed(), self.log.sum());
+        }
+    }
+}
+
+/// A stream that yields to the log, if it has a pacer.
+pub(crate) struct Yielding<T>(pub(crate) T, pub(crate) Option<Pacer>);
+
+impl<T: Write> Write for Yielding<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.1.iter_mut().for_each(Pacer::pause);
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl<T: Read> Read for Yielding<T> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.1.iter_mut().for_each(Pacer::pause);
+        self.0.read(into)
+    }
 }
 
 /// A stream that sleeps when it exceeds its rate.
@@ -101,6 +167,24 @@ mod tests {
         fn sleep(&self, pause: Duration) {
             *self.0.lock() += pause;
         }
+    }
+
+    #[test]
+    fn work_pauses_for_as_long_as_the_log_has_written_beside_it() {
+        let (log, timer): (_, Arc<dyn Timer>) = (Arc::new(LogTime::default()), Arc::new(Slept::default()));
+        let mut pacer = Pacer::new(&log, &timer);
+        let mut pause_after = |work, writing| {
+            timer.sleep(Duration::from_millis(work));
+            log.add(Duration::from_millis(writing));
+            let before = timer.elapsed();
+            pacer.pause();
+            (timer.elapsed() - before).as_millis()
+        };
+        // Idle, busy, with a write that began before the step, and with a disk that has hung.
+        assert_eq!(
+            [pause_after(10, 0), pause_after(10, 3), pause_after(10, 50), pause_after(900, 900)],
+            [0, 3, 10, 100]
+        );
     }
 
     /// 300 KB at 1 MB/s take 0.3 s in both directions, also after a pause. Without a rate there is no wait. All bytes

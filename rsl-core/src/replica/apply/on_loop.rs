@@ -1,0 +1,40 @@
+//! Executes the decrees of a quick application on the thread of the loop, which saves waking the execution thread.
+
+use std::time::Duration;
+
+use crate::engine::StopReason;
+use crate::node::Performed;
+use crate::replica::api::{MachineHost, StateMachine};
+use crate::replica::files::Files;
+use crate::replica::shared::Shared;
+use crate::threads::{beside_loop, catch_panic};
+
+/// After this time the execution thread gets the remaining decrees.
+const LONGEST: Duration = Duration::from_millis(1);
+
+/// Performs the steps that the order lends, and wakes the execution thread for the rest.
+pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn StateMachine, files: &Files) {
+    let (host, begun) = (MachineHost::new(shared, machine, files.directory().path()), shared.clock.now());
+    let (mut order, mut now) = (shared.order.lock(), begun);
+    while now.since(begun) < LONGEST
+        && let Some(step) = order.lend(shared)
+    {
+        drop(order);
+        let (started, mut performed) = (now, Performed::Done);
+        let perform = || performed = host.executor().perform(step, files, started);
+        let panic = beside_loop(|| catch_panic("rsl execute", perform)).err();
+        now = shared.clock.now();
+        if let Performed::Executed(requests, since) = performed {
+            shared.counters.executed(requests, started.since(since), now.since(started));
+        }
+        let is_whole = panic.is_none();
+        panic.into_iter().for_each(|text| shared.stop(StopReason::Panicked(text)));
+        order = shared.order.lock();
+        order.take_back(is_whole);
+    }
+    let has_work = order.has_work(shared);
+    drop(order);
+    if has_work {
+        shared.execution.changed.notify_one();
+    }
+}
