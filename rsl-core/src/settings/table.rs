@@ -151,12 +151,12 @@ settings! {
         /// The member with this id asks to become primary whenever it has followed another primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;
         /// Many sets on the same machines get their primaries on different machines. Each set prefers the member that a hash of the
-        /// members' addresses selects. A primary that an operator has chosen stays. Every member needs the setting, and
-        /// `preferred_primary` overrides it.
+        /// members' addresses selects. A member that has become primary through a transfer to it by name stays primary. Every
+        /// member needs the setting, and `preferred_primary` overrides it.
         spread_primaries: bool = "off", by bool;
         /// The thread that runs the protocol also applies the requests, which saves a thread switch. Turn it on if the application keeps
-        /// its state in memory, needs only microseconds for a request, and has no thread-local state. A replica with shared threads
-        /// ignores the setting.
+        /// its state in memory, needs only microseconds for a request, and has no thread-local state. That thread is the library's
+        /// own, and has a stack of 2 MiB. A replica with shared threads ignores the setting.
         apply_on_loop: bool = "off", by bool;
         /// An election takes milliseconds. A secondary starts one as soon as its connection to the primary closes, provided that a majority
         /// has lost the primary too. Heartbeats need no disk, so an idle set writes nothing, and secondaries apply a request as soon as it

@@ -222,6 +222,8 @@ impl ExecutionOrder {
             || !is_plain
             || self.has_more_than_jobs(state)
             || state.stored.is_on()
+            // Without a snapshot, execution waits for the whole copy.
+            || state.stored.sending.is_locked()
         {
             return None;
         }
@@ -308,6 +310,7 @@ impl ExecutionOrder {
                 self.gap |= self.stopping;
                 if self.gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
             }
+            Job::PrimaryRecovered if self.gap => Step::Abandon(Vec::new(), None),
             Job::PrimaryRecovered => Step::PrimaryRecovered,
             Job::StateCopied(decree) => Step::StateCopied(decree),
             Job::Notify(_) => unreachable!("notifications at the front have become due"),

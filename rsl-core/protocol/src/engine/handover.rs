@@ -41,7 +41,7 @@ pub(super) struct Handover {
     asks_at: Option<Instant>,
     /// When it has last asked because of its hash, and the pause after that.
     asked: Option<(Instant, Duration)>,
-    /// When it was told to take over, as long as that election or the term from it lasts.
+    /// When an operator had it take over, as long as that election or the term from it lasts.
     named_at: Option<Instant>,
 }
 
@@ -55,6 +55,10 @@ pub(super) fn spread_primary(members: &MemberSet) -> Option<MemberId> {
         (Prng::new(checksum(&entry)).next_u64(), node.id)
     };
     members.voters().max_by_key(hash).map(|node| node.id)
+}
+
+fn is_spread_primary(cx: &Context) -> bool {
+    spread_primary(&cx.configuration.members) == Some(cx.settings.member)
 }
 
 #[derive(Debug)]
@@ -99,14 +103,16 @@ impl Handover {
         self.wanted.take()
     }
 
-    /// The primary has told this replica to take over.
-    pub(super) const fn on_named(&mut self, cx: &Context) {
-        self.named_at = Some(cx.now);
+    /// The primary has told this replica to take over. Unless spreading explains that, an operator has wanted it.
+    pub(super) fn on_named(&mut self, cx: &Context) {
+        self.named_at = Some(cx.now).filter(|_| !is_spread_primary(cx));
     }
 
-    /// Whether this primary hands over to a member that says that it is preferred. Spreading does not undo a transfer.
-    pub(super) const fn yields_to_preferred(&self, cx: &Context) -> bool {
-        !cx.settings.prefers_to_lead && !(cx.settings.spreads_primaries && self.named_at.is_some())
+    /// Whether this primary hands over to a member that says that it is preferred. Spreading does not undo a transfer, and two
+    /// members that both take themselves for preferred do not alternate.
+    pub(super) fn yields_to_preferred(&self, cx: &Context) -> bool {
+        let stays = cx.settings.spreads_primaries && (self.named_at.is_some() || is_spread_primary(cx));
+        !cx.settings.prefers_to_lead && !stays
     }
 
     /// Asks for leadership if this secondary is preferred, has followed for long enough, and could serve at once.
@@ -121,9 +127,7 @@ impl Handover {
         }
         self.asks_at = Some(cx.now + STEADY);
         let last = self.asked.filter(|(at, _)| cx.now.since(*at) < 2 * LONGEST_BACK_OFF);
-        if last.is_none_or(|(at, pause)| cx.now >= at + pause)
-            && spread_primary(&cx.configuration.members) == Some(cx.settings.member)
-        {
+        if last.is_none_or(|(at, pause)| cx.now >= at + pause) && is_spread_primary(cx) {
             self.asked = Some((cx.now, LONGEST_BACK_OFF.min(2 * last.map_or(STEADY, |(_, pause)| pause))));
             out.ask_for_leadership(cx, Named::PreferredTransferRequest);
         }

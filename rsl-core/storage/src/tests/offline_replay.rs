@@ -165,7 +165,7 @@ fn earlier_names_work() {
     let file = disk.open(&path("out").join("9.codex"), OpenMode::Write).unwrap();
     let size = file.size().unwrap();
     Room::new(size, 512).make(&*file, size, size + 1).unwrap();
-    assert_eq!(file.size().unwrap(), size + 1 + 512);
+    assert_eq!(file.size().unwrap(), size + 1 + 4 * 512);
 }
 
 /// With several votes in flight, the newest one is not that of the next decree [V7-21].

@@ -93,6 +93,15 @@ fn spreading_does_not_undo_a_transfer() {
     cluster.replicas.get_mut(&preferred).unwrap().may_lead = true;
     cluster.run_until(15 * SECOND, |cluster| cluster.primary() == Some(preferred));
     cluster.run(SECOND);
+    // It is not pinned by its own request: it would yield to a new member with a higher hash.
+    let engine = &mut cluster.replicas.get_mut(&preferred).unwrap().engine;
+    assert!(!engine.handover.yields_to_preferred(&engine.cx));
+    let (members, mut others) =
+        (engine.cx.configuration.members.clone(), (*engine.cx.configuration.members).clone());
+    others.nodes.retain(|node| node.id != id(preferred));
+    engine.cx.configuration.members = Arc::new(others);
+    assert!(engine.handover.yields_to_preferred(&engine.cx));
+    engine.cx.configuration.members = members;
     let named = preferred % 3 + 1;
     cluster.replicas.get_mut(&preferred).unwrap().queued.push(Event::HandOver(id(named)));
     cluster.run(100 * SECOND);
