@@ -80,6 +80,7 @@ impl<A: Sums> Members<A> {
         let setup = move |setup: Setup| {
             // Member 1 restarts in place after a handover. Only that restart begins with an older state than it had.
             let setup = if id == 1 { setup.step_down_in_place(false) } else { setup };
+            let setup = setup.apply_on_loop(id % 2 == 1);
             options(if FOUNDERS.contains(&id) { setup.members(first.clone()) } else { setup })
         };
         let own = Member::new(&id.to_string(), &format!("{}:{}", own_address(id), self.port)).unwrap();
