@@ -81,10 +81,13 @@ impl<C: Consensus> ReplicaNode<C> {
     pub(in crate::node) fn awaited_repair(&self) -> Option<String> {
         if let Some((position, members)) = self.awaited_skip() {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
+            let others = if members.is_empty() {
+                String::new()
+            } else {
+                format!(", and these members do not wait for that yet: {}", members.join(", "))
+            };
             return Some(format!(
-                "it waits to skip the command at position {position}, and these members do not wait for that yet: {} (see \
-                 docs/RECOVERY.md#a-poison-command)",
-                members.join(", ")
+                "it waits to skip the command at position {position}{others} (see docs/RECOVERY.md#a-poison-command)"
             ));
         }
         match self.state.service.repairs.lock().pending {
