@@ -15,7 +15,7 @@ const HOW: &str = r#"## How to set them
 
 | where | how |
 |---|---|
-| environment | Set `RSL_ELECTION_DELAY=3s`. C, C++ and C# always read these variables, and a variable wins over the program. A Rust program reads them with `Setup::environment`. |
+| environment | Set `RSL_ELECTION_DELAY=3s`. C, C++ and C# always read these variables, and a variable wins over the program, except for TLS. A Rust program reads them with `Setup::environment`. |
 | Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have a method of that name in `ConfigBuilder` or `Setup`. |
 | `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. [A few more names](FFI.md#settings-and-the-log) describe the member. |
 | `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the section of the configuration. |
@@ -27,7 +27,9 @@ const HOW: &str = r#"## How to set them
 - A time needs a unit, as in `500 ms`, `3s` or `1 h`. A size is a number of bytes or has a unit, as in `100 MiB`; `MB` means the same.
 - A switch is `on` or `off`. `off` also turns off every setting whose default is "not set" or zero. To name a directory `off`, write `./off`.
 - The replica logs a warning for a variable that begins with `RSL_` and names no setting. It logs an error for a variable with a wrong
-  value, and ignores that variable. A wrong value of a `tls_` setting makes the start fail instead."#;
+  value, and ignores that variable. A wrong value of a `tls_` setting makes the start fail instead.
+- If a program turns TLS on itself, by a call or by a setting, the replica ignores the variables of all `tls_` settings and logs a warning.
+  It also ignores the variable of a `tls_` setting that the program has set."#;
 
 const PORTED: &str = "A ported service is one that was written for the legacy library. It has the defaults of that library, and so does a Rust program
 that calls `Setup::new`. `Setup::for_new_service` with `ConfigBuilder::for_new_service`, `UseRSLNewServiceDefaults` and

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches, value_parser};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use rsl_core::net::tls::Thumbprint;
@@ -23,12 +24,26 @@ fn flag(setting: &Setting) -> String {
     setting.name.replace('_', "-")
 }
 
+/// The environment variables for TLS that have a value.
+fn variables() -> Vec<(String, OsString)> {
+    let read =
+        |name: String| std::env::var_os(&name).filter(|value| !value.is_empty()).map(|value| (name, value));
+    settings().map(Setting::variable).filter_map(read).collect()
+}
+
 impl TlsArgs {
     /// Sets TLS up for this process from the flags alone, as the host contract wants it.
     ///
     /// # Errors
     /// When a value is malformed, or no certificate fits.
     pub fn apply(&self) -> Result<(), String> {
+        if self.0.is_empty() {
+            for (name, _) in variables() {
+                output::print_error(format_args!(
+                    "warning: {name} is ignored and TLS is off, because this command takes its settings from flags alone"
+                ));
+            }
+        }
         self.apply_after(Vec::new())
     }
 
@@ -38,10 +53,7 @@ impl TlsArgs {
     /// # Errors
     /// The same.
     pub fn apply_with_environment(&self) -> Result<(), String> {
-        let read = |name: String| {
-            std::env::var_os(&name).filter(|value| !value.is_empty()).map(|value| (name, value))
-        };
-        self.apply_after(settings().map(Setting::variable).filter_map(read).collect())
+        self.apply_after(variables())
     }
 
     fn apply_after(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
@@ -62,6 +74,8 @@ impl FromArgMatches for TlsArgs {
         let mut flags: Vec<String> = settings()
             .flat_map(|setting| setting.other_name.map(str::to_owned).into_iter().chain([flag(setting)]))
             .collect();
+        // A switch without a value has the default "false" in clap, which would override the other name and the variable.
+        flags.retain(|flag| matches.value_source(flag) == Some(ValueSource::CommandLine));
         flags.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
         Ok(TlsArgs(flags.iter().filter_map(value).collect()))
@@ -127,4 +141,24 @@ pub fn with_certificate(thumbprint: &str, directory: PathBuf) -> Result<Tls, Str
     tls.set_source(CertificateSource::Directory(directory)).map_err(|error| error.to_string())?;
     tls.set_thumbprints(Some(thumbprint), None, false, false).map_err(|error| error.to_string())?;
     Ok(tls)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args as _;
+
+    use super::*;
+
+    #[test]
+    fn only_the_flags_that_were_typed_count() {
+        let given = |words: &[&str]| {
+            let command = TlsArgs::augment_args(Command::new("rsl").no_binary_name(true));
+            TlsArgs::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap().0
+        };
+        assert_eq!(given(&[]), []);
+        for flag in ["--tls-member-names", "--ssl-member-names", "--tls-validate-chain", "--ssl-validate-ca"]
+        {
+            assert_eq!(given(&[flag]), [(flag.to_owned(), OsString::from("on"))]);
+        }
+    }
 }

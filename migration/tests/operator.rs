@@ -11,7 +11,9 @@ use std::time::Duration;
 use migration::host::ports::{self, PortLease};
 use migration::host::{Cluster, Host, HostSettings, Member, Template};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rsl_core::net::admin::{self, Way};
 use rsl_core::net::tls::Thumbprint;
+use rsl_core::wire::admin::{Answer, Edit, Request};
 use serde_json::Value;
 use tempfile::TempDir;
 use test_support::until_ok;
@@ -123,6 +125,18 @@ fn a_member_is_demoted_and_another_one_moves() {
     let (place, leases) = ((primary + 1) % 3, ports::lease(2).unwrap());
     let moved = Member::on_loopback(&moving.id, leases[0].first());
     assert_has(&member("move", &moved.to_string()).unwrap_err(), "does not answer at its new address");
+    // The primary refuses too, although the others are a majority: the tool may reach what the primary does not.
+    let request = Request::Change { edit: Edit::Move(moved.node().unwrap()), force: false };
+    let why = until_ok(|| {
+        let leader = set.write();
+        let socket = set.path(&set.member(leader).id).join("admin.sock");
+        match admin::ask(Way::Socket(&socket), &request, LONG).unwrap().0 {
+            Answer::Failed(why) => Ok(why),
+            Answer::NotPrimary => Err("the primary has changed"),
+            other => panic!("{other:?}"),
+        }
+    });
+    assert_has(&why, &format!("member {} does not answer at its learn port", moved.id));
     let mut second = set.cluster.host(place).settings().clone();
     second.members[place] = moved.clone();
     let settings = HostSettings { member: moved.clone(), ..second };
@@ -151,6 +165,16 @@ fn a_member_is_demoted_and_another_one_moves() {
     set.write();
     assert_has(&member("demote", &moved.id).unwrap_err(), "no majority");
     set.logs(&["administration refused", "asks to demote", "no majority"]);
+}
+
+#[test]
+fn a_member_does_not_move_to_its_namesake_in_another_set() {
+    let [set, other] = [(); 2].map(|()| Set::with(1, &["--admin", "socket"]));
+    // Each set gets its identity a moment after its first election.
+    until_ok(|| {
+        let why = rsl(&["member", "move", text(&set.path("101")), &other.member(0).to_string()]).unwrap_err();
+        if why.contains("belongs to another set") { Ok(()) } else { Err(why) }
+    });
 }
 
 #[test]
@@ -278,6 +302,46 @@ fn a_restore_is_private_and_stays_below_its_directory() {
     }
 }
 
+#[test]
+fn all_that_a_restore_makes_belongs_to_the_owner_of_its_directory() {
+    let base = tempfile::tempdir().unwrap();
+    let [into, linked] = ["into", "into/linked"].map(|name| base.path().join(name));
+    for directory in [&into, &linked] {
+        fs::create_dir(directory).unwrap();
+        // Only root can give it away.
+        let _ = chown(directory, Some(65534), Some(65534));
+    }
+    symlink("linked", into.join("2")).unwrap();
+    let (logs, members) =
+        (text(Path::new(CHECKPOINT).parent().unwrap()), "1@localhost:4000,2@localhost:4002");
+    rsl(&["restore", CHECKPOINT, "--logs", logs, "--members", members, "--into", text(&into)]).unwrap();
+    let owner = |path: &Path| path.metadata().map(|found| (found.uid(), found.gid())).unwrap();
+    for own in [into.join("1"), linked] {
+        assert_eq!((owner(&own), mode(&own)), (owner(&into), 0o700));
+        assert!(["Temp", "rsl.lock", "rsl.owner", "identity.dat"].iter().all(|name| own.join(name).exists()));
+        for path in own.read_dir().unwrap().map(|entry| entry.unwrap().path()) {
+            assert_eq!(owner(&path), owner(&into), "{path:?}");
+            assert!(path.is_dir() || mode(&path) == 0o600, "{path:?}");
+        }
+    }
+}
+
+#[test]
+fn an_id_keeps_the_spaces_that_both_its_options_have() {
+    let lease = ports::lease(1).unwrap();
+    for (own, used) in [(" a", " a"), ("a", "a")] {
+        let data = tempfile::tempdir().unwrap();
+        let own = format!("{own}@127.0.0.1:{}", lease[0].first());
+        // This socket ends the start after the directory is opened.
+        let socket = data.path().join("s".repeat(120));
+        let start = ["replica", "--version=6", "--member-id-in-working-dir=on", "--id", " a", "--self", &own];
+        let said = rsl(&[&start[..], &["--dir", text(data.path()), "--admin", text(&socket)]].concat());
+        assert_has(&said.unwrap_err(), "the path is too long for a socket");
+        let names: Vec<_> = data.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(names, [used]);
+    }
+}
+
 /// An earlier release has taken `off` for the name of a directory.
 #[test]
 fn a_journal_that_is_turned_off_still_gives_its_records_back() {
@@ -326,7 +390,8 @@ fn mistakes_get_a_message_that_names_the_cause() {
         "--admin",
         text(&socket),
     ];
-    let said = rsl(&start).unwrap_err();
+    let said = output(Command::new(RSL).env("RSL_TLS_SUBJECTS", "store").args(start)).unwrap_err();
+    assert_has(&said, "RSL_TLS_SUBJECTS is ignored and TLS is off");
     assert_has(&said, "has spaces around it");
     assert_has(&said, "the path is too long for a socket");
     assert!(!said.contains("on the learn port"), "{said}");

@@ -144,12 +144,12 @@ impl MemberArgs {
                 })
             }
             Command::Move { common, node, force: Force { force } } => common.run("member move", |set| {
-                set.primary()?;
+                let primary = set.primary()?.id();
                 let old = set.node(set.meant(node.id))?.clone();
                 let new = Node { id: old.id, app_port: old.app_port, ..node.voting(old.is_voting()) };
                 if new != old {
                     if !force {
-                        check_move(&old, &new)?;
+                        check_move(&old, &new, set.node(primary)?)?;
                     }
                     change(set, Edit::Move(new.clone()), force)?;
                 }
@@ -384,7 +384,7 @@ mod tests {
         assert_eq!(shown(" 4@10.0.0.4:4000 "), expected("10.0.0.4:4000", 4001));
         assert_eq!(shown("4@rsl-3.set:4000:5000"), expected("rsl-3.set:4000", 5000));
         assert_eq!(shown("4@[FD00:0::4]:4000"), expected("[fd00::4]:4000", 4001));
-        for wrong in ["4@10.0.0:4000", "4@fd00::4:4000", "4@host", "host:4000", "4@[::1]"] {
+        for wrong in ["4@:4000", "4@fd00::4:4000", "4@host", "host:4000", "4@[::1]"] {
             assert!(shown(wrong).is_err(), "{wrong}");
         }
     }

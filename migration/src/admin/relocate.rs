@@ -1,4 +1,5 @@
-//! What `rsl member move` checks before it changes an address. The primary then checks that the new set has a majority.
+//! What `rsl member move` checks before it changes an address. The primary then checks that it reaches the member there, and
+//! that the new set has a majority.
 
 use std::time::Duration;
 
@@ -10,13 +11,20 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const FORCE: &str = "--force makes the change all the same";
 
 /// Refuses unless the member runs at its new address, and only there.
-pub(super) fn check_move(old: &Node, new: &Node) -> Result<(), String> {
+pub(super) fn check_move(old: &Node, new: &Node, primary: &Node) -> Result<(), String> {
     let id = new.id;
     let (_, (status, announcement)) = find(&learn_address(new), PATIENCE).map_err(|why| {
         format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
     })?;
     if status.header.member != id {
         return Err(format!("member {} answers at the new address of member {id}", status.header.member));
+    }
+    let ours = find(&learn_address(primary), PATIENCE).ok().and_then(|(_, (_, own))| own?.claim.settled);
+    let theirs = announcement.and_then(|own| own.claim.settled);
+    if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
+        return Err(format!(
+            "the member {id} at the new address belongs to another set: its set is {theirs}, and this one is {ours}"
+        ));
     }
     if let Some(port) = announcement.map(|own| own.rsl_port).filter(|port| *port != new.rsl_port) {
         return Err(format!("member {id} takes packets on port {port}: correct its address ({FORCE})"));

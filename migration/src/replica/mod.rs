@@ -33,7 +33,7 @@ use rsl_core::replica::{Config, ConfigError, Replica, Setup, StartError, StateMa
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use tracing_subscriber::EnvFilter;
 
-use crate::host::{Dialect, Member, MemberList};
+use crate::host::{Dialect, HostError, Member, MemberList};
 use crate::text_input::values::{duration, listen_address};
 use crate::tls::TlsArgs;
 use crate::{output, signals, text_input};
@@ -59,9 +59,9 @@ pub struct Args {
     #[command(flatten)]
     given: GivenOptions,
     /// The replica's member id.
-    #[arg(long, value_parser = trimmed_id)]
+    #[arg(long)]
     id: String,
-    /// The data directory. Its parent must exist.
+    /// The member directory. Its parent must exist.
     #[arg(long)]
     dir: PathBuf,
     /// The protocol version at the start.
@@ -71,7 +71,7 @@ pub struct Args {
     #[arg(long, value_name = "LIST")]
     members: Vec<MemberList>,
     /// The entry of this node, if it is not among the members.
-    #[arg(long = "self")]
+    #[arg(long = "self", value_parser = own_entry)]
     own: Option<Member>,
     /// Start without a member set (version 4 and later).
     #[arg(long)]
@@ -124,12 +124,10 @@ pub struct Args {
     settings: SettingArgs,
 }
 
-/// The ids in a list of members lose their spaces too.
-fn trimmed_id(text: &str) -> Result<String, std::convert::Infallible> {
-    if text.trim() != text {
-        output::print_error(format_args!("warning: the id {text:?} has spaces around it, which are ignored"));
-    }
-    Ok(text.trim().to_owned())
+/// Reads `--self`, and leaves the spaces around its id to [`Args::trim_id`].
+fn own_entry(text: &str) -> Result<Member, HostError> {
+    let id = text.split('@').next().unwrap_or_default().to_owned();
+    Ok(Member { id, ..text.parse::<Member>()? })
 }
 
 /// Starts a replica with one of the two consensus cores.
@@ -156,7 +154,24 @@ impl Args {
         self.run_core("rsl legacy-model", legacy::start)
     }
 
-    fn run_core(self, name: &str, start: Start) -> ExitCode {
+    /// Drops the spaces around the id, as a list of members does. They stay if `--id` and `--self` have the same ones, because an
+    /// existing directory and its set know the member by that spelling. The library warns about such an id.
+    fn trim_id(&mut self) {
+        if self.own.as_ref().is_some_and(|own| own.id == self.id) {
+            return;
+        }
+        for id in std::iter::once(&mut self.id).chain(self.own.as_mut().map(|own| &mut own.id)) {
+            if id.trim() != id.as_str() {
+                output::print_error(format_args!(
+                    "warning: the id {id:?} has spaces around it, which are ignored"
+                ));
+                *id = id.trim().to_owned();
+            }
+        }
+    }
+
+    fn run_core(mut self, name: &str, start: Start) -> ExitCode {
+        self.trim_id();
         if let Err(why) = self.tls.apply() {
             output::print_error(format_args!("{name}: {why}"));
             return ExitCode::from(TLS_FAILED);

@@ -10,18 +10,22 @@ use rsl_core::types::{MemberId, Node};
 use super::{explain, explained, unquoted};
 use crate::output;
 
-/// Reads a time with a unit. A bare number has the `unit` that the option has always had.
-fn time(text: &str, unit: &str, allowed: &RangeInclusive<Duration>) -> Result<Duration, String> {
+/// Reads a time with a unit. A bare number has the unit that the option has always had, of which a second has `per_second`.
+fn time(text: &str, per_second: f64, allowed: &RangeInclusive<Duration>) -> Result<Duration, String> {
     let text = unquoted(text);
-    let with_unit = text.parse::<f64>().map_or_else(|_| text.to_owned(), |number| format!("{number}{unit}"));
-    let time = forms::duration(&with_unit).map_err(|form| explained(&format!("expected is {form}"), text))?;
+    let time = match text.parse::<f64>() {
+        Ok(number) => Duration::try_from_secs_f64(number / per_second).ok(),
+        Err(_) => {
+            Some(forms::duration(text).map_err(|form| explained(&format!("expected is {form}"), text))?)
+        }
+    };
     let [low, high] = [allowed.start(), allowed.end()].map(|limit| humantime::format_duration(*limit));
-    if allowed.contains(&time) { Ok(time) } else { Err(format!("it has to be {low} to {high}")) }
+    time.filter(|time| allowed.contains(time)).ok_or_else(|| format!("it has to be {low} to {high}"))
 }
 
 /// A parser for a time within these limits. A bare number means seconds.
 pub fn duration(allowed: RangeInclusive<Duration>) -> impl Fn(&str) -> Result<Duration, String> + Clone {
-    move |text| time(text, "s", &allowed)
+    move |text| time(text, 1.0, &allowed)
 }
 
 /// A parser for a time that is a whole number of seconds.
@@ -35,7 +39,7 @@ pub fn seconds(allowed: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Str
 
 /// A parser for a time up to `most`. A bare number means milliseconds.
 pub fn milliseconds(most: Duration) -> impl Fn(&str) -> Result<Duration, String> + Clone {
-    move |text| time(text, "ms", &(Duration::ZERO..=most))
+    move |text| time(text, 1000.0, &(Duration::ZERO..=most))
 }
 
 /// Reads the id of a member.
@@ -65,9 +69,14 @@ pub fn address(text: &str) -> Result<Address, String> {
 /// # Errors
 /// When the text is no address, or its name does not resolve.
 pub fn resolve(text: &str) -> Result<Vec<SocketAddr>, String> {
-    let address = address(text)?;
-    let port = address.learn_port.filter(|port| *port != 0).unwrap_or(address.port);
-    let found = (address.host(), port).to_socket_addrs().map_err(|error| format!("{text}: {error}"))?;
+    let found = match address(text) {
+        Ok(address) => {
+            let port = address.learn_port.filter(|port| *port != 0).unwrap_or(address.port);
+            (address.host(), port).to_socket_addrs().map_err(|error| format!("{text}: {error}"))?
+        }
+        // The system also takes an IPv6 address with a scope, or without brackets.
+        Err(why) => unquoted(text).to_socket_addrs().map_err(|_| why)?,
+    };
     let mut found: Vec<SocketAddr> = found.collect();
     found.sort_by_key(SocketAddr::is_ipv6);
     Ok(found)
@@ -78,8 +87,7 @@ pub fn resolve(text: &str) -> Result<Vec<SocketAddr>, String> {
 /// # Errors
 /// Like [`resolve`].
 pub fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    // Only this form can have the scope of an IPv6 address.
-    text.parse().or_else(|_| resolve(text)?.first().copied().ok_or_else(|| format!("{text} has no address")))
+    resolve(text)?.first().copied().ok_or_else(|| format!("{text} has no address"))
 }
 
 /// Warns about members that are probably mistyped.
@@ -98,6 +106,8 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_secs(90)), "{text}");
         }
         assert_eq!(parse(".5"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse("0.3333333333"), Ok(Duration::from_nanos(333_333_333)));
+        assert_eq!(parse("0.001"), Ok(Duration::from_millis(1)));
         assert_eq!(parse("2h").unwrap_err(), "it has to be 1ms to 1h");
         assert!(["", "0", "-1", "soon", "NaN", "1e99"].iter().all(|wrong| parse(wrong).is_err()));
         assert_eq!((seconds(0..=600)("2m"), seconds(0..=600)("1.5s").is_err()), (Ok(120), true));
@@ -117,5 +127,15 @@ mod tests {
         }
         assert_eq!(listen_address("localhost:5000"), Ok(learn_port));
         assert_eq!(address("localhost").unwrap_err(), "localhost: no port; expected is HOST:PORT");
+    }
+
+    #[test]
+    fn what_only_the_system_reads_is_an_address_too() {
+        let first = |text| resolve(text).unwrap()[0].to_string();
+        assert_eq!(first("::1:4001"), "[::1]:4001");
+        assert_eq!(first("[::1%1]:4001"), "[::1%1]:4001");
+        #[cfg(target_os = "linux")]
+        assert_eq!(first("127.1:4001"), "127.0.0.1:4001");
+        assert!(resolve("localhost").unwrap_err().contains("no port"));
     }
 }

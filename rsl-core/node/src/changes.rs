@@ -29,6 +29,8 @@ pub enum Check {
     Majority,
     /// So does each member that is added or gets its vote.
     Newcomers,
+    /// And each member whose address changes answers at the new one.
+    Moved,
 }
 
 /// Why a change of the members was not proposed.
@@ -47,7 +49,7 @@ pub enum ChangeRefused {
     /// These members would not take part, and the others are no majority.
     #[error("the new set would have no majority: {}", absences(.0))]
     NoMajority(Vec<(MemberId, Absence)>),
-    /// These new members would not take part.
+    /// These new or moved members would not take part.
     #[error("{}", absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
@@ -246,8 +248,13 @@ fn judge(
         );
     }
     let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
-    absent.retain(|(member, _)| votes(members, *member) > votes(present, *member));
-    if check == Check::Newcomers && !absent.is_empty() {
+    let place = |set: &MemberSet, member| set.get(member).map(|node| node.voting(true));
+    absent.retain(|(member, why)| {
+        let has_moved = check == Check::Moved && place(members, *member) != place(present, *member);
+        // The acknowledgements from a new address count only after the change.
+        votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
+    });
+    if check >= Check::Newcomers && !absent.is_empty() {
         Err(ChangeRefused::Newcomers(absent))
     } else {
         Ok(())

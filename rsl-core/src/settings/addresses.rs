@@ -32,14 +32,12 @@ impl Value for Listen {
     const FORM: &str = "an address, such as 10.0.0.1, :: or [::1]:4000";
 
     fn parse(text: &str) -> Result<Option<Listen>, Bad> {
-        if let Ok(address) = text.parse() {
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        if let Ok(address) = text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, 0))) {
             return Ok(Some(Listen(address)));
         }
-        let without_port = match text.parse() {
-            Ok(IpAddr::V6(ip)) => format!("[{ip}]:0"),
-            _ => format!("{text}:0"),
-        };
-        let address: Address = text.parse().or_else(|_| without_port.parse()).map_err(|_| Bad::Form)?;
+        let address: Address =
+            text.parse().or_else(|_| format!("{text}:0").parse()).map_err(|_| Bad::Form)?;
         let ip = address.known_ip().filter(|_| address.learn_port.is_none()).ok_or(Bad::Form)?;
         Ok(Some(Listen(SocketAddr::new(ip, address.port))))
     }
@@ -152,6 +150,8 @@ mod tests {
         assert_eq!(listens([10, 0, 0, 1], "", " 0.0.0.0:5000 "), "0.0.0.0:5000 5005");
         assert_eq!(listens([10, 0, 0, 1], "", "LocalHost:5000"), "127.0.0.1:5000 5005");
         assert_eq!(listens([10, 0, 0, 1], "", "::1"), "[::1]:4000 4005");
+        assert_eq!(listens([10, 0, 0, 1], "", "[127.0.0.1]"), "127.0.0.1:4000 4005");
+        assert_eq!(listens([10, 0, 0, 1], "", "localhost"), "127.0.0.1:4000 4005");
         assert_eq!(listens([10, 0, 0, 1], "", "Off"), "10.0.0.1:4000 4005");
     }
 }

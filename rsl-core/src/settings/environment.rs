@@ -38,7 +38,10 @@ fn doubt(written: &str) -> Option<String> {
 impl Setup {
     /// Takes the settings that environment variables have, such as `RSL_ELECTION_DELAY`. An empty one counts as not set. One that
     /// changes a value is logged, as a warning if the program has chosen that value. One with an unknown name or a wrong value is
-    /// logged and ignored, but a wrong value for TLS makes the start fail.
+    /// logged and ignored.
+    ///
+    /// The start reads the variables for TLS, and fails if their values are wrong. It ignores them with a warning if the program turns
+    /// TLS on itself, by a call or by a setting, or has set the same setting.
     #[must_use]
     pub fn environment(self) -> Setup {
         unknown_variables().iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -50,12 +53,12 @@ impl Setup {
         for (row, setting) in ALL.iter().enumerate() {
             let variable = setting.variable();
             let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };
+            if setting.is_for_tls() {
+                self.tls_variables.push((row, text));
+                continue;
+            }
             if let Err(error) = self.config.set(setting.name, &variable, &text) {
-                if setting.is_for_tls() {
-                    self.wrong_variable = Some(error);
-                } else {
-                    tracing::error!(%error, "{variable} is ignored");
-                }
+                tracing::error!(%error, "{variable} is ignored");
                 continue;
             }
             let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);

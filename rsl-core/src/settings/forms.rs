@@ -50,9 +50,7 @@ impl FromStr for Address {
         let learn_port = learn_port.map(number).transpose().map_err(|_| "bad learn port")?;
         let (ip, host_name) = match host.parse() {
             Ok(ip) => (ip, name.map(str::to_owned)),
-            Err(_) if host.chars().all(|found| found.is_ascii_digit() || found == '.') => {
-                return Err("no IPv4 address or host name");
-            }
+            Err(_) if host.is_empty() => return Err("no IPv4 address or host name"),
             Err(_) if host.contains(|found: char| found.is_whitespace() || "@[]".contains(found)) => {
                 return Err("the host name has a space, a bracket or an `@`");
             }
@@ -131,6 +129,14 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
         if node.ip.is_unspecified() && node.host().is_empty() {
             continue;
         }
+        if host.parse::<Ipv4Addr>().is_err()
+            && host.chars().all(|found| found.is_ascii_digit() || found == '.')
+        {
+            doubts.push(format!(
+                "the host {host:?} of member {id:?} is no plain IPv4 address, so it is looked up as a name, and the system may take it \
+                 for another address than you mean. Write four numbers up to 255, without leading zeroes"
+            ));
+        }
         for (port, kind) in [(node.rsl_port, "packet port"), (node.effective_learn_port(), "learn port")] {
             if let Some((other, other_kind)) = users.insert((host.clone(), port), (node.id, kind)) {
                 doubts.push(format!(
@@ -158,6 +164,8 @@ mod tests {
         for (text, ip, learn_port, name) in [
             (" 10.0.0.1 : 4000 ", "10.0.0.1", None, None),
             ("10.0.0.1:4000:5000/A.example", "10.0.0.1", Some(5000), Some("A.example")),
+            ("127.1:4000", "0.0.0.0", None, Some("127.1")),
+            ("192.168.001.100:4000", "0.0.0.0", None, Some("192.168.001.100")),
             ("LocalHost:4000", "0.0.0.0", None, Some("LocalHost")),
             ("db_1.set:4000:5000/#non-voting", "0.0.0.0", Some(5000), Some("db_1.set#non-voting")),
             ("[FD00:0::4]:4000:5000", "0.0.0.0", Some(5000), Some("fd00::4")),
@@ -170,26 +178,15 @@ mod tests {
             };
             assert_eq!(text.parse(), Ok(expected));
         }
-        for wrong in [
-            "",
-            "a",
-            ":1",
-            "a:",
-            "a:65536",
-            "10.0.0:1",
-            "::1:1",
-            "fd00::4:1",
-            "[::1]",
-            "a b:1",
-            "a:1/b",
-            "[::1]:1:2:3",
-        ] {
+        for wrong in
+            ["", "a", ":1", "a:", "a:65536", "::1:1", "fd00::4:1", "[::1]", "a b:1", "a:1/b", "[::1]:1:2:3"]
+        {
             assert!(wrong.parse::<Address>().is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn overlapping_ports_and_spaces_around_an_id_are_named() {
+    fn likely_mistakes_in_members_are_named() {
         let doubts = |members: &[(&str, &str)]| {
             let node =
                 |(id, address): &(&str, &str)| address.parse::<Address>().unwrap().node(id.parse().unwrap());
@@ -202,6 +199,8 @@ mod tests {
             overlap.contains("is the learn port of member \"1\" and the packet port of member \"2\""),
             "{overlap}"
         );
+        assert!(doubts(&[("1", "127.1:4000")]).starts_with("the host \"127.1\" of member \"1\" is no plain"));
+        assert_eq!(doubts(&[("1", "0.0.0.0:4000/10.0.0.1")]), "");
         assert!(doubts(&[("1", "a:4000:4000")]).starts_with("ports overlap: port 4000"));
         assert!(doubts(&[("1\r", "a:4000")]).starts_with("the member id \"1\\r\" has spaces around it"));
     }

@@ -1,6 +1,6 @@
 //! The arguments for starting a replica.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,8 @@ pub struct Setup {
     pub(crate) config: Config,
     /// The rows of the settings that were set by name. Their values were chosen, even if they equal the defaults.
     pub(crate) named: Vec<usize>,
-    /// An environment variable for TLS that makes no sense. The start fails with it, because it must not run in plain text.
-    pub(crate) wrong_variable: Option<ConfigError>,
+    /// The rows and the values of the environment variables for TLS. Only the start knows whether the program has TLS of its own.
+    pub(crate) tls_variables: Vec<(usize, OsString)>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
@@ -64,7 +64,7 @@ impl Setup {
         Setup {
             config,
             named: Vec::new(),
-            wrong_variable: None,
+            tls_variables: Vec::new(),
             version,
             node,
             members: None,
@@ -158,7 +158,7 @@ impl Setup {
     }
 
     /// Sets the TLS settings of this replica. Default: those of the process, [`Tls::process`]. The settings `tls_thumbprints` and
-    /// `tls_subjects` replace both.
+    /// `tls_subjects` replace both if the program sets them. Environment variables do not replace a TLS that is on.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Setup {
         self.tls = tls;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 
 use super::value::{Bad, Value};
-use super::{Config, ConfigError, Setting, Setup};
+use super::{ALL, Config, ConfigError, Setting, Setup};
 use crate::net::tls::Tls;
 
 /// The digits of the shortest thumbprint.
@@ -98,21 +98,40 @@ pub fn configure_tls<'a>(
 impl Setup {
     /// Gives the replica a TLS of its own, if its settings ask for one.
     pub(crate) fn with_named_tls(mut self) -> Result<Setup, ConfigError> {
-        self.wrong_variable.take().map_or(Ok(()), Err)?;
+        self.take_tls_variables()?;
         if self.config.asks_for_tls()? {
             self.tls = Tls::plain();
             self.config.turn_on(&self.tls)?;
         }
         Ok(self)
     }
+
+    /// A variable that was left over, or is meant for the tool, must not replace or weaken what the program has chosen.
+    fn take_tls_variables(&mut self) -> Result<(), ConfigError> {
+        let has_own = self.tls.is_enabled() || self.tls.is_refusing() || self.config.accepts_somebody();
+        for (row, text) in std::mem::take(&mut self.tls_variables) {
+            let variable = ALL[row].variable();
+            if has_own || self.named.contains(&row) {
+                tracing::warn!("{variable} is ignored, because the program has its own settings for TLS");
+            } else {
+                self.config.set(ALL[row].name, &variable, &text)?;
+                tracing::info!(new = %text.to_string_lossy().trim(), "{variable} overrides the default");
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Config {
+    const fn accepts_somebody(&self) -> bool {
+        self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
+    }
+
     /// Incomplete settings are an error: whoever has given them expects TLS, and must not get plain text.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
-        let accepts_somebody = self.tls_thumbprints.is_some() || self.tls_subjects.is_some();
+        let accepts_somebody = self.accepts_somebody();
         let has_others = self.tls_certificates.is_some()
-            || self.tls_validate_chain == Some(true)
+            || self.tls_validate_chain.is_some()
             || self.tls_member_names
             || self.tls_end_refused;
         let why = match (&self.tls_subjects, &self.tls_issuers) {
@@ -156,7 +175,7 @@ impl Config {
 mod tests {
     use super::super::tests::setup;
     use super::*;
-    use crate::net::tls::fixture::{Authority, Place};
+    use crate::net::tls::fixture::{Authority, Place, pinned};
 
     fn is_on(settings: &[(&str, &str)]) -> Result<bool, String> {
         let setup = settings.iter().try_fold(setup(), |setup, (name, value)| setup.set(name, value));
@@ -183,6 +202,8 @@ mod tests {
         for (settings, cause) in [
             (&[source][..], "tls_thumbprints is not set"),
             (&[("tls_member_names", "on")], "tls_thumbprints is not set"),
+            (&[("tls_validate_chain", "false")], "tls_thumbprints is not set"),
+            (&[("tls_validate_chain", "false"), ("tls_thumbprints", " ")], "tls_thumbprints is not set"),
             (&[source, ("tls_subjects", "a")], "tls_issuers is not set"),
             (&[source, ("tls_thumbprints", &issuer)], "no certificate with a private key"),
             (&[("tls_thumbprints", ",")], "40 or 64"),
@@ -195,5 +216,60 @@ mod tests {
     fn a_wrong_variable_does_not_leave_the_replica_in_plain_text() {
         let setup = setup().variables(|name| (name == "RSL_TLS_THUMBPRINTS").then(|| "12".into()));
         assert!(setup.with_named_tls().unwrap_err().to_string().starts_with("RSL_TLS_THUMBPRINTS is"));
+    }
+
+    fn with_variable(setup: Setup, name: &str, value: &str) -> Setup {
+        setup.variables(|asked| (asked == name).then(|| value.into()))
+    }
+
+    #[test]
+    fn a_variable_changes_nothing_in_the_tls_of_a_program() {
+        let (own, other) = (Authority::new("root").issue("own"), Authority::new("root").issue("other"));
+        let (_, place) = pinned(&own, &own);
+        let refusing = Tls::plain();
+        refusing.set_thumbprints(Some("12"), None, false, false).unwrap_err();
+        let by_name = setup().set("tls_certificates", &place.0).unwrap();
+        let by_name = by_name.set("tls_thumbprints", own.thumbprint()).unwrap();
+        for (name, value) in [
+            ("RSL_TLS_THUMBPRINTS", &*other.thumbprint()),
+            ("RSL_TLS_THUMBPRINTS", "off"),
+            ("RSL_TLS_THUMBPRINTS", "12"),
+            ("RSL_TLS_SUBJECTS", "other"),
+            ("RSL_TLS_VALIDATE_CHAIN", "off"),
+            ("RSL_TLS_CHECK_REVOCATION", "off"),
+            ("RSL_TLS_CERTIFICATES", "dir:elsewhere"),
+            ("RSL_TLS_MEMBER_NAMES", "on"),
+        ] {
+            let started = with_variable(by_name.clone(), name, value).with_named_tls().unwrap();
+            assert!(started.tls.is_enabled() && started.config == by_name.config, "{name}");
+
+            let (tls, _certificates) = pinned(&own, &own);
+            for tls in [tls, refusing.clone()] {
+                let before = with_variable(setup().tls(tls.clone()), name, value);
+                let after = with_variable(setup(), name, value).tls(tls.clone());
+                for started in [before, after].map(|setup| setup.with_named_tls().unwrap()) {
+                    // The program's later calls still reach the replica.
+                    for yes in [true, false] {
+                        tls.set_member_names(yes);
+                        assert_eq!(started.tls.checks_members(), yes, "{name}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn variables_turn_tls_on_and_keep_what_the_program_has_set() {
+        let own = Authority::new("root").issue("own");
+        let (_, place) = pinned(&own, &own);
+        let read = |name: &str| match name {
+            "RSL_TLS_THUMBPRINTS" => Some(own.thumbprint().into()),
+            "RSL_TLS_CERTIFICATES" => Some(place.0.clone().into()),
+            "RSL_TLS_MEMBER_NAMES" => Some("off".into()),
+            _ => None,
+        };
+        let setup = setup().set("tls_member_names", "on").unwrap().variables(read);
+        let started = setup.with_named_tls().unwrap();
+        assert!(started.tls.is_enabled() && started.tls.checks_members());
     }
 }

@@ -240,7 +240,7 @@ impl Disk for OsDisk {
         if mode == OpenMode::Read && file.metadata()?.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        Ok(Arc::new(OsFile { file, resized: AtomicBool::new(false), needs_cache: AtomicBool::new(false) }))
+        Ok(OsDisk::adopt(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -290,12 +290,39 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(directory.join(LOCK_FILE))?;
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        OsDisk::lock_with(directory, |path| options.open(path))
+    }
+}
+
+/// For a disk that opens its files in another way.
+#[doc(hidden)]
+impl OsDisk {
+    /// Takes over an open file.
+    #[must_use]
+    pub fn adopt(file: File) -> Arc<dyn DiskFile> {
+        Arc::new(OsFile { file, resized: AtomicBool::new(false), needs_cache: AtomicBool::new(false) })
+    }
+
+    /// Options that refuse a symbolic link at the end of a path.
+    #[cfg(unix)]
+    #[must_use]
+    pub fn without_links() -> OpenOptions {
+        let mut options = OpenOptions::new();
+        std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, libc::O_NOFOLLOW);
+        options
+    }
+
+    /// Like [`Disk::lock`]. `open` opens a file for writing, and creates it if it is missing.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn lock_with(
+        directory: &Path,
+        open: impl Fn(&Path) -> io::Result<File>,
+    ) -> Result<Box<dyn DirLock>, LockError> {
+        let file = open(&directory.join(LOCK_FILE))?;
         // The owner is named in a separate file, because Windows does not allow reading a locked file.
         let owner = directory.join(OWNER_FILE);
         let deadline = Instant::now() + sys::LOCK_PATIENCE;
@@ -316,7 +343,8 @@ impl Disk for OsDisk {
         let program = std::env::current_exe().unwrap_or_default();
         let text = format!("process {} ({})\n", std::process::id(), program.display());
         // The text only helps the operator of a second replica. The start continues without it.
-        let _ = File::create(owner).and_then(|mut file| file.write_all(text.as_bytes()));
+        let _ =
+            open(&owner).and_then(|mut file| file.set_len(0).and_then(|()| file.write_all(text.as_bytes())));
         let directory_id = sys::file_id(&fs::metadata(directory)?);
         Ok(Box::new(OsLock { file, directory: directory.to_owned(), directory_id }))
     }

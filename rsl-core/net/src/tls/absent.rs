@@ -23,6 +23,7 @@ impl Tls {
     pub fn plain() -> Tls { Tls::default() }
     pub fn process() -> Tls { Tls::default() }
     pub const fn is_enabled(&self) -> bool { false }
+    pub const fn is_refusing(&self) -> bool { false }
     pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
     pub const fn checks_members(&self) -> bool { false }
     pub(crate) const fn ends_refused(&self) -> bool { false }

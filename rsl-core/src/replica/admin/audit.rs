@@ -9,18 +9,18 @@ use crate::wire::admin::{Answer, Edit, Request};
 /// Keeps senders that repeat themselves from filling the log.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
+    /// By the name of the sender. With a key for each request, one sender could take the places of all others.
     refusals: Mutex<LogLimit<String>>,
     /// The line of the last accepted request.
     last: Mutex<String>,
 }
 
 impl Audit {
-    /// Anybody who reaches the port can cause this, so the same line comes once a minute.
+    /// Anybody who reaches the port can cause this, so each sender gets one line a minute.
     pub(super) fn not_permitted(&self, now: Instant, sender: &Requester, request: &Request, why: &str) {
-        let line = line(sender, request);
-        let allowed = self.refusals.lock().allows(now, line.clone());
+        let allowed = self.refusals.lock().allows(now, sender.name.clone());
         if let Some(left_out) = allowed {
-            tracing::warn!(left_out, "administration refused: {line}: {why}");
+            tracing::warn!(left_out, "administration refused: {}: {why}", line(sender, request));
         }
     }
 
@@ -80,6 +80,7 @@ fn change(edit: &Edit) -> String {
 mod tests {
     use super::*;
     use crate::net::admin::Caller;
+    use crate::types::MemberId;
 
     #[test]
     fn the_text_of_a_sender_stays_text() {
@@ -89,5 +90,15 @@ mod tests {
             line(&sender, &Request::Change { edit, force: true }),
             r#"a\n\u001b[2J asks to remove member "1\"\nINFO forged", by force"#
         );
+    }
+
+    #[test]
+    fn one_sender_cannot_hide_the_refusals_of_another() {
+        let (audit, sender) = (Audit::default(), Requester { caller: Caller::Other, name: "a".to_owned() });
+        for number in 1..100 {
+            audit.not_permitted(Instant(0), &sender, &Request::Transfer(MemberId::from_number(number)), "no");
+        }
+        let allows = |name: &str| audit.refusals.lock().allows(Instant(0), name.to_owned());
+        assert_eq!([allows("a"), allows("b")], [None, Some(0)]);
     }
 }

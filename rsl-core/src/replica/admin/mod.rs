@@ -103,9 +103,9 @@ impl Administration {
         }
         self.audit.accepted(sender, request);
         let answer = match request {
-            Request::Change { edit, force } => {
-                self.change(edit, if *force { Check::Nothing } else { Check::Newcomers })
-            }
+            Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
+            Request::Change { edit: edit @ Edit::Move(_), .. } => self.change(edit, Check::Moved),
+            Request::Change { edit, .. } => self.change(edit, Check::Newcomers),
             Request::Transfer(member) if self.replica.is_primary() || *member == shared.node.id => {
                 self.replica.hand_over_to(*member);
                 Answer::Done

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
 use super::private::{PrivateDisk, inherit, make_private};
@@ -65,12 +65,13 @@ fn replace_backup(
     write: impl FnOnce(BackupFile<'_>) -> io::Result<Decree>,
 ) -> io::Result<Decree> {
     let (path, earlier) = target(path)?;
+    let private = Arc::new(PrivateDisk::ForBackup(OnceLock::new()));
     let protect = |temporary: &Path, stage| {
         let Some(earlier) = earlier.as_ref().filter(|_| stage == Stage::Written) else { return Ok(()) };
-        let file = fs::File::options().write(true).open(temporary)?;
+        let file = private.reopen(temporary)?;
         inherit(&file, earlier).and_then(|()| file.sync_all())
     };
-    let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForBackups);
+    let disk: Arc<dyn Disk> = Arc::<PrivateDisk>::clone(&private);
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
 }
 
@@ -95,8 +96,18 @@ pub fn restore_with_token(
     token: &str,
 ) -> Result<SetId, BackupError> {
     let disk: Arc<dyn Disk> = Arc::new(PrivateDisk::ForMembers);
-    tools::restore_with_token(&disk, backup, own, crate::settings::without_stand_ins(members), token)
-        .inspect(|_| make_private(own))
+    let members = crate::settings::without_stand_ins(members);
+    fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
+}
+
+/// Has `fill` make a member directory, and closes it to other users. If `own` is a symbolic link, only its present target is used.
+fn fill_privately(
+    own: &Path,
+    fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,
+) -> Result<SetId, BackupError> {
+    let target = own.is_symlink().then(|| own.canonicalize().ok()).flatten();
+    let own = target.as_deref().unwrap_or(own);
+    fill(own).inspect(|_| make_private(own))
 }
 
 /// Finds the cut in the logs of the member directory `logs`, which continue a backup. Only reads.
@@ -122,10 +133,6 @@ pub fn restore_to_point(
     let bits = u128::from(random()) << 64 | u128::from(random() | 1);
     let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    point
-        .make(
-            own,
-            NewMember { id, members: &crate::settings::without_stand_ins(members), token, directory, now },
-        )
-        .inspect(|_| make_private(own))
+    let members = &crate::settings::without_stand_ins(members);
+    fill_privately(own, |own| point.make(own, NewMember { id, members, token, directory, now }))
 }

@@ -1,37 +1,55 @@
 //! Keeps copies of a state from the other users of the machine. On Windows, a new file has the permissions of its directory.
+//!
+//! Root may run these tools in a directory that another user can write, and that user can put a link in the place of any name. So
+//! owners and permissions are changed through open files, and a file that is written is never a symbolic link.
 
 use std::fs;
 use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use crate::format::TEMP_DIRECTORY;
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk};
 
 /// The disk of the operating system, on which only the owner can open a new file. That holds from its creation on, because somebody
 /// who has opened it while it was empty could read it later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum PrivateDisk {
-    /// New files belong to this process.
-    ForBackups,
-    /// New files belong to the owner of their directory, so that root can fill a directory for the user of a service.
+    /// For the one new file of a backup, which belongs to this process. It stays open here, so that its name is used only once.
+    ForBackup(OnceLock<fs::File>),
+    /// New files and directories belong to the owner of the directory above them, so that root can fill a directory for the user of a
+    /// service.
     ForMembers,
+}
+
+impl PrivateDisk {
+    fn create(&self, path: &Path) -> io::Result<fs::File> {
+        let file = for_writing().create_new(true).open(path)?;
+        match self {
+            PrivateDisk::ForBackup(kept) => drop(kept.set(file.try_clone()?)),
+            PrivateDisk::ForMembers => give_away(&file, path),
+        }
+        Ok(file)
+    }
+
+    /// Opens an existing file for writing.
+    pub(super) fn reopen(&self, path: &Path) -> io::Result<fs::File> {
+        match self {
+            PrivateDisk::ForBackup(kept) => kept.get().ok_or(io::ErrorKind::NotFound)?.try_clone(),
+            PrivateDisk::ForMembers => for_writing().open(path),
+        }
+    }
 }
 
 impl Disk for PrivateDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        #[cfg(unix)]
-        if mode == OpenMode::Create {
-            let file = fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
-            let directory = path.parent().and_then(|directory| directory.metadata().ok());
-            if let Some(directory) = directory.filter(|_| *self == PrivateDisk::ForMembers) {
-                // Only root may give a file away, and only root needs to.
-                let _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
-            }
-            return OsDisk.open(path, OpenMode::Write);
+        match mode {
+            OpenMode::Read => OsDisk.open(path, mode),
+            OpenMode::Write => self.reopen(path).map(OsDisk::adopt),
+            OpenMode::Create => self.create(path).map(OsDisk::adopt),
         }
-        OsDisk.open(path, mode)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -47,7 +65,17 @@ impl Disk for PrivateDisk {
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        OsDisk.create_dir(directory)
+        // Whoever opens a member directory deletes all files in this one.
+        if directory.ends_with(TEMP_DIRECTORY) && directory.is_symlink() {
+            return Err(io::Error::other("it is a symbolic link"));
+        }
+        if fs::create_dir(directory).is_err() {
+            // It may exist already.
+            return OsDisk.create_dir(directory);
+        }
+        #[cfg(unix)]
+        give_away(&open_directory(directory)?, directory);
+        Ok(())
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
@@ -59,14 +87,45 @@ impl Disk for PrivateDisk {
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
-        OsDisk.lock(directory)
+        OsDisk::lock_with(directory, |path| match self.create(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.reopen(path),
+            created => created,
+        })
     }
 }
+
+fn for_writing() -> fs::OpenOptions {
+    #[cfg(unix)]
+    let mut options = OsDisk::without_links().mode(0o600).clone();
+    #[cfg(not(unix))]
+    let mut options = fs::OpenOptions::new();
+    options.read(true).write(true);
+    options
+}
+
+#[cfg(unix)]
+fn open_directory(path: &Path) -> io::Result<fs::File> {
+    let directory = OsDisk::without_links().read(true).open(path)?;
+    if directory.metadata()?.is_dir() { Ok(directory) } else { Err(io::ErrorKind::NotADirectory.into()) }
+}
+
+/// Gives what was just created at `path` to the owner of the directory above it.
+#[cfg(unix)]
+fn give_away(new: &fs::File, path: &Path) {
+    if let Some(above) = path.parent().and_then(|above| above.metadata().ok()) {
+        // Only root may give a file away, and only root needs to.
+        let _ = fchown(new, Some(above.uid()), Some(above.gid()));
+    }
+}
+
+#[cfg(not(unix))]
+const fn give_away(_: &fs::File, _: &Path) {}
 
 /// Closes a member directory to other users, so that the files which its replica writes later are private too.
 pub fn make_private(directory: &Path) {
     #[cfg(unix)]
-    let closed = fs::set_permissions(directory, fs::Permissions::from_mode(0o700));
+    let closed =
+        open_directory(directory).and_then(|open| open.set_permissions(fs::Permissions::from_mode(0o700)));
     #[cfg(not(unix))]
     let closed = io::Result::Ok(());
     // The root of a volume may belong to somebody else, who has decided who enters it.
@@ -90,4 +149,62 @@ pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()>
 #[cfg(not(unix))]
 pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()> {
     file.set_permissions(earlier.permissions())
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::super::write_state_backup;
+    use super::*;
+    use crate::format::{LOCK_FILE, OWNER_FILE};
+    use crate::settings::forms::Address;
+    use crate::types::{Decree, MemberId, MemberSet};
+
+    fn set_mode(path: &Path, mode: u32) {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn mode(path: &Path) -> u32 {
+        path.metadata().unwrap().mode() & 0o777
+    }
+
+    #[test]
+    fn a_backup_changes_only_the_file_that_it_has_created() {
+        let place = tempfile::tempdir().unwrap();
+        let [backup, other] = ["backup", "other"].map(|name| place.path().join(name));
+        for (file, mode) in [(&backup, 0o660), (&other, 0o600)] {
+            fs::write(file, "earlier").unwrap();
+            set_mode(file, mode);
+        }
+        let replace_new_file = |state: &mut dyn io::Write| {
+            let mut files = place.path().read_dir()?.map(|entry| entry.unwrap().path());
+            let new = files.find(|file| ![&backup, &other].contains(&file)).unwrap();
+            fs::remove_file(&new)?;
+            symlink(&other, &new)?;
+            state.write_all(b"state")
+        };
+        let node = "127.0.0.1:4000".parse::<Address>().unwrap().node(MemberId::from_number(1));
+        let members = MemberSet { nodes: vec![node], ..MemberSet::default() };
+        write_state_backup((Decree(1), 1, members), replace_new_file, &backup).unwrap();
+        assert_eq!((mode(&other), fs::read(&other).unwrap()), (0o600, b"earlier".to_vec()));
+    }
+
+    #[test]
+    fn no_link_in_a_member_directory_is_followed() {
+        let [own, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (own, other, disk) = (own.path(), elsewhere.path().join("other"), PrivateDisk::ForMembers);
+        fs::write(&other, "kept").unwrap();
+        set_mode(elsewhere.path(), 0o755);
+
+        symlink(&other, own.join(OWNER_FILE)).unwrap();
+        assert!(disk.open(&own.join(OWNER_FILE), OpenMode::Write).is_err());
+        drop(disk.lock(own).unwrap());
+        fs::rename(own.join(OWNER_FILE), own.join(LOCK_FILE)).unwrap();
+        assert!(disk.lock(own).is_err());
+        symlink(elsewhere.path(), own.join(TEMP_DIRECTORY)).unwrap();
+        assert!(disk.create_dir(&own.join(TEMP_DIRECTORY)).is_err());
+        make_private(&own.join(TEMP_DIRECTORY));
+        assert_eq!((mode(elsewhere.path()), fs::read(&other).unwrap()), (0o755, b"kept".to_vec()));
+    }
 }
