@@ -1387,7 +1387,7 @@ inline Result<void> restore_backup(const std::filesystem::path& backup, const Se
     });
 }
 
-// Like restore_backup, and adds the commands after the backup from the data directory of an old member. Returns the first position that
+// Like restore_backup, and adds the commands after the backup from the directory of an old member. Returns the first position that
 // is left out, which has to be the same for all members.
 inline Result<Position> restore_backup_until(const std::filesystem::path& backup, const std::filesystem::path& logs, const Until& until,
                                              const Settings& settings, const std::string& token = "") {

@@ -298,7 +298,7 @@ typedef struct rsl_restore {
   const char *backup;
   // NULL, or any text that tells this set from an earlier one of the same backup. It is the same for all members.
   const char *token;
-  // NULL, or the data directory of an old member. Its commands after the backup are restored, too.
+  // NULL, or the member directory of an old member. Its commands after the backup are restored, too.
   const char *logs;
   // With logs: the first command that is left out, unless its decree is 0.
   struct rsl_position until_position;

@@ -151,8 +151,8 @@ fn common() -> Result<Vec<Entry>> {
 fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
     let mut entries = vec![document("LICENSE"), document("README.md"), document("CHANGELOG.md")];
-    for from in ["docs", "docs/adr", "docs/spec", "docs/pictures"] {
-        entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &["md", "svg", "png"])?);
+    for from in ["docs", "docs/adr", "docs/spec", "docs/pictures", "docs/monitoring"] {
+        entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &["md", "svg", "png", "yml", "json"])?);
     }
     Ok(entries)
 }

@@ -276,7 +276,7 @@ pub struct rsl_restore {
     pub backup: *const c_char,
     /// NULL, or any text that tells this set from an earlier one of the same backup. It is the same for all members.
     pub token: *const c_char,
-    /// NULL, or the data directory of an old member. Its commands after the backup are restored, too.
+    /// NULL, or the member directory of an old member. Its commands after the backup are restored, too.
     pub logs: *const c_char,
     /// With logs: the first command that is left out, unless its decree is 0.
     pub until_position: rsl_position,
