@@ -224,8 +224,9 @@ impl PacketService {
         events: &mut Vec<NetEvent>,
     ) {
         for place in self.peers.with_address(address).collect::<Vec<_>>() {
+            let has_answered = self.peers.host(place).has_answered;
             let peer = self.peers.at(place);
-            if peer.report_unreachable(now) {
+            if peer.report_unreachable(now, has_answered) {
                 tracing::info!(peer = %peer.node.id, address = %real(address), %reason, "no connection to a peer");
                 events.push(NetEvent::Unreachable(peer.node.id));
             }

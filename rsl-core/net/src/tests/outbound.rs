@@ -109,6 +109,28 @@ fn connecting_is_retried_while_something_waits() {
     assert_eq!(host.net.deadline(), None);
 }
 
+/// A fail-over begins with this report, so an earlier one must not hold it back.
+#[test]
+fn the_end_of_a_connection_with_answers_is_always_reported() {
+    let mut host = Host::start(ip(243));
+    let (peer, address) = listener(ip(244));
+    host.net.set_peers(1, &[node(2, address)]);
+    for count in 1..=2 {
+        host.send(Destination::AllPeers, &query(1));
+        let mut stream = accept(&mut host, &peer);
+        receive(&mut host, &mut stream, packet(&query(1)).len());
+        std::io::Write::write_all(
+            &mut stream,
+            &packet(&Message::VoteAccepted(Header { member: member(2), ..header(1) })),
+        )
+        .unwrap();
+        host.decrees(count);
+        drop(stream);
+        host.until("the break", |host| !host.net.links()[0].connected);
+        assert_eq!(host.unreachable.len(), count);
+    }
+}
+
 /// The service does not reconnect too often to a peer that accepts and closes connections [HARD-26].
 #[test]
 fn a_peer_that_closes_at_once_is_not_stormed() {
