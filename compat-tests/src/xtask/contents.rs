@@ -152,7 +152,11 @@ fn documents() -> Result<Vec<Entry>> {
     let document = |path: &str| copy(&format!("share/doc/rsl/{path}"), root().join(path));
     let mut entries = vec![document("LICENSE"), document("README.md"), document("CHANGELOG.md")];
     for from in ["docs", "docs/adr", "docs/spec", "docs/pictures", "docs/monitoring"] {
-        entries.extend(directory(&format!("share/doc/rsl/{from}"), from, &["md", "svg", "png", "yml", "json"])?);
+        entries.extend(directory(
+            &format!("share/doc/rsl/{from}"),
+            from,
+            &["md", "svg", "png", "yml", "json"],
+        )?);
     }
     Ok(entries)
 }

@@ -208,7 +208,7 @@ impl BatchDelay {
         let all = self.sent.saturating_add(waiting);
         // Some clients may be slow or may send nothing more.
         let wanted = (all - all / 8).min(self.full);
-        // If requests arrive independently of the answers, enough of them arrive within three quarters of the last
+        // If requests arrive independently of the answers, enough of them arrive within five eighths of the last
         // vote's duration. If nearly all waiting requests were in the last vote, their clients wait for answers and
         // get more time.
         let patience = if waiting <= self.sent / 4 { vote } else { vote * 5 / 8 }.min(LONGEST_WAIT);
