@@ -195,7 +195,10 @@ fn deleted_files_are_replaced() {
         let mut set = Three::serving();
         let place = set.secondary();
         if deletes_directory {
-            fs::remove_dir_all(set.directory(place)).unwrap();
+            // The member would create new files in a directory that is deleted file by file.
+            let deleted = set.directory(place).with_extension("deleted");
+            fs::rename(set.directory(place), &deleted).unwrap();
+            fs::remove_dir_all(deleted).unwrap();
         } else {
             fs::remove_file(set.directory(place).join("0.log")).unwrap();
         }
