@@ -278,6 +278,28 @@ pub fn build_legacy_api_host() -> Result<PathBuf> {
     Ok(program)
 }
 
+/// The C++ host and the samples that are one file each: name, language and source. The host is first.
+///
+/// # Errors
+/// When a directory cannot be read.
+pub fn programs() -> Result<Vec<(String, Language, PathBuf)>> {
+    let host = root().join("compat-tests/cpp/host/main.cc");
+    let mut programs = vec![("rsl-host".to_owned(), Language::Cpp(11), host)];
+    for directory in ["compat-tests/c/samples", "compat-tests/cpp/samples"] {
+        for entry in std::fs::read_dir(root().join(directory)).context(directory)? {
+            let path = entry?.path();
+            let (name, language) = match path.file_name().and_then(|name| name.to_str()?.rsplit_once('.')) {
+                Some((name, "c")) => (name.to_owned(), Language::C),
+                Some((name, "cc")) => (name.to_owned(), Language::Cpp(11)),
+                _ => continue,
+            };
+            programs.push((name, language, path));
+        }
+    }
+    programs[1..].sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(programs)
+}
+
 /// Builds the C++ host and the samples under `target/cpp/`; gives their paths, the host first.
 ///
 /// # Errors
@@ -285,24 +307,10 @@ pub fn build_legacy_api_host() -> Result<PathBuf> {
 pub fn build_programs(release: bool) -> Result<Vec<PathBuf>> {
     let (library, output) = (library(release)?, target().join("cpp"));
     std::fs::create_dir_all(&output)?;
-    let mut programs = vec![("rsl-host".to_owned(), root().join("compat-tests/cpp/host/main.cc"))];
-    for directory in ["compat-tests/c/samples", "compat-tests/cpp/samples"] {
-        for entry in std::fs::read_dir(root().join(directory)).context(directory)? {
-            let path = entry?.path();
-            if let (Some("c" | "cc"), Some(stem)) =
-                (path.extension().and_then(|e| e.to_str()), path.file_stem().and_then(|s| s.to_str()))
-            {
-                programs.push((stem.to_owned(), path.clone()));
-            }
-        }
-    }
-    programs[1..].sort();
     // Put in their place when they are whole: another test may be starting one of them.
     let stage = tempfile::Builder::new().prefix("build-").tempdir_in(&output)?;
     let mut built = Vec::new();
-    for (name, source) in programs {
-        let is_c = source.extension().is_some_and(|extension| extension == "c");
-        let language = if is_c { Language::C } else { Language::Cpp(11) };
+    for (name, language, source) in programs()? {
         let (new, program) = (stage.path().join(&name), output.join(&name));
         let build = Build::new(language).arg("-O1");
         build.program(&[build.object(&source)?], &library, &new)?;

@@ -1,7 +1,6 @@
 //! The Windows build, for `cargo xtask windows` and the tests of it: where it is, how programs are compiled against it and
 //! run under Wine.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -152,28 +151,4 @@ pub fn read_object(file: &Path, options: &[&str]) -> Result<String> {
     let output = output.context("llvm-readobj-19 (apt-get install llvm-19)")?;
     ensure!(output.status.success(), "llvm-readobj: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
-}
-
-/// The C++ host and the samples: name and source. The host is first.
-///
-/// # Errors
-/// When a directory cannot be read.
-pub fn programs() -> Result<Vec<(OsString, PathBuf)>> {
-    let mut programs = vec![(OsString::from("rsl-host"), root().join("compat-tests/cpp/host/main.cc"))];
-    for directory in ["compat-tests/c/samples", "compat-tests/cpp/samples"] {
-        for entry in std::fs::read_dir(root().join(directory)).context(directory)? {
-            let path = entry?.path();
-            if let Some(stem) = path.file_stem() {
-                programs.push((stem.to_owned(), path.clone()));
-            }
-        }
-    }
-    programs[1..].sort();
-    Ok(programs)
-}
-
-/// The language of a source by its name.
-#[must_use]
-pub fn language(source: &Path) -> Language {
-    if source.extension().is_some_and(|extension| extension == "c") { Language::C } else { Language::Cpp(11) }
 }

@@ -231,6 +231,25 @@ fn windows_cpp_programs() {
     }
 }
 
+/// Every test of `rsl_replicated.h` passes over the DLL.
+#[test]
+#[ignore = "needs the Windows build"]
+fn windows_replicated_in_cpp() {
+    let (source, exe) = (root().join("compat-tests/cpp/replicated/main.cc"), bin().join("replicated.exe"));
+    program(Language::Cpp(20), std::slice::from_ref(&source), &exe).unwrap();
+    let text = std::fs::read_to_string(source).unwrap();
+    let tests: Vec<&str> = text.split("{\"").skip(1).map(|entry| entry.split('"').next().unwrap()).collect();
+    assert!(tests.contains(&"writes"), "the table of tests was not found: {tests:?}");
+    let failure = |test: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let words = [test, dir.path().to_str().unwrap(), &free_port(), &free_port(), &free_port()];
+        let (code, text) = output(&exe, &words);
+        (code != Some(0) || !text.ends_with("done\n")).then(|| format!("{test}: {code:?} {text}"))
+    };
+    let failures: Vec<String> = tests.into_iter().filter_map(failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
 /// [CABI-12] A path in the process's code page finds the file and comes back in that code page; the C ABI takes UTF-8.
 #[test]
 #[ignore = "needs the Windows build"]

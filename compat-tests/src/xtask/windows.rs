@@ -10,7 +10,8 @@ use super::steps::{self, Outcome, Steps};
 use super::test::{UNIT_TESTED, own_tests};
 use super::{windows_arm, windows_headers, windows_libraries, windows_package};
 use crate::golden;
-use crate::windows::{TARGET, cross, cross_target, directory, language, program, programs};
+use crate::native::programs;
+use crate::windows::{TARGET, cross, cross_target, directory, program};
 
 /// Builds everything, and with `test` tests it; only the steps with one of `only` in their name. True when all went well.
 pub(crate) fn run(test: bool, only: Vec<String>) -> Result<bool> {
@@ -57,9 +58,9 @@ pub(crate) fn build() -> Result<()> {
     }
     windows_libraries::import_library(&to, "x64")?;
     windows_libraries::static_library(&to)?;
-    for (name, source) in programs()? {
+    for (name, language, source) in programs()? {
         let output = to.join(name).with_extension("exe");
-        program(language(&source), &[source], &output)?;
+        program(language, &[source], &output)?;
         println!("{}", output.display());
     }
     Ok(())
