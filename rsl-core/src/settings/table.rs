@@ -18,232 +18,262 @@ use crate::types::MemberId;
 settings! {
     // `Config` has a getter for these, and `ConfigBuilder` a setter. The order is that of the legacy table [API-23].
     parameters {
-        /// After a replica has accepted another member as the new primary, it starts no election of its own for this time.
+        /// After a replica has accepted another member as the new primary, the replica waits at least this long before it starts an
+        /// election.
         new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
-        /// An idle primary sends a heartbeat at least this often. A member whose application has declined to lead also waits this long
-        /// before it tries again. Without `fast_failover`, the default of new services is at most a third of `election_delay`.
+        /// An idle primary sends a heartbeat at least this often. If the application refuses to let its member become primary, the member
+        /// also waits this long before it tries again. When `fast_failover` is off, new services lower the default interval to a third of
+        /// `election_delay` if that is shorter.
         heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
-        /// A secondary starts an election when it has heard nothing from the primary for this time. If you set it, `fast_failover` is off
-        /// unless you turn that on too.
+        /// This is the election timeout: a secondary starts an election when it has received nothing from the primary for this long.
+        /// Setting `election_delay` changes the default of `fast_failover` to `off`.
         election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec", under First;
-        /// The random time that is added to the election delay is at most this long.
+        /// Each member lengthens or shortens its `election_delay` by a random amount. This setting is the upper limit of that amount.
         max_election_randomize: Duration = "1 s", in "0 s" ..= "2147483647 s", legacy "m_maxElectionRandomizeSec";
-        /// A replica that starts or catches up asks the other members for their status at this interval.
+        /// While a replica is starting or catching up, it asks the other members for their status at this interval.
         initialize_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
-        /// During an election, the candidate repeats its request to disconnected members at this interval.
+        /// During an election, the candidate resends its request for votes at this interval to the members that are disconnected.
         prepare_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
-        /// The primary sends a log entry again to disconnected members at this interval.
+        /// If a member is disconnected, the primary retries sending a log entry to that member at this interval.
         vote_retry_interval: Duration = "3 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
-        /// The primary steps down when no majority has accepted a log entry within this time [DEC-2].
+        /// The primary steps down if one of its log entries is still uncommitted after this time [DEC-2].
         vote_max_outstanding_interval: Duration = "480 s", in "1 s" ..= "1 h", legacy "m_voteMaxOutstandingIntervalSec";
-        /// A primary that needs a checkpoint asks the other members for one at this interval.
+        /// The primary normally copies its checkpoints from other members. While a checkpoint is due, the primary asks those members for
+        /// one at this interval.
         checkpoint_query_interval: Duration = "5 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_cPQueryRetryIntervalSec";
-        /// A replica saves a checkpoint at this interval, even if its log is short. With `off` or zero, only the length of the log causes
-        /// checkpoints.
+        /// A replica saves a checkpoint at this interval, even if its log is short. With `off` or zero, the replica saves a checkpoint only
+        /// when its log file reaches `max_log_len`.
         max_checkpoint_interval: Duration = "0 s", in "0 s" ..= "9223372036854775807 s", legacy "m_maxCheckpointIntervalSec";
-        /// After a change of the members, a replica invites the members of the new configuration at this interval.
+        /// After a membership change, a replica sends the members of the new configuration an invitation to join. It repeats the invitation
+        /// at this interval.
         join_messages_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
-        /// When a log file has about this size, the replica starts a new file and saves a checkpoint. A larger value means fewer
-        /// checkpoints and a longer restart.
+        /// When a log file reaches about this size, the replica starts a new file and saves a checkpoint. With a larger value, checkpoints
+        /// are less frequent, but a restart takes longer.
         max_log_len: ByteSize = "100 MiB", in "1 MiB" ..= "100 GiB", legacy "m_maxLogLenMB", under First;
-        /// A replica drops a packet, or ends a copy to another member, when it could send nothing of it for this time.
+        /// If sending to another member makes no progress for this long, the replica drops the packet or aborts the transfer.
         send_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_sendTimeoutSec";
-        /// A member that copies log entries, a checkpoint or a state asks another source when the first one is silent for this time. The
-        /// primary also sends a log entry again to connected members at this interval.
+        /// This timeout applies when a member fetches log entries, a checkpoint or a state from another member. If no data arrives for this
+        /// long, the fetching member tries a different member. The primary also uses this interval to resend an unacknowledged log entry to
+        /// connected members.
         receive_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_receiveTimeoutSec";
-        /// This size limits four buffers, each on its own. A replica that is catching up keeps this much of newly received log entries, and
-        /// drops them if there are more. A replica accepts and proposes no further entries while more than this waits to be written to its
-        /// log. The primary refuses requests that other members forward while this much waits in its queue. It is also the default of
-        /// `execution_queue_size`.
+        /// This limit applies separately to three buffers. The first buffer holds new log entries that arrive while a replica is catching
+        /// up, and is discarded when it overflows. The second buffer holds entries that wait to be written to the log. While that buffer is
+        /// full, the replica neither accepts nor proposes entries. The third buffer holds requests that other members have forwarded to the
+        /// primary. While that buffer is full, the primary refuses forwarded requests.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
-        /// The library only checks that the value is within its limits, as the legacy library does.
+        /// The library checks that the value is within its limits, and otherwise ignores it. The legacy library does the same.
         max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog", under NoEffect;
-        /// The primary skips a member for which this many packets already wait. With pipelining, a connected member still gets the log
-        /// entries that are in flight.
+        /// When this many packets are queued for one member, the primary queues no further packets for that member. With protocol version
+        /// 7, log entries for a connected member are exempt from this limit.
         max_outstanding_per_replica: u32 = "10", in "1" ..= "2147483647", legacy "m_maxOutstandingPerReplica";
         /// A replica keeps this many checkpoint files.
         max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints", under First;
         /// A checkpoint that is larger than this raises an alert. `off` or zero turns the alert off.
         max_checkpoint_size: ByteSize = "0 GiB", in "0 GiB" ..= "2147483647 GiB", legacy "m_maxCheckpointSizeGB";
-        /// The replica raises an alert when the free space on its disk is less than this many checkpoints need. `off` or zero turns the
-        /// alert off.
+        /// The replica raises an alert when its disk has too little free space for this many checkpoints. `off` or zero turns the alert
+        /// off.
         min_checkpoint_space_file_count: u32 = "0", new "3", in "0" ..= "2147483647", legacy "m_minCheckpointSpaceFileCount";
-        /// A replica keeps this many log files, and deletes an older one only when a checkpoint covers it. If the application keeps its
-        /// state on disk, the other members can catch up from all of these files.
+        /// A replica keeps this many log files. It deletes an older file only when a checkpoint includes all entries of that file. If the
+        /// application keeps its state on disk, a lagging member can catch up from any of the retained files.
         max_logs: u32 = "10", in "1" ..= "2147483647", legacy "m_maxLogs", under First;
-        /// The size at which a log file ends varies at random by up to this percentage of `max_log_len`.
+        /// The replica varies `max_log_len` at random, by up to this percentage in either direction.
         log_len_randomize_percent: u32 = "20", in "0" ..= "100", legacy "m_logLenRandomize";
-        /// A random time of up to this percentage is added to `election_delay`, so that the members do not all start an election at once.
+        /// Each member varies its `election_delay` at random, by up to this percentage in either direction. The variation keeps the members
+        /// from starting elections at the same moment.
         election_randomize_percent: u32 = "10", in "0" ..= "100", legacy "m_electionRandomize";
-        /// A fast read may ask for a state that is at most this many log entries ahead of the replica, and waits for it.
+        /// A fast read is a read of the local state, and names a log entry that the state must include. If the replica has not applied that
+        /// entry yet, the read waits. If the replica is behind by more than this many entries, the read is refused.
         fast_read_threshold: u32 = "0", in "0" ..= "2147483647", legacy "m_fastReadSeqThreshold", under Ported;
-        /// Up to this much of committed log entries stays in memory until the application has applied them. Zero means the value of
-        /// `max_cache_len`.
+        /// Committed log entries stay in memory until the application has applied them. This setting limits their total size in memory.
+        /// With zero, the limit is `max_cache_len`.
         execution_queue_size: ByteSize = "0 MiB", in "0 MiB" ..= "2147483647 MiB", legacy "m_inMemoryExecutionQueueSizeMB";
-        /// This many threads serve fast reads. Zero means one thread for each logical processor.
+        /// This is the number of threads that serve fast reads, which are reads of the local state. Zero means one thread for each logical
+        /// processor.
         reader_threads: u32 = "1", in "0" ..= "100", legacy "m_numReaderThreads", under Ported;
-        /// No packet between members, and so no request, can be larger than this. Give every member the same value. The library adds 1 KiB
-        /// for headers, and treats a value above 2047 MiB as 2047 MiB [HARD-2].
+        /// This is the maximum size of a packet between members, and therefore also of a request. Give every member the same value. The
+        /// library allows an extra 1 KiB for headers. A value above 2047 MiB counts as 2047 MiB [HARD-2].
         max_message_size: ByteSize = "100 MiB", in "1 MiB" ..= "2147483647 MiB", legacy "m_maxMessageSizeMB", under First;
         /// A packet that is larger than this raises an alert. `off` or zero turns the alert off.
         max_message_alert_size: ByteSize = "0 MiB", in "0 MiB" ..= "2147483647 MiB", legacy "m_maxMessageAlertSizeMB";
-        /// The replica may start an election although it has not applied all committed log entries yet.
+        /// The replica may start an election even before it has applied all committed log entries.
         promote_while_catching_up: bool = "off", legacy "m_allowPrimaryPromotionWhileCatchingUp", under Ported;
-        /// The replica keeps its files in a member directory, which is named after its id, below the data directory. With `off`, the files
-        /// are directly in the data directory [API-25].
+        /// The replica stores its files in a subdirectory of the data directory, named after the member id. With `off`, the files are
+        /// directly in the data directory [API-25].
         member_id_in_working_dir: bool = "on", legacy "m_addMemberIdToWorkingDir";
-        /// The library has no asynchronous reads that it could cancel.
+        /// This setting would cancel asynchronous disk reads, but the library makes no such reads.
         cancel_disk_io: bool = "on", legacy "m_cancelDiskIo", under NoEffect;
-        /// The replica looks at the flag of `set_accept_messages` instead of asking the application about each message [API-83].
+        /// With `off`, the replica asks the application whether to accept each message. With `on`, the application decides for all messages
+        /// at once by calling `set_accept_messages` [API-83].
         use_global_accept_flag: bool = "off", new "on", legacy "m_useGlobalAcceptMessagesFlag", under Ported;
-        /// A replica without a set joins the set that another member bootstraps, if the list of members names both of them [HARD-308]
-        /// [DEC-15].
+        /// When one member bootstraps a new set, it sends the member list to the other listed members. With this setting, a replica that
+        /// has no set yet accepts the list and joins. The list must name both the sender and the receiver [HARD-308] [DEC-15].
         remote_bootstrap: bool = "on", under Ported;
     }
 
     // `Setup` has a setter for these, with an argument of the type after `by`.
     options {
-        /// A fast read never runs while the application executes a request [API-78].
+        /// The replica never runs a fast read (a read of the local state) while the application is executing a request [API-78].
         serialize_fast_reads: bool = "off", also "serialize-fastreads", by bool, under Ported;
-        /// Heartbeats always continue while a callback of the application blocks [API-52].
+        /// Whatever the value, the replica continues to send heartbeats while a callback of the application blocks [API-52].
         independent_heartbeat: bool = "off", by bool, under NoEffect;
-        /// The replica listens on all addresses of the machine, and lets the system choose the source address of its own connections
-        /// [API-13].
+        /// The replica listens on all addresses of the machine. For outgoing connections, it lets the operating system choose the source
+        /// address [API-13].
         listen_on_all: bool = "off", also "listen-all", by bool, under Ported;
-        /// The replica listens on this address instead of the one at which the other members reach it, for example behind NAT. `::` means
-        /// all IPv4 and IPv6 addresses. If you also give a port, the learn port moves by the same distance.
+        /// The replica listens on this address instead of its address in the member list. You need this behind NAT, for example. `::` means
+        /// all IPv4 and IPv6 addresses. If you also give a port, both of the replica's ports move. For example, with port 5000, a member
+        /// that is listed with the ports 4000 and 4001 listens on 5000 and 5001.
         listen: Option<Listen> = "", under First;
-        /// This turns TLS on. The replica accepts the certificates with these thumbprints, and presents the first of them whose key it has.
-        /// Commas separate the thumbprints.
+        /// A comma-separated list of thumbprints turns TLS on. The replica accepts peers whose certificate has one of these thumbprints.
+        /// The replica itself presents the first listed certificate whose private key it has.
         tls_thumbprints: Option<Thumbprints> = "", also "ssl-thumbs", under Tls;
-        /// This turns TLS on. The replica accepts every certificate that has one of these subjects and is signed by one of `tls_issuers`. A
-        /// subject is the common name without `CN=`. Commas separate the subjects; if a subject contains a comma, end each subject with a
-        /// semicolon.
+        /// A comma-separated list of subjects turns TLS on. The replica accepts a certificate if its subject is in this list and its issuer
+        /// is in `tls_issuers`. Write each subject as the common name without `CN=`. If a subject contains a comma, end each subject with a
+        /// semicolon instead.
         tls_subjects: Option<Subjects> = "", under Tls;
-        /// These are the thumbprints of the authorities that may sign a certificate for `tls_subjects`.
+        /// This setting lists the thumbprints of certificate authorities. A certificate that matches `tls_subjects` must be signed by one
+        /// of these authorities.
         tls_issuers: Option<Thumbprints> = "", under Tls;
-        /// The replica reads its certificates and keys from here: `dir:PATH`, `file:PATH` or `winstore:LocalMachine/NAME`. If it is not
-        /// set, the variable `RSL_TLS_CERTS` is used, and else `/etc/rsl/certs` or the store `MY` of Windows.
+        /// This setting tells the replica where its certificates and keys are: `dir:PATH`, `file:PATH` or `winstore:LocalMachine/NAME`.
+        /// Without the setting, the replica uses the variable `RSL_TLS_CERTS`. Without that variable, it uses `/etc/rsl/certs`, or the
+        /// certificate store `MY` on Windows.
         tls_certificates: Option<Source> = "", also "ssl-certificates", under Tls;
-        /// A certificate must also be valid at present and lead to a trusted root. If it is not set, it is on with `tls_subjects` and off
-        /// without.
+        /// The replica accepts a certificate only if it is within its validity period and chains to a trusted root. The default is `on` if
+        /// you set `tls_subjects`, and `off` otherwise.
         tls_validate_chain: Option<bool> = "", also "ssl-validate-ca", under Tls;
-        /// While chains are validated, a certificate on a revocation list is refused.
+        /// The replica refuses a certificate that is on a revocation list. This check runs only if `tls_validate_chain` is on.
         tls_check_revocation: bool = "on", under Tls;
-        /// The certificate of a member must name that member, in the alternative name `URI:rsl:member:ID`. A stolen certificate then cannot
-        /// speak for another member.
+        /// Each member's certificate must contain that member's id, as the subject alternative name `URI:rsl:member:ID`. An attacker who
+        /// steals one member's certificate then cannot impersonate another member.
         tls_member_names: bool = "off", also "ssl-member-names", under Tls;
-        /// When changed certificates or revocation lists no longer accept a peer, its open connections end too.
+        /// The replica closes its open connections to a peer as soon as it stops accepting that peer's certificate, for example after a
+        /// revocation.
         tls_end_refused: bool = "off", also "ssl-end-refused", under Tls;
-        /// The replica recognizes a member by its TLS certificate, whatever address the connection comes from. You need this behind source
-        /// NAT or a sidecar. **A copy of a member that runs elsewhere with that certificate is then accepted too**.
+        /// The replica identifies a member by its TLS certificate, and does not check which address the connection comes from. You need
+        /// this setting behind source NAT or a sidecar proxy. **If a copy of a member runs on another machine with the same certificate,
+        /// the replica accepts that copy too**.
         known_by_certificate: bool = "off", by bool, under Tls;
-        /// This turns administration on, so that `rsl member`, `rsl backup` and similar commands can reach the replica. `socket` opens the
-        /// local socket `admin.sock` in the member directory, and a path opens it elsewhere; on Windows that file names a pipe. `tls`
-        /// accepts commands over the network from a certificate with the alternative name `URI:rsl:admin`.
+        /// This setting lets administrative commands, such as `rsl member` and `rsl backup`, connect to the replica. With the value
+        /// `socket`, the replica opens the local socket `admin.sock` in its member directory. With a path as the value, it opens the socket
+        /// at that path. On Windows, the socket is replaced by a file that holds the name of a pipe. With the value `tls`, the replica
+        /// accepts commands over the network. The client's certificate must then have the subject alternative name `URI:rsl:admin`.
         admin: Option<Admin> = "", under First;
-        /// The primary refuses a change of the members unless a majority of the new members is working. With `off`, it makes the change and
-        /// logs a warning.
+        /// The primary makes a membership change only if a majority of the resulting set is working. With `off`, the primary makes the
+        /// change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
-        /// A new set begins only when all of its first members have answered. With `off`, a majority is enough; then a member that loses
-        /// its disk can begin the set a second time, together with a member that has never run. `Replicated` in C++ and C# turns it on.
+        /// A new set begins to serve only when all of its initial members are running. With `off`, a majority is enough, which risks losing
+        /// data. A member that has lost its disk could then form a second, empty set with a member that has never run. In C++ and C#,
+        /// `Replicated` turns this setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
-        /// The member with this id asks to become primary whenever it has followed another primary for ten seconds.
+        /// The member with this id requests a leadership transfer whenever another member has been its primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;
-        /// Many sets on the same machines get their primaries on different machines. Each set prefers the member that a hash of the
-        /// members' addresses selects. A member that has become primary through a transfer to it by name stays primary. Every
-        /// member needs the setting, and `preferred_primary` overrides it.
+        /// If many sets run on the same machines, this setting spreads their primaries over those machines. Each set picks a preferred
+        /// primary from a hash of its members' addresses. If you transfer leadership to a member that you name, that member stays primary.
+        /// Turn the setting on at every member. `preferred_primary` overrides this setting.
         spread_primaries: bool = "off", by bool;
-        /// The thread that runs the protocol also applies the requests, which saves a thread switch. Turn it on if the application keeps
-        /// its state in memory, needs only microseconds for a request, and has no thread-local state. That thread is the library's
-        /// own, and has a stack of 2 MiB. A replica with shared threads ignores the setting.
+        /// The replica applies requests on its protocol thread, which saves a thread switch. Use this setting only for an in-memory state
+        /// that applies a request in microseconds. The application must not rely on thread-local variables. The library creates the
+        /// protocol thread itself, with a stack of 2 MiB. A replica that uses `shared_threads` ignores this setting.
         apply_on_loop: bool = "off", by bool;
-        /// An election takes milliseconds. A secondary starts one as soon as its connection to the primary closes, provided that a majority
-        /// has lost the primary too. Heartbeats need no disk, so an idle set writes nothing, and secondaries apply a request as soon as it
-        /// is committed. **Do not use it if your service builds leases on the election delay**. For that reason, it is off by default when
-        /// you set `election_delay`.
+        /// A secondary starts an election as soon as its connection to the primary closes, without waiting for `election_delay`. The
+        /// election takes milliseconds, but goes ahead only if a majority has lost contact with the primary. With this setting, heartbeats
+        /// are not written to the log, so an idle set writes nothing to disk. Secondaries also apply each request as soon as it is
+        /// committed. **Turn this setting off if your service has leases that assume that a fail-over takes at least `election_delay`**. To
+        /// protect such services, the default changes to `off` when you set `election_delay`.
         fast_failover: bool = "off", new "on", by bool;
-        /// The replica watches whether the application keeps applying log entries. On any member, `/healthz` fails when the application
-        /// stands still for 30 s. With `fast_failover`, the primary also steps down when its application stands still for
-        /// `majority_timeout` while another member's continues, and it slows the writes when no secondary applies them fast enough to take
-        /// over. Turn it off if a callback may block for long.
+        /// The replica detects an application that has stopped applying log entries. After 30 s without progress, the health check
+        /// `/healthz` fails. If `fast_failover` is on too, the primary takes two further measures. First, it steps down if its application
+        /// is stuck for `majority_timeout` while another member's application makes progress. Second, it slows down writes if all
+        /// secondaries are too slow at applying them, so that a secondary stays ready to take over. Turn this setting off if your callbacks
+        /// may block for a long time.
         watch_execution: bool = "off", new "on", by bool;
-        /// The primary answers consistent reads without asking the other members, because a majority has promised to elect nobody else for
-        /// this time. A fail-over then takes at least this long. **No clock may run a tenth too fast or too slow, or stand still** as in a
-        /// paused virtual machine. Every member needs the setting. Before you restart a member with a shorter time, wait for the longer
-        /// one.
+        /// This setting turns on leader leases, and gives their duration. During a lease, the primary answers consistent reads without
+        /// contacting other members, because a majority has promised not to elect a new primary. A fail-over therefore takes at least as
+        /// long as a lease. **Every member's clock must run at the right speed, within 10%, and must never stop**. A clock can stop when a
+        /// virtual machine is paused, for example. Every member needs the setting. To shorten the lease on a member, stop the member and
+        /// wait for the old lease duration. Then start the member with the new value.
         read_lease: Option<Duration> = "", by Duration, under First;
-        /// A member of a `Replicated` stops serving and voting when its application has given other answers than the majority. With `off`,
-        /// the difference is only reported, because equal answers may be encoded differently. A member whose state has another digest stops
-        /// in any case.
+        /// The members of a `Replicated` service compare the answers that their applications return. With this setting, a member stops
+        /// serving and voting if its answers differ from those of the majority. With `off`, the member only reports the difference, because
+        /// the cause may be harmless: the same answer encoded in two ways. If a member's state digest differs from that of the majority,
+        /// the member stops regardless of this setting.
         stop_if_answers_differ: bool = "off", by bool;
-        /// The secondaries save their checkpoints one after the other, so that one of them is always free to become primary.
+        /// The secondaries save their checkpoints one at a time. That way, a secondary that is not busy saving can take over if the primary
+        /// fails.
         save_in_turn: bool = "off", new "on", by bool;
-        /// After the replica has copied a checkpoint or has handed leadership over, it restarts inside the process instead of ending. It
-        /// aborts its requests, calls `notify_status(false)` if it was primary, and calls `load_state`. **`load_state` must then replace
-        /// the whole state of an object that was in use**, even if there is no checkpoint [DEC-3] [DEC-13] [HARD-380] [HARD-321].
+        /// After copying a checkpoint or transferring leadership, a replica has to restart. With this setting, the replica restarts inside
+        /// the running process instead of shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.
+        /// The replica then calls `load_state` on the existing application object. **`load_state` must discard all of the object's old
+        /// state**, even if there is no checkpoint to load [DEC-3] [DEC-13] [HARD-380] [HARD-321].
         reload_in_place: bool = "off", new "on", by bool, under Ported;
-        /// A primary that has handed leadership over continues as a secondary and keeps its state, so `load_state` is not called.
-        /// `Replicated` turns it on [HARD-321].
+        /// After a leadership transfer, the old primary continues as a secondary without a restart. It keeps its state, and does not call
+        /// `load_state`. `Replicated` turns this setting on [HARD-321].
         step_down_in_place: bool = "off", by bool, under Ported;
-        /// The replica never calls `accept_message_from_replica`. That saves two thread switches for each log entry [DEC-14].
+        /// The replica accepts messages without calling the application's `accept_message_from_replica`. Skipping that callback saves two
+        /// thread switches for each log entry [DEC-14].
         accept_all_messages: bool = "off", new "on", by bool, under Ported;
-        /// Callbacks keep the order that the main thread of the legacy library gives them. The first `resolve_node` of each member returns
-        /// before the replica asks the application anything else, and a new primary sends nothing during `notify_status(true)`. The legacy
-        /// interfaces for C, C++ and C# turn it on.
+        /// The replica runs callbacks in the same order as the legacy library does. It waits for the first `resolve_node` call for each
+        /// member to return before it asks the application anything else. A new primary sends no messages until `notify_status(true)` has
+        /// returned. The legacy interfaces for C, C++ and C# turn this setting on.
         legacy_main_thread: bool = "off", by bool, under Ported;
-        /// The replica fills its log file with zeroes in advance, which makes a request a fifth to a third faster. After a power failure,
-        /// the replica must start with the same setting. **Use it only in sets without legacy members**: a legacy replica must not serve
-        /// the zeroes that a crash leaves behind. `rsl convert --truncate` removes them [DEC-20].
+        /// The replica fills its log file with zeroes in advance, which makes requests a fifth to a third faster. Do not change this
+        /// setting between a power failure and the next start. **Use the setting only in sets without legacy members**. If a legacy replica
+        /// takes over such a log, it sends the zeroes to members that are catching up, and those members fail. `rsl convert --truncate`
+        /// removes the zeroes from a log [DEC-20].
         zeroed_log: bool = "off", new "on", by bool, under Ported;
-        /// As primary, the replica moves an existing set to protocol version 7 once all members know that version. The set then has several
-        /// log entries in flight at a time. **There is no way back**: legacy members cannot participate any more, and releases without
-        /// version 7 cannot read the log.
+        /// When this replica is the primary, it upgrades the set to protocol version 7 as soon as all members support that version. With
+        /// version 7, the set replicates several log entries at a time. **You cannot undo the upgrade**. Legacy members cannot join the
+        /// upgraded set, and releases that lack version 7 cannot read its log.
         pipelining: bool = "off", by bool, under Ported;
-        /// A new set that this replica begins uses protocol version 7 from the start, and so has several log entries in flight at a time.
-        /// An existing set keeps its version.
+        /// If this replica creates a new set, the set uses protocol version 7 from the start. With version 7, the set replicates several
+        /// log entries at a time. An existing set keeps its version.
         found_with_pipelining: bool = "off", new "on", by bool, under Ported;
-        /// A replica whose log is damaged starts anyway. It sets the damaged files aside, and votes again when it has caught up from all
-        /// other members. A running replica also searches its files for damage, and replaces damaged ones by a new checkpoint [HARD-375].
+        /// A replica starts even if its log is damaged, and moves the damaged files aside. It does not vote until it has caught up with all
+        /// other members. A running replica also scans its files for damage. If it finds a damaged file, it gets a new checkpoint so that
+        /// the file is not needed any more [HARD-375].
         repair_damage: bool = "off", new "on", by bool;
         /// With `repair_damage`, the replica reads all its files at this interval to find damage. It reads 8 MiB per second.
         scrub_interval: Duration = "24 h", by Duration;
-        /// The requests that wait may have this size in total, and so may the reads that wait. A single one may always be as large as a
-        /// message. The default is lowered to a quarter of `ulimit -v` if that is less [DEC-16].
+        /// This setting limits the total size of the queued requests. The same limit applies separately to the queued reads. An empty queue
+        /// always accepts one request or read of up to `max_message_size`. If `ulimit -v` limits the process's memory, the default is at
+        /// most a quarter of that limit [DEC-16].
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
-        /// The replica saves or copies a checkpoint at no more than this many bytes per second, so that the log keeps its share of the
-        /// disk. `off` or zero means no limit. Note that a replica applies no log entries while it saves [XFER-36].
+        /// The replica saves or copies a checkpoint at no more than this many bytes per second, which leaves disk bandwidth for the log.
+        /// `off` or zero means no limit. A low rate has a cost, because a replica applies no log entries while it saves [XFER-36].
         checkpoint_rate: ByteSize = "0 MiB", also "checkpoint-rate-mb", by ByteSize;
-        /// A primary steps down when no majority has answered it, or a write to its log has hung, for this time. If it is not set, the
-        /// election delay is used. The time in use is at least 2 s and at most `vote_max_outstanding_interval` [HARD-323].
+        /// The primary steps down if it gets no response from a majority for this long. It also steps down if a write to its log hangs for
+        /// this long. The default is the election delay. The replica adjusts the timeout so that it lies between 2 s and
+        /// `vote_max_outstanding_interval` [HARD-323].
         majority_timeout: Option<Duration> = "", also "majority-timeout-sec", by Duration;
-        /// The replica ends when a write to its log takes longer than this, so that a service manager can act.
+        /// If a write to the log takes longer than this, the replica shuts down, so that a service manager can restart it.
         disk_hang_limit: Option<Duration> = "", also "disk-hang-limit-sec", by Duration;
-        /// The replica shares its threads with the other replicas of its runtime. A single replica is faster with threads of its own, and
-        /// many replicas are faster with shared ones. If it is not set, the runtime decides.
+        /// The replica shares its threads with the other replicas of its `Runtime`, the object that owns their common resources. Dedicated
+        /// threads are faster for a single replica, and shared threads are faster for many replicas. Without this setting, the `Runtime`
+        /// decides which replicas share threads.
         shared_threads: Option<bool> = "", by bool, under Many;
-        /// Callbacks also run on shared threads, even if the service supplies threads of its own. It is meant for hundreds of replicas in
-        /// C, C++ or C#. The application cannot use thread-local state then.
+        /// The replica runs the application's callbacks on shared threads, even if the service supplies threads of its own. Use this
+        /// setting if a program in C, C++ or C# runs hundreds of replicas. The callbacks must then not rely on thread-local variables.
         shared_callbacks: bool = "off", by bool, under Many;
-        /// The replicas of two processes may send their packets over one shared connection. They do so when at least eight replicas share
-        /// threads, and neither TLS nor RDMA is in use. Turn it off if the network treats the ports of the sets differently.
+        /// Two processes may use a single connection for the packets of all their replicas. They do so when at least eight replicas share
+        /// threads. With TLS or RDMA, connections are never shared. Turn this setting off if your network has different rules, such as
+        /// firewall rules, for the ports of different sets.
         trunks: bool = "on", by bool, under Many;
-        /// All replicas of a runtime make their logs durable through a journal in this directory, with one sync for all of them. They then
-        /// share their threads. After a power failure, the next start needs the journal, even if this setting is off by then.
+        /// The replicas of one `Runtime` write their log entries to a shared journal in this directory. A single disk flush then makes the
+        /// entries of all these replicas durable. Replicas that share a journal also share their threads. After a power failure, the
+        /// replica needs the journal to start, even if you have turned this setting off in the meantime.
         journal: Option<PathBuf> = "", under Many;
-        /// The replica makes its log durable through a journal of its own in this directory, which must be in persistent memory. It
-        /// replaces `journal`. A Rust program must also call `rsl_persistent_memory::apply`.
+        /// The replica makes its log entries durable by writing them to a journal file in this directory. The directory must be in
+        /// persistent memory. This setting takes the place of `journal`. A Rust program must also call `rsl_persistent_memory::apply`.
         memory_journal: Option<PathBuf> = "", under Hardware;
-        /// `memory_journal` may be in ordinary memory, such as `/dev/shm`. Use it only for measurements, because a power failure loses
-        /// acknowledged writes.
+        /// This setting allows the directory of `memory_journal` to be in ordinary memory, such as `/dev/shm`. Use the setting only for
+        /// measurements, because a power failure loses acknowledged writes.
         simulated_memory: bool = "off", under Hardware;
-        /// The replica sends packets and copies over RDMA to the members that have it too. The value is the name of a network card, or
+        /// The replica uses RDMA for its traffic to every member that also has this setting. The value is the name of a network card, or
         /// `auto` for the card that has the member's address. A Rust program must also call `rsl_rdma::apply`.
         rdma: Option<String> = "", under Hardware;
-        /// The replica uses `rdma` even though TLS is on. RDMA encrypts nothing.
+        /// The replica uses RDMA even when TLS is on. The traffic over RDMA is not encrypted.
         trust_rdma_network: bool = "off", under Hardware;
-        /// The two busiest threads of the replica never sleep, and **take a whole processor each**. The value lists the processors, such as
-        /// `2,3`, or is `any`. A replica with shared threads ignores it.
+        /// The two busiest threads of the replica poll instead of sleeping, so **each of them occupies a whole processor**. The value is a
+        /// list of the processors to use, such as `2,3`, or the word `any`. A replica that uses `shared_threads` ignores this setting.
         polling: Option<Vec<usize>> = "", under Hardware;
     }
 }
