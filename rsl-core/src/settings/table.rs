@@ -21,9 +21,9 @@ settings! {
         /// After a replica has accepted another member as the new primary, the replica waits at least this long before it starts an
         /// election.
         new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
-        /// An idle primary sends a heartbeat at least this often. If the application refuses to let its member become primary, the member
-        /// also waits this long before it tries again. When `fast_failover` is off, new services lower the default interval to a third of
-        /// `election_delay` if that is shorter.
+        /// An idle primary sends a heartbeat at least this often. The interval has a second use: if the application declines to become
+        /// primary, its member waits this long before it tries again. When `fast_failover` is off, the default for new services is the
+        /// smaller of 1 s and a third of `election_delay`.
         heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
         /// This is the election timeout: a secondary starts an election when it has received nothing from the primary for this long.
         /// Setting `election_delay` changes the default of `fast_failover` to `off`.
@@ -32,7 +32,7 @@ settings! {
         max_election_randomize: Duration = "1 s", in "0 s" ..= "2147483647 s", legacy "m_maxElectionRandomizeSec";
         /// While a replica is starting or catching up, it asks the other members for their status at this interval.
         initialize_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
-        /// During an election, the candidate resends its request for votes at this interval to the members that are disconnected.
+        /// During an election, the candidate tries again at this interval to send its request to disconnected members.
         prepare_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
         /// If a member is disconnected, the primary retries sending a log entry to that member at this interval.
         vote_retry_interval: Duration = "3 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
@@ -57,14 +57,14 @@ settings! {
         /// connected members.
         receive_timeout: Duration = "5 s", in "1 s" ..= "1 h", legacy "m_receiveTimeoutSec";
         /// This limit applies separately to three buffers. The first buffer holds new log entries that arrive while a replica is catching
-        /// up, and is discarded when it overflows. The second buffer holds entries that wait to be written to the log. While that buffer is
-        /// full, the replica neither accepts nor proposes entries. The third buffer holds requests that other members have forwarded to the
-        /// primary. While that buffer is full, the primary refuses forwarded requests.
+        /// up. If that buffer overflows, the replica discards its contents. The second buffer holds entries that wait to be written to the
+        /// log. While that buffer is full, the replica neither accepts nor proposes entries. The third buffer holds requests that other
+        /// members have forwarded to the primary. While that buffer is full, the primary refuses forwarded requests.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
-        /// The library checks that the value is within its limits, and otherwise ignores it. The legacy library does the same.
+        /// The library checks that the value is within its limits, but never uses the value. The legacy library does the same.
         max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog", under NoEffect;
         /// When this many packets are queued for one member, the primary queues no further packets for that member. With protocol version
-        /// 7, log entries for a connected member are exempt from this limit.
+        /// 7, the primary may exceed this limit to send log entries to a connected member.
         max_outstanding_per_replica: u32 = "10", in "1" ..= "2147483647", legacy "m_maxOutstandingPerReplica";
         /// A replica keeps this many checkpoint files.
         max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints", under First;
@@ -81,8 +81,8 @@ settings! {
         /// Each member varies its `election_delay` at random, by up to this percentage in either direction. The variation keeps the members
         /// from starting elections at the same moment.
         election_randomize_percent: u32 = "10", in "0" ..= "100", legacy "m_electionRandomize";
-        /// A fast read is a read of the local state, and names a log entry that the state must include. If the replica has not applied that
-        /// entry yet, the read waits. If the replica is behind by more than this many entries, the read is refused.
+        /// A fast read is a read of the replica's local state. The caller names a log entry that the replica must have applied first. If
+        /// the replica is at most this many entries behind, the read waits. If the replica is further behind, it refuses the read.
         fast_read_threshold: u32 = "0", in "0" ..= "2147483647", legacy "m_fastReadSeqThreshold", under Ported;
         /// Committed log entries stay in memory until the application has applied them. This setting limits their total size in memory.
         /// With zero, the limit is `max_cache_len`.
@@ -119,16 +119,16 @@ settings! {
         /// The replica listens on all addresses of the machine. For outgoing connections, it lets the operating system choose the source
         /// address [API-13].
         listen_on_all: bool = "off", also "listen-all", by bool, under Ported;
-        /// The replica listens on this address instead of its address in the member list. You need this behind NAT, for example. `::` means
-        /// all IPv4 and IPv6 addresses. If you also give a port, both of the replica's ports move. For example, with port 5000, a member
-        /// that is listed with the ports 4000 and 4001 listens on 5000 and 5001.
+        /// The replica listens on this address instead of its address in the member list. You need this setting behind NAT, for example.
+        /// `::` means all IPv4 and IPv6 addresses. A replica uses two ports, and a port in this setting moves both of them. For example, if
+        /// the member list gives the ports 4000 and 4001, then `10.0.0.1:5000` moves them to 5000 and 5001.
         listen: Option<Listen> = "", under First;
-        /// A comma-separated list of thumbprints turns TLS on. The replica accepts peers whose certificate has one of these thumbprints.
-        /// The replica itself presents the first listed certificate whose private key it has.
+        /// To turn TLS on, set this to a comma-separated list of certificate thumbprints. The replica accepts peers whose certificate has
+        /// one of these thumbprints. The replica itself presents the first listed certificate whose private key it has.
         tls_thumbprints: Option<Thumbprints> = "", also "ssl-thumbs", under Tls;
-        /// A comma-separated list of subjects turns TLS on. The replica accepts a certificate if its subject is in this list and its issuer
-        /// is in `tls_issuers`. Write each subject as the common name without `CN=`. If a subject contains a comma, end each subject with a
-        /// semicolon instead.
+        /// To turn TLS on, set this to a comma-separated list of certificate subjects. The replica accepts a certificate if its subject is
+        /// in this list and its issuer is in `tls_issuers`. Write each subject as the common name without `CN=`. If a subject contains a
+        /// comma, end each subject with a semicolon instead.
         tls_subjects: Option<Subjects> = "", under Tls;
         /// This setting lists the thumbprints of certificate authorities. A certificate that matches `tls_subjects` must be signed by one
         /// of these authorities.
@@ -160,15 +160,15 @@ settings! {
         /// The primary makes a membership change only if a majority of the resulting set is working. With `off`, the primary makes the
         /// change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
-        /// A new set begins to serve only when all of its initial members are running. With `off`, a majority is enough, which risks losing
-        /// data. A member that has lost its disk could then form a second, empty set with a member that has never run. In C++ and C#,
-        /// `Replicated` turns this setting on.
+        /// A new set begins to serve only when all of its initial members are running. With `off`, a majority is enough, but the set can
+        /// lose data in the following way. If one member loses its disk and another has never run, those two can start the set again with
+        /// an empty state. In C++ and C#, `Replicated` turns this setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
-        /// The member with this id requests a leadership transfer whenever another member has been its primary for ten seconds.
+        /// The member with this id requests a leadership transfer to itself whenever it has followed another primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;
         /// If many sets run on the same machines, this setting spreads their primaries over those machines. Each set picks a preferred
-        /// primary from a hash of its members' addresses. If you transfer leadership to a member that you name, that member stays primary.
-        /// Turn the setting on at every member. `preferred_primary` overrides this setting.
+        /// primary from a hash of its members' addresses. If you transfer leadership to a specific member, the preferred primary does not
+        /// take leadership back. Turn the setting on at every member. `preferred_primary` overrides this setting.
         spread_primaries: bool = "off", by bool;
         /// The replica applies requests on its protocol thread, which saves a thread switch. Use this setting only for an in-memory state
         /// that applies a request in microseconds. The application must not rely on thread-local variables. The library creates the
@@ -177,14 +177,14 @@ settings! {
         /// A secondary starts an election as soon as its connection to the primary closes, without waiting for `election_delay`. The
         /// election takes milliseconds, but goes ahead only if a majority has lost contact with the primary. With this setting, heartbeats
         /// are not written to the log, so an idle set writes nothing to disk. Secondaries also apply each request as soon as it is
-        /// committed. **Turn this setting off if your service has leases that assume that a fail-over takes at least `election_delay`**. To
-        /// protect such services, the default changes to `off` when you set `election_delay`.
+        /// committed. **Turn this setting off if your service relies on a minimum fail-over time of `election_delay`**, for example for its
+        /// own leases. To protect such services, the default changes to `off` when you set `election_delay`.
         fast_failover: bool = "off", new "on", by bool;
         /// The replica detects an application that has stopped applying log entries. After 30 s without progress, the health check
         /// `/healthz` fails. If `fast_failover` is on too, the primary takes two further measures. First, it steps down if its application
-        /// is stuck for `majority_timeout` while another member's application makes progress. Second, it slows down writes if all
-        /// secondaries are too slow at applying them, so that a secondary stays ready to take over. Turn this setting off if your callbacks
-        /// may block for a long time.
+        /// is stuck for `majority_timeout` while another member's application makes progress. Second, if all secondaries fall behind in
+        /// applying entries, the primary slows down writes. A secondary thus stays ready to take over. Turn this setting off if your
+        /// callbacks may block for a long time.
         watch_execution: bool = "off", new "on", by bool;
         /// This setting turns on leader leases, and gives their duration. During a lease, the primary answers consistent reads without
         /// contacting other members, because a majority has promised not to elect a new primary. A fail-over therefore takes at least as
@@ -197,8 +197,7 @@ settings! {
         /// the cause may be harmless: the same answer encoded in two ways. If a member's state digest differs from that of the majority,
         /// the member stops regardless of this setting.
         stop_if_answers_differ: bool = "off", by bool;
-        /// The secondaries save their checkpoints one at a time. That way, a secondary that is not busy saving can take over if the primary
-        /// fails.
+        /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
         /// After copying a checkpoint or transferring leadership, a replica has to restart. With this setting, the replica restarts inside
         /// the running process instead of shutting down. It aborts its pending requests, and a former primary calls `notify_status(false)`.
@@ -211,8 +210,8 @@ settings! {
         /// The replica accepts messages without calling the application's `accept_message_from_replica`. Skipping that callback saves two
         /// thread switches for each log entry [DEC-14].
         accept_all_messages: bool = "off", new "on", by bool, under Ported;
-        /// The replica runs callbacks in the same order as the legacy library does. It waits for the first `resolve_node` call for each
-        /// member to return before it asks the application anything else. A new primary sends no messages until `notify_status(true)` has
+        /// The replica runs callbacks in the same order as the legacy library does. It first calls `resolve_node` for each member, and asks
+        /// the application nothing else until those calls have returned. A new primary sends no messages until `notify_status(true)` has
         /// returned. The legacy interfaces for C, C++ and C# turn this setting on.
         legacy_main_thread: bool = "off", by bool, under Ported;
         /// The replica fills its log file with zeroes in advance, which makes requests a fifth to a third faster. Do not change this
@@ -228,8 +227,8 @@ settings! {
         /// log entries at a time. An existing set keeps its version.
         found_with_pipelining: bool = "off", new "on", by bool, under Ported;
         /// A replica starts even if its log is damaged, and moves the damaged files aside. It does not vote until it has caught up with all
-        /// other members. A running replica also scans its files for damage. If it finds a damaged file, it gets a new checkpoint so that
-        /// the file is not needed any more [HARD-375].
+        /// other members. A running replica also scans its files for damage. If it finds a damaged file, it saves or copies a new
+        /// checkpoint, which makes that file unnecessary [HARD-375].
         repair_damage: bool = "off", new "on", by bool;
         /// With `repair_damage`, the replica reads all its files at this interval to find damage. It reads 8 MiB per second.
         scrub_interval: Duration = "24 h", by Duration;
@@ -241,7 +240,7 @@ settings! {
         /// `off` or zero means no limit. A low rate has a cost, because a replica applies no log entries while it saves [XFER-36].
         checkpoint_rate: ByteSize = "0 MiB", also "checkpoint-rate-mb", by ByteSize;
         /// The primary steps down if it gets no response from a majority for this long. It also steps down if a write to its log hangs for
-        /// this long. The default is the election delay. The replica adjusts the timeout so that it lies between 2 s and
+        /// this long. The default is the election delay. Whatever you set, the timeout is at least 2 s and at most
         /// `vote_max_outstanding_interval` [HARD-323].
         majority_timeout: Option<Duration> = "", also "majority-timeout-sec", by Duration;
         /// If a write to the log takes longer than this, the replica shuts down, so that a service manager can restart it.
