@@ -110,10 +110,12 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
             }
         }
     };
+    // Without an answer, nothing tells which of the replica's two ports the user has given.
     answer.map(|answer| (given, answer)).map_err(|error| match error {
         LearnError::Io { error, .. } if error.kind() == std::io::ErrorKind::TimedOut => {
-            format!("learn port {}: no answer in time; it hangs, or this is its packet port", real(given))
+            format!("port {}: no answer in time; it hangs, or this is its packet port", real(given))
         }
+        LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
         error => error.to_string(),
     })
 }

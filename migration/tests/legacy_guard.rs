@@ -34,6 +34,9 @@ fn expect_refusal(cluster: &mut Cluster, place: usize, reason: &str) {
         "{said}"
     );
     assert_eq!(said.matches(LEGACY_GUARD_FILE).count(), 1, "{said}");
+    let inspected = Command::new(RSL).arg("inspect").arg(&dir).output().unwrap().stdout;
+    let inspected = String::from_utf8(inspected).unwrap();
+    assert!(inspected.contains("journal.log keeps a legacy replica from starting"), "{inspected}");
     cluster.set_template(place, &Template::rsl_legacy_model(Path::new(RSL)));
     assert!(cluster.restart(place, PATIENCE).is_err());
     assert!(files(&dir) == before, "the refused start has changed a file");

@@ -147,6 +147,7 @@ fn a_replica_that_does_not_answer_is_named_and_fails_the_command() {
     assert!(text.contains("alpha") && text.contains("secondary"), "{text}");
     let reason = text.lines().find(|line| line.starts_with(&format!("{closed} does not answer: ")));
     assert!(reason.is_some_and(|line| line.contains("refused")), "the reason is below the table: {text}");
+    assert!(!reason.unwrap().contains("learn port"), "it may as well be a packet port: {text}");
     assert!(text.contains("no-port"), "{text}");
     let (code, text) = run(&[&closed, "--json"]);
     assert_eq!(code, Some(1));

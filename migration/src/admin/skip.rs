@@ -46,7 +46,11 @@ impl SkipArgs {
         let (position, text) = match self.position {
             Some(position) => {
                 order_skip(&disk, directory, position, &self.without)?;
-                (position, "is skipped when all members have this order and run")
+                if self.without.is_empty() {
+                    (position, "is skipped when all members have this order and run")
+                } else {
+                    (position, "is skipped when all members but those of --without have this order and run")
+                }
             }
             None if self.cancel => (cancel_skip(&disk, directory)?, "is applied at the next start"),
             None => return self.show(),

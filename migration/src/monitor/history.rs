@@ -85,7 +85,8 @@ impl Sample {
 
 /// Strips the address from an error message, because every view shows it already.
 pub(super) fn reason(error: String) -> String {
-    let without_address = error.strip_prefix("learn port ").and_then(|rest| rest.split_once(": "));
+    let with_address = error.strip_prefix("learn port ").or_else(|| error.strip_prefix("port "));
+    let without_address = with_address.and_then(|rest| rest.split_once(": "));
     without_address.map(|(_, reason)| reason.to_owned()).unwrap_or(error)
 }
 

@@ -97,9 +97,9 @@ pub fn difference(disk: &dyn Disk, directory: &Path) -> Option<String> {
     let record = read_record(disk, directory).ok()??;
     let ((first, last), what, section) =
         (record.differs?, record.differs_in.difference(), record.differs_in.section());
-    Some(format!(
-        "its replica has {what} than a majority, in the decrees {first} to {last}, and has stopped (see {section})"
-    ))
+    let place =
+        if first == last { format!("decree {first}") } else { format!("the decrees {first} to {last}") };
+    Some(format!("its replica has {what} than a majority, in {place}, and has stopped (see {section})"))
 }
 
 /// Gives a directory that no replica uses the identity of a new set. It needs no lock and no `Temp`.

@@ -9,7 +9,7 @@ use std::io;
 
 use legacy_model::restart::{Crash, Files, Kind, Loaded, Restart, Stop};
 pub use legacy_model::restart::{LogRange, State};
-use rsl_core::format::round_to_page;
+use rsl_core::format::{LEGACY_GUARD_FILE, round_to_page};
 use rsl_core::types::ProtocolVersion;
 use rsl_core::wire::Message;
 
@@ -76,6 +76,10 @@ pub fn restart(dir: &WorkingDir, members_passed: bool) -> io::Result<LegacyResta
     let mut restart = Restart::new(members_passed);
     let result = match dir.legacy_numbers() {
         Ok((checkpoints, logs)) => restart.run(&checkpoints, &logs, &mut reader),
+        Err(name) if name == LEGACY_GUARD_FILE => {
+            let why = format!("{name} keeps a legacy replica from starting; `rsl check-upgrade` says why");
+            Err(BadFile::Fails(why).into())
+        }
         Err(name) => Err(BadFile::Fails(format!("no number in the name {name}")).into()),
     };
     let (outcome, why) = result.err().map(explain).unzip();

@@ -67,6 +67,7 @@ impl fmt::Display for Finding {
         | Difference::Own((from, to))) = self.difference;
         let place = match self.first {
             Some(first) => format!("first at position {first}"),
+            None if from == to => format!("in decree {from}"),
             None => format!("in the decrees {from} to {to}"),
         };
         let what = self.subject.difference();

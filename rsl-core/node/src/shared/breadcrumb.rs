@@ -42,7 +42,8 @@ impl Breadcrumb {
         let note = read_execution(&**disk, directory).unwrap_or_default();
         if let Some(unfinished) = note.unfinished {
             tracing::warn!(
-                why = note.why,
+                // A command that has ended the whole process leaves no reason.
+                why = (!note.why.is_empty()).then_some(note.why.as_str()),
                 "the last run has ended in {unfinished} (see docs/RECOVERY.md#a-poison-command)"
             );
         }
