@@ -301,7 +301,8 @@ typedef struct rsl_node {
 // by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
 // notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
 // run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
-// the others may overlap anything on another thread.
+// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and
+// after_execute may also run on the thread of the protocol, which the library always makes itself.
 typedef struct rsl_callbacks {
   // sizeof(rsl_callbacks).
   uint32_t struct_size;
@@ -931,9 +932,9 @@ rsl_status RSL_CALL rsl_machine_consistent_read(struct rsl_machine *machine,
                                                 void *cookie,
                                                 uint32_t timeout_ms);
 
-// Proposes another member set, after up to a second for the added members to answer. After RSL_OK the cookie comes back in exactly one
-// notify_configuration_changed or abort_change_configuration. It stays in this process; what peers should see goes into
-// the cookie of the set.
+// Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
+// them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
+// abort_change_configuration. It stays in this process; what peers should see goes into the cookie of the set.
 //
 // RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_change_configuration(struct rsl_machine *machine,

@@ -38,7 +38,8 @@ pub const RSL_CB_DEFAULT_RESOLVE: u32 = 0x1;
 /// by rsl_spawn. The main one runs can_become_primary, accept_message, notify_status, the aborts of replicated requests, the
 /// notifications of a bootstrap and the first resolve_node for each member of a configuration. One executes and saves, and others
 /// run fast reads. Callbacks marked X run one at a time and never while one marked S runs; those marked S may overlap each other;
-/// the others may overlap anything on another thread.
+/// the others may overlap anything on another thread. With the setting apply_on_loop, before_execute, execute_replicated and
+/// after_execute may also run on the thread of the protocol, which the library always makes itself.
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct rsl_callbacks {

@@ -135,9 +135,9 @@ pub unsafe extern "C" fn rsl_machine_consistent_read(
     })
 }
 
-/// Proposes another member set, after up to a second for the added members to answer. After RSL_OK the cookie comes back in exactly one
-/// notify_configuration_changed or abort_change_configuration. It stays in this process; what peers should see goes into
-/// the cookie of the set.
+/// Proposes another member set. It first waits up to a second for the added members to answer, and up to three seconds in all if one of
+/// them has an empty directory. After RSL_OK the cookie comes back in exactly one notify_configuration_changed or
+/// abort_change_configuration. It stays in this process; what peers should see goes into the cookie of the set.
 ///
 /// RSL_INVALID_PARAMETER when the set cannot be used, RSL_NOT_PRIMARY, RSL_SHUTTING_DOWN, RSL_E_STATE.
 ///

@@ -86,7 +86,7 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
 }
 
 /// Restores the state from the directory, joins the set, and sets replica. It blocks for as long as the restore takes, and does not
-/// wait for other members. docs/SERVICES.md lists the settings beyond those of docs/SETTINGS.md; the environment overrides the latter.
+/// wait for other members. docs/FFI.md lists the settings beyond those of docs/SETTINGS.md; the environment overrides the latter.
 ///
 /// RSL_E_CONFIG names the wrong setting as it was written. RSL_E_FAILED gives any other reason.
 ///
