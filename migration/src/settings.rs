@@ -8,35 +8,37 @@ use crate::output;
 
 const HEAD: &str = "# Settings
 
-A service runs with the defaults, and most services change none but the first ten settings on this page. The tables show the defaults of
-new services, which `Replicated` uses. [How to set them](#how-to-set-them) follows the first table.";
+Every setting has a default. Most services change only settings from the first table. The tables show the defaults for new services.
+`Replicated` uses those defaults. To change a setting, see [How to set them](#how-to-set-them).";
 
 const HOW: &str = r#"## How to set them
 
 | where | how |
 |---|---|
-| environment | Set `RSL_ELECTION_DELAY=3s`. C, C++ and C# always read these variables, and a variable wins over the program, except for TLS. A Rust program reads them with `Setup::environment`. |
-| Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have a method of that name in `ConfigBuilder` or `Setup`. |
-| `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. [A few more names](FFI.md#settings-and-the-log) describe the member. |
-| `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the section of the configuration. |
+| environment | Set `RSL_ELECTION_DELAY=3s`. A Rust program must call `Setup::environment` to read such variables. The other languages always read them. A variable overrides the program's value, except for TLS settings. |
+| Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have their own method in `ConfigBuilder` or `Setup`. |
+| `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. C++ has [extra settings](FFI.md#settings-and-the-log), such as `id`. |
+| `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the configuration section that you pass to `AddReplicated`. |
 | C | Call `rsl_machine_set(machine, "election_delay", "3 s")` before `rsl_machine_initialize`. |
 | a state machine in C++ or C# | Call `machine.SetRSLSetting("election_delay", "3 s")` before `Initialize`. |
 | `rsl replica` | Pass `--election-delay 3s`. |
 
 - Letter case, `-` and `_` do not matter in a name, except in the name of an environment variable.
-- A time needs a unit, as in `500 ms`, `3s` or `1 h`. A size is a number of bytes or has a unit, as in `100 MiB`; `MB` means the same.
-- A switch is `on` or `off`. `off` also turns off every setting whose default is "not set" or zero. To name a directory `off`, write `./off`.
-- The replica logs a warning for a variable that begins with `RSL_` and names no setting. It logs an error for a variable with a wrong
-  value, and ignores that variable. A wrong value of a `tls_` setting makes the start fail instead.
-- If a program turns TLS on itself, by a call or by a setting, the replica ignores the variables of all `tls_` settings and logs a warning.
-  It also ignores the variable of a `tls_` setting that the program has set."#;
+- A time needs a unit, as in `500 ms`, `3s` or `1 h`. A size is in bytes unless it has a unit, as in `100 MiB`. `MB` means `MiB`.
+- A switch is `on` or `off`. You can also write `off` to disable any setting whose default is "not set" or zero. For a directory that is
+  named `off`, write `./off`.
+- An unknown variable that begins with `RSL_` causes a warning. If a variable has an invalid value, the replica logs an error and ignores
+  the variable. If a TLS variable is invalid, the replica refuses to start.
+- A variable never overrides a `tls_` setting that the program has set. If the program itself turns TLS on, the replica ignores the
+  variables of all `tls_` settings and logs a warning."#;
 
-const PORTED: &str = "A ported service is one that was written for the legacy library. It has the defaults of that library, and so does a Rust program
-that calls `Setup::new`. `Setup::for_new_service` with `ConfigBuilder::for_new_service`, `UseRSLNewServiceDefaults` and
-`rsl replica --new-service` choose the defaults of new services, which are only for sets without legacy members. Once its last legacy member
-is gone, a ported service can call `UseRSLFastDefaults`, which takes only those defaults that change no callback's contract.
+const PORTED: &str = "A ported service is one that was written for the legacy library. It keeps that library's defaults. In Rust,
+`Setup::new` selects those defaults too. The defaults for new services require a set without legacy members. To select them in Rust, call
+both `Setup::for_new_service` and `ConfigBuilder::for_new_service`. In C++ and C#, call `UseRSLNewServiceDefaults`. With `rsl replica`, pass
+`--new-service`. Once its last legacy member is gone, a ported service can call `UseRSLFastDefaults`. That call selects only the new
+defaults that need no change to your callbacks.
 
-The settings in this table concern the callbacks of a ported service, or its legacy members.";
+These settings concern callbacks, or members that still run the legacy library.";
 
 /// The headings in their order, each with the text before its table.
 const GROUPS: [(Group, &str, &str); 7] = [
@@ -48,7 +50,7 @@ const GROUPS: [(Group, &str, &str); 7] = [
     (
         Group::Tls,
         "TLS",
-        "[TLS](TLS.md) explains certificates and these rules. The tool `rsl` takes the `tls_` settings as flags and as variables.",
+        "The page [TLS](TLS.md) has the details. The tool `rsl` takes the `tls_` settings as flags or environment variables.",
     ),
     (Group::Tuning, "Timeouts, limits and alerts", "The defaults suit nearly every service."),
     (
@@ -71,8 +73,8 @@ const GROUPS: [(Group, &str, &str); 7] = [
 
 const NAMES: &str = "## Defaults of ported services, and other names
 
-This table lists each setting that has another default in a ported service, or that is also known by its legacy name or an earlier one.
-If such a name ends in `Sec`, `MB` or `GB`, it takes a plain number of that unit.
+These settings have a different default in ported services, or also have an older name. If you use a name that ends in `Sec`, `MB` or `GB`,
+write the value without a unit.
 
 | name | default of ported services | other name |
 |---|---|---|";

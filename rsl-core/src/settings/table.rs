@@ -21,18 +21,18 @@ settings! {
         /// After a replica has accepted another member as the new primary, the replica waits at least this long before it starts an
         /// election.
         new_leader_grace_period: Duration = "15 s", new "2 s", in "0.01 s" ..= "1 h", legacy "m_newLeaderGracePeriodSec";
-        /// An idle primary sends a heartbeat at least this often. The interval has a second use: if the application declines to become
-        /// primary, its member waits this long before it tries again. When `fast_failover` is off, the default for new services is the
-        /// smaller of 1 s and a third of `election_delay`.
+        /// An idle primary sends a heartbeat at least this often. If the application refuses to let its member become primary, the member
+        /// also waits this long before it asks again. Without `fast_failover`, a new service defaults to a third of `election_delay`, but
+        /// at most 1 s.
         heartbeat_interval: Duration = "2 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_heartBeatIntervalSec";
-        /// This is the election timeout: a secondary starts an election when it has received nothing from the primary for this long.
-        /// Setting `election_delay` changes the default of `fast_failover` to `off`.
+        /// This is the election timeout: a secondary starts an election when it has received nothing from the primary for this long. If you
+        /// set this timeout, `fast_failover` defaults to `off`.
         election_delay: Duration = "10 s", new "0.7 s", in "0.01 s" ..= "1 h", legacy "m_electionDelaySec", under First;
         /// Each member lengthens or shortens its `election_delay` by a random amount. This setting is the upper limit of that amount.
         max_election_randomize: Duration = "1 s", in "0 s" ..= "2147483647 s", legacy "m_maxElectionRandomizeSec";
         /// While a replica is starting or catching up, it asks the other members for their status at this interval.
         initialize_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_initializeRetryIntervalSec";
-        /// During an election, the candidate tries again at this interval to send its request to disconnected members.
+        /// If a member is disconnected, a candidate retries sending its election request to that member at this interval.
         prepare_retry_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_prepareRetryIntervalSec";
         /// If a member is disconnected, the primary retries sending a log entry to that member at this interval.
         vote_retry_interval: Duration = "3 s", new "1 s", in "0.01 s" ..= "1 h", legacy "m_voteRetryIntervalSec";
@@ -44,8 +44,8 @@ settings! {
         /// A replica saves a checkpoint at this interval, even if its log is short. With `off` or zero, the replica saves a checkpoint only
         /// when its log file reaches `max_log_len`.
         max_checkpoint_interval: Duration = "0 s", in "0 s" ..= "9223372036854775807 s", legacy "m_maxCheckpointIntervalSec";
-        /// After a membership change, a replica sends the members of the new configuration an invitation to join. It repeats the invitation
-        /// at this interval.
+        /// After a membership change, a replica invites the listed members to join the changed set. It repeats the invitation at this
+        /// interval.
         join_messages_interval: Duration = "1 s", in "0.01 s" ..= "1 h", legacy "m_joinMessagesIntervalSec";
         /// When a log file reaches about this size, the replica starts a new file and saves a checkpoint. With a larger value, checkpoints
         /// are less frequent, but a restart takes longer.
@@ -61,10 +61,10 @@ settings! {
         /// log. While that buffer is full, the replica neither accepts nor proposes entries. The third buffer holds requests that other
         /// members have forwarded to the primary. While that buffer is full, the primary refuses forwarded requests.
         max_cache_len: ByteSize = "50 MiB", in "1 MiB" ..= "1 GiB", legacy "m_maxCacheLengthMB";
-        /// The library checks that the value is within its limits, but never uses the value. The legacy library does the same.
+        /// Like the legacy library, this library checks the value's limits but never uses the value.
         max_votes_in_log: u32 = "10000", in "1" ..= "2147483647", legacy "m_maxVotesInLog", under NoEffect;
-        /// When this many packets are queued for one member, the primary queues no further packets for that member. With protocol version
-        /// 7, the primary may exceed this limit to send log entries to a connected member.
+        /// When this many packets are queued for one member, the primary queues no further packets for that member. In a set that uses
+        /// `pipelining`, log entries for a connected member may exceed this limit.
         max_outstanding_per_replica: u32 = "10", in "1" ..= "2147483647", legacy "m_maxOutstandingPerReplica";
         /// A replica keeps this many checkpoint files.
         max_checkpoints: u32 = "4", in "1" ..= "2147483647", legacy "m_maxCheckpoints", under First;
@@ -74,9 +74,9 @@ settings! {
         /// off.
         min_checkpoint_space_file_count: u32 = "0", new "3", in "0" ..= "2147483647", legacy "m_minCheckpointSpaceFileCount";
         /// A replica keeps this many log files. It deletes an older file only when a checkpoint includes all entries of that file. If the
-        /// application keeps its state on disk, a lagging member can catch up from any of the retained files.
+        /// state is on disk, more log files let a member catch up after a longer absence.
         max_logs: u32 = "10", in "1" ..= "2147483647", legacy "m_maxLogs", under First;
-        /// The replica varies `max_log_len` at random, by up to this percentage in either direction.
+        /// The size of a full log file varies at random around `max_log_len`, by up to this percentage.
         log_len_randomize_percent: u32 = "20", in "0" ..= "100", legacy "m_logLenRandomize";
         /// Each member varies its `election_delay` at random, by up to this percentage in either direction. The variation keeps the members
         /// from starting elections at the same moment.
@@ -87,8 +87,7 @@ settings! {
         /// Committed log entries stay in memory until the application has applied them. This setting limits their total size in memory.
         /// With zero, the limit is `max_cache_len`.
         execution_queue_size: ByteSize = "0 MiB", in "0 MiB" ..= "2147483647 MiB", legacy "m_inMemoryExecutionQueueSizeMB";
-        /// This is the number of threads that serve fast reads, which are reads of the local state. Zero means one thread for each logical
-        /// processor.
+        /// This many threads serve fast reads, which are reads of the local state. Zero means one thread for each logical processor.
         reader_threads: u32 = "1", in "0" ..= "100", legacy "m_numReaderThreads", under Ported;
         /// This is the maximum size of a packet between members, and therefore also of a request. Give every member the same value. The
         /// library allows an extra 1 KiB for headers. A value above 2047 MiB counts as 2047 MiB [HARD-2].
@@ -102,8 +101,8 @@ settings! {
         member_id_in_working_dir: bool = "on", legacy "m_addMemberIdToWorkingDir";
         /// This setting would cancel asynchronous disk reads, but the library makes no such reads.
         cancel_disk_io: bool = "on", legacy "m_cancelDiskIo", under NoEffect;
-        /// With `off`, the replica asks the application whether to accept each message. With `on`, the application decides for all messages
-        /// at once by calling `set_accept_messages` [API-83].
+        /// With `off`, the replica asks the application whether to accept each message. With `on`, the replica instead checks a flag, which
+        /// the application sets with `set_accept_messages` [API-83].
         use_global_accept_flag: bool = "off", new "on", legacy "m_useGlobalAcceptMessagesFlag", under Ported;
         /// When one member bootstraps a new set, it sends the member list to the other listed members. With this setting, a replica that
         /// has no set yet accepts the list and joins. The list must name both the sender and the receiver [HARD-308] [DEC-15].
@@ -120,8 +119,8 @@ settings! {
         /// address [API-13].
         listen_on_all: bool = "off", also "listen-all", by bool, under Ported;
         /// The replica listens on this address instead of its address in the member list. You need this setting behind NAT, for example.
-        /// `::` means all IPv4 and IPv6 addresses. A replica uses two ports, and a port in this setting moves both of them. For example, if
-        /// the member list gives the ports 4000 and 4001, then `10.0.0.1:5000` moves them to 5000 and 5001.
+        /// `::` means all IPv4 and IPv6 addresses. If you include a port, the replica's second port shifts by the same amount. For example,
+        /// `10.0.0.1:5000` changes the ports 4000 and 4001 to 5000 and 5001.
         listen: Option<Listen> = "", under First;
         /// To turn TLS on, set this to a comma-separated list of certificate thumbprints. The replica accepts peers whose certificate has
         /// one of these thumbprints. The replica itself presents the first listed certificate whose private key it has.
@@ -161,10 +160,10 @@ settings! {
         /// change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
         /// A new set begins to serve only when all of its initial members are running. With `off`, a majority is enough, but the set can
-        /// lose data in the following way. If one member loses its disk and another has never run, those two can start the set again with
-        /// an empty state. In C++ and C#, `Replicated` turns this setting on.
+        /// lose data. If one member loses its disk and another has never run, those two can start the set again with an empty state. In C++
+        /// and C#, `Replicated` turns this setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
-        /// The member with this id requests a leadership transfer to itself whenever it has followed another primary for ten seconds.
+        /// The member with this id asks to become primary whenever another member has been its primary for ten seconds.
         preferred_primary: Option<MemberId> = "", by MemberId, under First;
         /// If many sets run on the same machines, this setting spreads their primaries over those machines. Each set picks a preferred
         /// primary from a hash of its members' addresses. If you transfer leadership to a specific member, the preferred primary does not
@@ -183,19 +182,19 @@ settings! {
         /// The replica detects an application that has stopped applying log entries. After 30 s without progress, the health check
         /// `/healthz` fails. If `fast_failover` is on too, the primary takes two further measures. First, it steps down if its application
         /// is stuck for `majority_timeout` while another member's application makes progress. Second, if all secondaries fall behind in
-        /// applying entries, the primary slows down writes. A secondary thus stays ready to take over. Turn this setting off if your
+        /// applying entries, the primary slows down writes, so that a secondary stays ready to take over. Turn this setting off if your
         /// callbacks may block for a long time.
         watch_execution: bool = "off", new "on", by bool;
         /// This setting turns on leader leases, and gives their duration. During a lease, the primary answers consistent reads without
         /// contacting other members, because a majority has promised not to elect a new primary. A fail-over therefore takes at least as
         /// long as a lease. **Every member's clock must run at the right speed, within 10%, and must never stop**. A clock can stop when a
-        /// virtual machine is paused, for example. Every member needs the setting. To shorten the lease on a member, stop the member and
-        /// wait for the old lease duration. Then start the member with the new value.
+        /// virtual machine is paused, for example. Every member needs the setting. To lower the value, stop the member, wait until its last
+        /// lease has expired, and then restart it.
         read_lease: Option<Duration> = "", by Duration, under First;
         /// The members of a `Replicated` service compare the answers that their applications return. With this setting, a member stops
-        /// serving and voting if its answers differ from those of the majority. With `off`, the member only reports the difference, because
-        /// the cause may be harmless: the same answer encoded in two ways. If a member's state digest differs from that of the majority,
-        /// the member stops regardless of this setting.
+        /// serving and voting if its answers differ from those of the majority. With `off`, the member only reports the difference. A
+        /// difference is harmless if equal answers were merely encoded differently. If a member's state digest differs from that of the
+        /// majority, the member stops regardless of this setting.
         stop_if_answers_differ: bool = "off", by bool;
         /// The secondaries save their checkpoints one at a time. That way, one secondary is always free to take over if the primary fails.
         save_in_turn: bool = "off", new "on", by bool;
@@ -210,14 +209,14 @@ settings! {
         /// The replica accepts messages without calling the application's `accept_message_from_replica`. Skipping that callback saves two
         /// thread switches for each log entry [DEC-14].
         accept_all_messages: bool = "off", new "on", by bool, under Ported;
-        /// The replica runs callbacks in the same order as the legacy library does. It first calls `resolve_node` for each member, and asks
-        /// the application nothing else until those calls have returned. A new primary sends no messages until `notify_status(true)` has
-        /// returned. The legacy interfaces for C, C++ and C# turn this setting on.
+        /// The replica runs callbacks in the same order as the legacy library does. The replica's first `resolve_node` call for each member
+        /// must return before the replica asks the application anything else. A new primary sends no messages until `notify_status(true)`
+        /// has returned. The legacy interfaces for C, C++ and C# turn this setting on.
         legacy_main_thread: bool = "off", by bool, under Ported;
         /// The replica fills its log file with zeroes in advance, which makes requests a fifth to a third faster. Do not change this
         /// setting between a power failure and the next start. **Use the setting only in sets without legacy members**. If a legacy replica
-        /// takes over such a log, it sends the zeroes to members that are catching up, and those members fail. `rsl convert --truncate`
-        /// removes the zeroes from a log [DEC-20].
+        /// takes over such a log after a crash, it sends the zeroes to members that are catching up, and those members fail.
+        /// `rsl convert --truncate` removes the zeroes from a log [DEC-20].
         zeroed_log: bool = "off", new "on", by bool, under Ported;
         /// When this replica is the primary, it upgrades the set to protocol version 7 as soon as all members support that version. With
         /// version 7, the set replicates several log entries at a time. **You cannot undo the upgrade**. Legacy members cannot join the
@@ -227,17 +226,17 @@ settings! {
         /// log entries at a time. An existing set keeps its version.
         found_with_pipelining: bool = "off", new "on", by bool, under Ported;
         /// A replica starts even if its log is damaged, and moves the damaged files aside. It does not vote until it has caught up with all
-        /// other members. A running replica also scans its files for damage. If it finds a damaged file, it saves or copies a new
-        /// checkpoint, which makes that file unnecessary [HARD-375].
+        /// other members. A running replica also scans its files for damage. If it finds damage, it saves or copies a new checkpoint, so
+        /// that it no longer needs the damaged file [HARD-375].
         repair_damage: bool = "off", new "on", by bool;
         /// With `repair_damage`, the replica reads all its files at this interval to find damage. It reads 8 MiB per second.
         scrub_interval: Duration = "24 h", by Duration;
-        /// This setting limits the total size of the queued requests. The same limit applies separately to the queued reads. An empty queue
-        /// always accepts one request or read of up to `max_message_size`. If `ulimit -v` limits the process's memory, the default is at
-        /// most a quarter of that limit [DEC-16].
+        /// This setting limits the total size of the queued requests. The same limit applies separately to the queued reads. If the queue
+        /// is empty, a single request or read may exceed this limit, up to `max_message_size`. If `ulimit -v` limits the process's memory,
+        /// the default is at most a quarter of that limit [DEC-16].
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
         /// The replica saves or copies a checkpoint at no more than this many bytes per second, which leaves disk bandwidth for the log.
-        /// `off` or zero means no limit. A low rate has a cost, because a replica applies no log entries while it saves [XFER-36].
+        /// `off` or zero means no limit. A low rate makes saving slow, and a replica applies no log entries while it saves [XFER-36].
         checkpoint_rate: ByteSize = "0 MiB", also "checkpoint-rate-mb", by ByteSize;
         /// The primary steps down if it gets no response from a majority for this long. It also steps down if a write to its log hangs for
         /// this long. The default is the election delay. Whatever you set, the timeout is at least 2 s and at most
@@ -252,16 +251,16 @@ settings! {
         /// The replica runs the application's callbacks on shared threads, even if the service supplies threads of its own. Use this
         /// setting if a program in C, C++ or C# runs hundreds of replicas. The callbacks must then not rely on thread-local variables.
         shared_callbacks: bool = "off", by bool, under Many;
-        /// Two processes may use a single connection for the packets of all their replicas. They do so when at least eight replicas share
-        /// threads. With TLS or RDMA, connections are never shared. Turn this setting off if your network has different rules, such as
-        /// firewall rules, for the ports of different sets.
+        /// The replicas of a process share one connection to each other process. Sharing begins when at least eight replicas in the process
+        /// use shared threads. With TLS or RDMA, connections are never shared. Turn this setting off if your network has different rules,
+        /// such as firewall rules, for the ports of different sets.
         trunks: bool = "on", by bool, under Many;
         /// The replicas of one `Runtime` write their log entries to a shared journal in this directory. A single disk flush then makes the
         /// entries of all these replicas durable. Replicas that share a journal also share their threads. After a power failure, the
         /// replica needs the journal to start, even if you have turned this setting off in the meantime.
         journal: Option<PathBuf> = "", under Many;
         /// The replica makes its log entries durable by writing them to a journal file in this directory. The directory must be in
-        /// persistent memory. This setting takes the place of `journal`. A Rust program must also call `rsl_persistent_memory::apply`.
+        /// persistent memory. This setting overrides `journal`. A Rust program must also call `rsl_persistent_memory::apply`.
         memory_journal: Option<PathBuf> = "", under Hardware;
         /// This setting allows the directory of `memory_journal` to be in ordinary memory, such as `/dev/shm`. Use the setting only for
         /// measurements, because a power failure loses acknowledged writes.
