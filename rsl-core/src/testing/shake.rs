@@ -35,7 +35,8 @@ impl<A: Replicable> TestSet<A> {
     /// | [`SyncNotDurable`](Flaw::SyncNotDurable) | opens a copy of the files from right after `sync` | a missing `fsync` |
     ///
     /// A copy of the files is what a killed process leaves, not what a power failure leaves. None is made of a store that has more
-    /// than 32 MiB, or whose files cannot be read while it is open.
+    /// than 32 MiB, or whose files cannot be read while it is open. On Windows, no copy is made between two commits at the end of one
+    /// batch, so the test does not see notes that have a commit of their own.
     ///
     /// # Errors
     /// The first flaw of the application that shows.

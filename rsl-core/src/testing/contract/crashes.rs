@@ -176,17 +176,20 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     /// Copies the files after each request and each batch. Nothing calls the test between two commits of the application, so
-    /// another thread copies them too.
+    /// another thread copies them too. Not on Windows: a file that this thread has open cannot be replaced there, and a correct
+    /// store would fail.
     fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
         let (copies, directory) = (Mutex::new(Series::default()), subject.home.path());
         let copy = || copies.lock().add(directory);
         thread::scope(|scope| {
             let (_applying, applied) = mpsc::channel::<()>();
-            scope.spawn(move || {
-                while applied.recv_timeout(COPY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    copy();
-                }
-            });
+            if !cfg!(windows) {
+                scope.spawn(move || {
+                    while applied.recv_timeout(COPY_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                        copy();
+                    }
+                });
+            }
             let mut votes = self.steps[at..self.after(at, UNSYNCED)].iter().map(|step| &step.vote);
             votes.try_for_each(|vote| call(|| subject.core.execute(vote, copy)).map(|_| copy()))
         })?;

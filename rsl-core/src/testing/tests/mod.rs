@@ -11,7 +11,8 @@ fn seconds(time: SystemTime) -> u64 {
 
 /// One test for each row. It calls `shaken` with the variant, and expects these words in that result.
 macro_rules! shake_tests {
-    ($($name:ident: $variant:ident $(, $words:literal)? => $result:pat,)+) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $variant:ident $(, $words:literal)? => $result:pat,)+) => {$(
+        $(#[$attribute])*
         #[tokio::test]
         async fn $name() {
             let result = shaken(Variant::$variant).await;

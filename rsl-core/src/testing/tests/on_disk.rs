@@ -231,6 +231,7 @@ shake_tests! {
     notes_that_a_restart_loses: NotesOnlyInMemory, "a restart" => Err(Flaw::NotesNotStored(_)),
     notes_that_only_sync_stores: NotesWaitForSync, "without `sync`" => Err(Flaw::NotAtomic(_)),
     notes_that_follow_a_durable_commit: NotesAfterCommit, "a crash" => Err(Flaw::NotAtomic(_)),
+    #[cfg_attr(windows, ignore = "there, nothing copies the files between two commits of a batch")]
     notes_in_a_durable_commit_of_their_own: NotesInSecondCommit, "a crash" => Err(Flaw::NotAtomic(_)),
     a_commit_for_each_command: CommitsEachCommand, "a panic" => Err(Flaw::NotAtomic(_)),
     an_alarm_that_a_restart_loses: OpenForgetsAlarm, "the same store" => Err(Flaw::AlarmLost(_)),
