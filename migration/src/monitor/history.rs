@@ -183,3 +183,19 @@ impl History {
         first.map_or(Duration::ZERO, |first| last.at - first.at)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_loses_its_address_and_nothing_else() {
+        for (error, expected) in [
+            ("port 127.0.0.1:4000: Connection refused", "Connection refused"),
+            ("learn port [::1]:4001: bad answer: too short", "bad answer: too short"),
+            ("no thread to ask it: out of memory", "no thread to ask it: out of memory"),
+        ] {
+            assert_eq!(reason(error.to_owned()), expected);
+        }
+    }
+}

@@ -27,8 +27,9 @@ impl Replica {
     /// `abort_change_configuration` returns the cookie.
     ///
     /// A call that adds members first asks them, and the connected ones that stay, for their status, and waits up to a second for
-    /// them. If an added member has an empty directory, the call can take two seconds more. A member that answers votes as soon as it
-    /// has caught up. Any other one needs a majority that serves without it, or an answer from all members [HARD-395].
+    /// them. If an added member has an empty directory, the call can take two seconds more. An added member that has answered may
+    /// vote as soon as it has caught up. Any other added member needs a majority that serves without it, or an answer from all members
+    /// [HARD-395].
     ///
     /// # Errors
     /// `InvalidParameter` for the reasons of [`propose_members`](Self::propose_members), which the log names; `NotPrimary`, or

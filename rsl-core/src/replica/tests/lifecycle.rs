@@ -166,7 +166,7 @@ fn unloading_completes_or_aborts_everything() {
     cookies.extend(aborted);
     // These are the requests of the loop above.
     cookies.retain(|cookie| *cookie > 0);
-    // The requests are committed while the application is blocked. How many before the unload depends on the speed of the disk.
+    // Requests are committed while the application is blocked, so a fast disk may reach the read's decree before the unload.
     if events.iter().any(|event| matches!(event, Event::Executed(decree, ..) if *decree >= ahead.0)) {
         assert!(events.contains(&Event::FastRead(1000)), "a read that can run is not aborted");
         cookies.push(1000);

@@ -176,8 +176,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     }
 
     /// Copies the files after each request and each batch. Nothing calls the test between two commits of the application, so
-    /// another thread copies them too. Not on Windows: a file that this thread has open cannot be replaced there, and a correct
-    /// store would fail.
+    /// another thread copies them too. That thread does not run on Windows, because a correct store could then fail to replace a file
+    /// that the thread has open.
     fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
         let (copies, directory) = (Mutex::new(Series::default()), subject.home.path());
         let copy = || copies.lock().add(directory);

@@ -117,14 +117,16 @@ fn a_store_of_another_history_is_refused() {
 /// No new set begins from the side that a majority has refuted [V7-47].
 #[test]
 fn a_directory_that_differs_is_no_survivor() {
-    let disk = disk();
-    let id = DirectoryId::from_bytes([1; 16]).unwrap();
-    let mut record =
-        DirectoryRecord::from(Identity::new(id, member("1"), Ipv4Addr::LOCALHOST, 20_001, 20_002));
-    record.differs = Some((Decree(1), Decree(2)));
-    open(&disk).write_record(&record).unwrap();
-    put_log(&disk, 0, &[vote(1, 1), vote(2, 1)]);
-    let shared: Arc<dyn Disk> = Arc::new(disk);
-    let refusal = crate::tools::examine_survivor(&shared, &root(), &mut |_| true).unwrap().unwrap_err();
-    assert!(refusal.contains("other requests than a majority, in the decrees 1 to 2"), "{refusal}");
+    for (first, place) in [(1, "in the decrees 1 to 2,"), (2, "in decree 2,")] {
+        let disk = disk();
+        let id = DirectoryId::from_bytes([1; 16]).unwrap();
+        let mut record =
+            DirectoryRecord::from(Identity::new(id, member("1"), Ipv4Addr::LOCALHOST, 20_001, 20_002));
+        record.differs = Some((Decree(first), Decree(2)));
+        open(&disk).write_record(&record).unwrap();
+        put_log(&disk, 0, &[vote(1, 1), vote(2, 1)]);
+        let shared: Arc<dyn Disk> = Arc::new(disk);
+        let refusal = crate::tools::examine_survivor(&shared, &root(), &mut |_| true).unwrap().unwrap_err();
+        assert!(refusal.contains(&format!("other requests than a majority, {place}")), "{refusal}");
+    }
 }
