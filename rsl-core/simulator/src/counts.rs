@@ -75,12 +75,16 @@ pub struct Counts {
     pub legacy_forgets: u64,
     /// Restarts of models that found the remains of a torn record.
     pub legacy_remains: u64,
+    /// Faults that were drawn and not injected.
+    pub skipped: u64,
+    /// Runs in which a fault that nobody can detect has done harm.
+    pub undetected: u64,
 }
 
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 36] {
+    pub const fn named(&self) -> [(&'static str, u64); 38] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -118,6 +122,8 @@ impl Counts {
             ("legacy restarts", self.legacy_restarts),
             ("legacy forgets", self.legacy_forgets),
             ("legacy remains", self.legacy_remains),
+            ("faults not injected", self.skipped),
+            ("undetectable", self.undetected),
         ]
     }
 }

@@ -14,6 +14,8 @@
 //! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
+//! | `belonging/` | a second driver, for twins, second sets and forks; it lists its own rules |
+//! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
 //! | `operator.rs` | changes of members and `rsl vouch` |
 //! | `liveness.rs`, `outage.rs`, `examination.rs` | the liveness phase: a majority alone, then all members, then each of them |
 //! | `process.rs`, `machine.rs`, `app.rs`, `service/` | one running replica and its application, ported or on `Replicated` |
@@ -68,6 +70,7 @@
 
 mod app;
 mod apply;
+mod belonging;
 mod booting;
 #[cfg(test)]
 mod busy;
@@ -85,6 +88,7 @@ mod liveness;
 mod log;
 mod loss;
 mod machine;
+mod member;
 mod messages;
 mod misreport;
 mod network;
@@ -139,13 +143,15 @@ pub struct Outcome {
 
 /// Simulates a seed; `print` takes the log. A panic of the code under test counts as a violation.
 pub fn simulate(seed: u64, profile: Profile, print: Option<Printer<'_>>) -> Outcome {
+    if profile == Profile::Belonging {
+        return belonging::simulate(seed, print);
+    }
     simulate_plan(&Plan::new(seed, profile), print)
 }
 
-fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
-    let mut world = World::new(plan, Trace::new(print));
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let violation = match result {
+/// The rule that a run breaks, or its panic.
+fn violation_of(run: impl FnOnce() -> Result<(), Violation>) -> Option<Violation> {
+    match catch_unwind(AssertUnwindSafe(run)) {
         Ok(result) => result.err(),
         Err(panic) => {
             let text = panic
@@ -154,7 +160,12 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
                 .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             Some(Violation::new("panic", text.unwrap_or_default()))
         }
-    };
+    }
+}
+
+fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
+    let mut world = World::new(plan, Trace::new(print));
+    let violation = violation_of(|| world.run());
     Outcome {
         seed: plan.seed,
         trace: world.trace_hash(),
@@ -169,6 +180,9 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
 /// is still broken, for at most `attempts` runs.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
+    if profile == Profile::Belonging {
+        return belonging::shrink(seed);
+    }
     let mut plan = Plan::new(seed, profile);
     let rule = simulate_plan(&plan, None).violation?.rule;
     let mut left = attempts;

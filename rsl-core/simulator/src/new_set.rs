@@ -3,16 +3,16 @@
 //! The old set continues beside it. The new one runs on a perfect network until it serves, and must then have every decree that
 //! one of the directories had executed.
 
-mod member;
 mod restore_point;
+mod running;
 
 use super::checker::Violation;
+use super::member::Member;
 use super::plan::member_set;
 use super::service::Store;
 use super::state_copy::split_answer;
 use super::tools::{NoSet, Tool, Workstation, refused};
 use super::world::{Check, World};
-pub(super) use member::Member;
 use rsl_core_node::start::StartError;
 use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::admin::Answer;
@@ -79,7 +79,7 @@ impl World<'_> {
             };
             set.push(member);
         }
-        let now = member::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
+        let now = running::run(&mut set, &self.checker.history, proved, self.plan.patience())?;
         if let Some(digest) = digest {
             let mut states = set.iter().map(|member| member.machine.view());
             if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
@@ -91,7 +91,7 @@ impl World<'_> {
             return Err(fails("it has the identity of the old set"));
         }
         if let Some(request) = self.checker.last_acknowledged().filter(|_| size > 2) {
-            member::make_differ(&mut set, now, request, self.plan.patience())?;
+            running::make_differ(&mut set, now, request, self.plan.patience())?;
         }
         self.other_set = set.pop().filter(|member| member.set().is_some());
         self.counts.new_sets += 1;
@@ -171,7 +171,7 @@ impl World<'_> {
         let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
         let store = source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate());
         let may_be_refused = source.is_none_or(|source| self.may_be_refused(source));
-        let mut start = |store| Member::start(&self.plan, station, node, members, store);
+        let mut start = |store| running::start(&self.plan, station, node, members, store);
         let started = match start(&store) {
             // The operator follows the message, and gives it an empty store.
             Err(StartError::Mismatch(_)) if may_be_refused => start(&Store::default()),

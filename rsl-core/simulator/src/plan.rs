@@ -53,6 +53,9 @@ pub enum Profile {
     Minority,
     /// Short runs in which each seed draws its own kinds of faults, in any combination, also beyond the fault model.
     Swarm,
+    /// Small sets with the defaults that ship, and the slips of an operator: twins, differing lists of members, old and wiped
+    /// directories, restored machines, and a second set. It has a driver of its own.
+    Belonging,
 }
 
 /// Delays and losses of messages.

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use super::checker::Violation;
 use super::network::End;
 use super::plan::address;
-use super::process::{DIRECTORY, Process};
+use super::process::Process;
 use super::world::{Check, Event, World};
-use rsl_core_node::{Action, NodeEvent, Offer};
+use rsl_core_node::files::Files;
+use rsl_core_node::{Action, NodeEvent, NodeState, Offer};
 use rsl_core_protocol::engine::{
     CheckpointInfo, Command, Event as EngineEvent, FetchId, FetchKind, FetchOutcome,
 };
@@ -21,7 +22,7 @@ use rsl_core_storage::{Directory, DiskFile, OpenMode, PublishError};
 /// The transfer that the application has asked for; the core never numbers its own that high.
 const FOR_APPLICATION: FetchId = FetchId(u64::MAX);
 /// Longest record of a stream.
-const RECORD_LIMIT: u64 = 100 << 20;
+pub(super) const RECORD_LIMIT: u64 = 100 << 20;
 /// The pause between two looks at a source that is silent.
 const LOOK: Duration = Duration::from_millis(50);
 /// So many of a thousand transfers go silent for good at some point, while there are faults.
@@ -89,22 +90,22 @@ impl Transfer {
 }
 
 /// What the learn server of a replica answers; nothing when it has nothing [XFER-3] [XFER-5].
-pub(super) fn answer(process: &Process, request: &Message) -> Vec<u8> {
+pub(super) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec<u8> {
     match request {
-        _ if !process.state.serves(request.header()) => Vec::new(),
-        Message::FetchVotes(header) => votes(process, header.decree),
+        _ if !state.serves(request.header()) => Vec::new(),
+        Message::FetchVotes(header) => votes(files, header.decree),
         Message::FetchCheckpoint(header)
-            if process.files.is_current(header.decree) && process.state.service.serves_checkpoints() =>
+            if files.is_current(header.decree) && state.service.serves_checkpoints() =>
         {
-            checkpoint(process.files.directory(), header.decree)
+            checkpoint(files.directory(), header.decree)
         }
         _ => Vec::new(),
     }
 }
 
-fn votes(process: &Process, decree: Decree) -> Vec<u8> {
+fn votes(files: &Files, decree: Decree) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for segment in process.files.index().segments(decree) {
+    for segment in files.index().segments(decree) {
         let from = bytes.len();
         bytes.resize(from + usize::try_from(segment.length).unwrap_or(0), 0);
         if read_exact_at(&*segment.file, segment.offset, &mut bytes[from..]).is_err() {
@@ -121,7 +122,7 @@ fn checkpoint(directory: &Directory, decree: Decree) -> Vec<u8> {
         read_exact_at(file, 0, &mut bytes)?;
         std::io::Result::Ok(bytes)
     };
-    let path = std::path::Path::new(DIRECTORY).join(FileName::Checkpoint(decree).to_string());
+    let path = directory.path().join(FileName::Checkpoint(decree).to_string());
     let opened = directory.disk().open(&path, OpenMode::Read);
     opened.and_then(|file| read(&*file)).unwrap_or_default()
 }
@@ -253,7 +254,7 @@ impl World<'_> {
             return Ok(());
         };
         let Some(serving) = self.process(server) else { return Ok(()) };
-        let bytes = Bytes::from(answer(serving, &request));
+        let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         let pieces = 1 + self.rng.index(4);

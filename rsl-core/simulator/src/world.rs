@@ -183,7 +183,7 @@ pub(super) struct World<'a> {
     /// A majority has lost that, or had not stored it yet when one of them lost its file.
     pub(super) identity_is_lost: bool,
     /// A member of another set. It answers transfers at the address of a node that is down.
-    pub(super) other_set: Option<super::new_set::Member>,
+    pub(super) other_set: Option<super::member::Member>,
     pub(super) changes: Vec<Change>,
     pub(super) requests: u64,
     pub(super) consistent_reads: u64,

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Outcome, Profile, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm] [--json] [--keep-going]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging] [--json] [--keep-going]
                [--jobs N] [--no-shrink] [--reach-all]
-       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm] [--log full]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
@@ -85,6 +85,7 @@ fn parse() -> Option<Options> {
                     "damage" => Profile::Damage,
                     "minority" => Profile::Minority,
                     "swarm" => Profile::Swarm,
+                    "belonging" => Profile::Belonging,
                     _ => return None,
                 };
             }
@@ -109,6 +110,7 @@ const fn name(profile: Profile) -> &'static str {
         Profile::Damage => "damage",
         Profile::Minority => "minority",
         Profile::Swarm => "swarm",
+        Profile::Belonging => "belonging",
     }
 }
 

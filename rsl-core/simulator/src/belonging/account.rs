@@ -1,0 +1,334 @@
+//! The simulator's own account: what each directory has lost, who could know that, and so whether a row of "What nobody can detect"
+//! in `docs/GUARANTEES.md` applies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Driver;
+use super::histories::State;
+use super::hosts::Host;
+use super::scenario::Scenario;
+use crate::plan::member_set;
+use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, SetId};
+
+/// After so much contact a member knows how far the log of another one reaches, and after so much more it has that on disk.
+const UNTIL_TOLD: Duration = Duration::from_secs(3);
+const UNTIL_STORED: Duration = Duration::from_secs(65);
+/// After so much contact an empty member has heard of the history of another one.
+const UNTIL_MET: Duration = Duration::from_secs(1);
+
+/// The hosts that have seen a log pass a snapshot of it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Witnesses {
+    /// Since when the log has been two committed entries beyond the snapshot.
+    passed_at: Option<Instant>,
+    /// Since when each knows, and until when it was running.
+    known: BTreeMap<usize, (Instant, Instant)>,
+}
+
+/// What a directory lacks.
+#[derive(Clone, Debug)]
+pub(super) enum Loss {
+    /// It is new or wiped. It may have been in contact with a member that has a history.
+    Empty {
+        has_met_history: bool,
+    },
+    /// It is a snapshot from a time with these members, perhaps copied file by file.
+    Old {
+        members: Arc<MemberSet>,
+        witnesses: Witnesses,
+        is_torn: bool,
+    },
+    /// It is the copy that a twin runs on.
+    Copy,
+    Identity,
+}
+
+impl Loss {
+    pub(super) const EMPTY: Loss = Loss::Empty { has_met_history: false };
+}
+
+/// A history in which requests were acknowledged.
+#[derive(Clone, Copy)]
+pub(super) struct Branch {
+    /// The state with the last of them.
+    pub(super) tip: State,
+    pub(super) acknowledged_at: Instant,
+}
+
+pub(super) struct Account {
+    /// The first one is the history of the set.
+    pub(super) branches: Vec<Branch>,
+    /// The newest configuration in which that history has grown: its members, number and first decree.
+    pub(super) members: Arc<MemberSet>,
+    pub(super) number: u32,
+    pub(super) begins: Decree,
+    /// The configurations that primaries were asked for, with their numbers.
+    pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
+    /// The identities under which each set has acknowledged requests.
+    pub(super) identities: [Vec<SetId>; 2],
+    /// The hosts that have run with another list, once for each time.
+    pub(super) relisted: Vec<usize>,
+    pub(super) is_restored: bool,
+    /// A fault that nobody can detect has let somebody serve.
+    pub(super) is_beyond: bool,
+    /// Empty members have founded another set, and could not know better.
+    pub(super) is_refounded: bool,
+    /// A member has met a fork that was too short to be sure to notice it.
+    pub(super) has_short_fork: bool,
+
+    /// Since when two hosts have been in contact with different states.
+    pub(super) forked: BTreeMap<(usize, usize), Instant>,
+}
+
+impl Account {
+    pub(super) fn new(scenario: &Scenario) -> Account {
+        Account {
+            branches: Vec::new(),
+            members: member_set(0..scenario.founders),
+            number: 0,
+            begins: Decree::ZERO,
+            proposed: Vec::new(),
+            identities: Default::default(),
+            relisted: Vec::new(),
+            is_restored: false,
+            is_beyond: false,
+            is_refounded: false,
+            has_short_fork: false,
+
+            forked: BTreeMap::new(),
+        }
+    }
+}
+
+impl Driver<'_> {
+    /// The hosts of the first set, with the twin.
+    pub(super) fn first_set(&self) -> std::ops::Range<usize> {
+        0..self.scenario.twin() + 1
+    }
+
+    /// The process that the operator takes for the primary.
+    pub(super) fn primary(&self) -> Option<usize> {
+        (0..self.scenario.twin()).find(|host| self.hosts[*host].admits_requests() && self.is_current(*host))
+    }
+
+    /// Whether a host has every acknowledged request of the set, and knows its members.
+    pub(super) fn is_current(&self, host: usize) -> bool {
+        let has_all = |main: &Branch| self.histories.contains(self.hosts[host].state, main.tip);
+        self.knows_members(host) && self.account.branches.first().is_some_and(has_all)
+    }
+
+    fn knows_members(&self, host: usize) -> bool {
+        let Account { number, members, .. } = &self.account;
+        let own = self.hosts[host].configuration.as_ref();
+        own.is_some_and(|own| own.number > *number || (own.number == *number && own.members == *members))
+    }
+
+    /// Whether the state of a host is in the history of the set, however far behind.
+    pub(super) fn follows_set(&self, host: usize) -> bool {
+        self.account.branches.first().is_none_or(|main| self.histories.fit(self.hosts[host].state, main.tip))
+    }
+
+    fn all_witnesses(&mut self) -> impl Iterator<Item = &mut Witnesses> {
+        let returned = self.hosts.iter_mut().filter_map(|host| match &mut host.loss {
+            Some((Loss::Old { witnesses, .. }, _)) => Some(witnesses),
+            Some((Loss::Empty { .. } | Loss::Copy | Loss::Identity, _)) | None => None,
+        });
+        self.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(returned)
+    }
+
+    /// A new process knows only what the last one had stored. Until it starts, it cannot be part of a majority anyway.
+    pub(super) fn account_for_start(&mut self, host: usize) {
+        for witnesses in self.all_witnesses() {
+            witnesses
+                .known
+                .retain(|witness, (since, until)| *witness != host || until.since(*since) >= UNTIL_STORED);
+        }
+    }
+
+    pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
+        self.counts.lost += 1;
+        self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
+        let known = &mut self.hosts[host];
+        known.awaits = None;
+        if !matches!(loss, Loss::Identity) {
+            (known.state, known.executed, known.accepted) = (State::default(), Decree::ZERO, Decree::ZERO);
+            (known.configuration, known.loss) = (None, Some((loss, self.now)));
+        } else if let Some((Loss::Empty { has_met_history }, _)) = &mut known.loss {
+            *has_met_history = false;
+        } else if let Some((Loss::Old { witnesses, .. }, _)) = &mut known.loss {
+            // Nothing says any more which directory the others remember.
+            witnesses.known.clear();
+        } else {
+            known.loss = Some((loss, self.now));
+        }
+    }
+
+    pub(super) fn account_for_list(&mut self, host: usize) {
+        self.account.relisted.push(host);
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.hosts[host].loss {
+            *has_met_history = false;
+        }
+    }
+
+    /// What came after the snapshots may be lost, so the history of the set is the one that acknowledges first.
+    pub(super) fn account_for_restore(&mut self) {
+        let account = &mut self.account;
+        (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
+        account.branches.clear();
+
+        self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
+    }
+
+    /// Notes what the contacts of the last moment have taught the members.
+    pub(super) fn keep_account(&mut self) {
+        let (now, mut snapshots) = (self.now, std::mem::take(&mut self.snapshots));
+        for snapshot in snapshots.values_mut() {
+            let (host, witnesses) = (snapshot.host, &mut snapshot.witnesses);
+            let has_passed =
+                self.hosts[host].executed.0 >= snapshot.end.0 + 2 && self.hosts[host].loss.is_none();
+            witnesses.passed_at = has_passed.then(|| witnesses.passed_at.unwrap_or(now));
+            if witnesses.passed_at.is_some_and(|at| now.since(at) >= UNTIL_TOLD) {
+                let is_told = |other: &usize| {
+                    self.hosts[*other].loss.is_none() && self.contact(host, *other) >= UNTIL_TOLD
+                };
+                for other in (0..self.scenario.twin()).filter(is_told) {
+                    witnesses.known.entry(other).or_insert((now, now));
+                }
+            }
+        }
+        self.snapshots = snapshots;
+        let running: Vec<bool> = self.hosts.iter().map(|host| host.run.is_some()).collect();
+        for witnesses in self.all_witnesses() {
+            witnesses
+                .known
+                .iter_mut()
+                .filter(|(witness, _)| running[**witness])
+                .for_each(|(_, (_, until))| *until = now);
+        }
+        for host in self.first_set().filter(|host| running[*host]) {
+            self.review_loss(host);
+        }
+        if self.account.is_restored {
+            self.note_short_forks();
+        }
+    }
+
+    fn review_loss(&mut self, host: usize) {
+        let Some((_, since)) = self.hosts[host].loss else { return };
+        // A secondary may always be one decree behind, so it has to reach a fixed state.
+        let news =
+            self.account.branches.first().filter(|main| main.acknowledged_at > since).map(|main| main.tip);
+        self.hosts[host].awaits = self.hosts[host].awaits.or(news);
+        let known = &self.hosts[host];
+        let has_news = known.awaits.is_some_and(|news| self.histories.contains(known.state, news));
+        let is_member = host != self.scenario.twin() && self.account.members.contains(known.node.id);
+        if has_news
+            && is_member
+            && self.knows_members(host)
+            && self.follows_set(host)
+            && known.is_ready(self.now)
+        {
+            self.hosts[host].loss = None;
+            return self.note(host, || "has all that was acknowledged, and is ready".to_owned());
+        }
+        // A meeting comes too late for a member that has already founded a set.
+        let has_history = |other: &Host| {
+            let has_learned =
+                known.state != State::default() && self.histories.contains(other.state, known.state);
+            other.loss.is_none() && (known.accepted == Decree::ZERO || has_learned)
+        };
+        let meets_history = self
+            .first_set()
+            .any(|other| self.contact(host, other) >= UNTIL_MET && has_history(&self.hosts[other]));
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.hosts[host].loss {
+            *has_met_history |= meets_history;
+        }
+    }
+
+    /// A member that is ahead, with only a checkpoint where the other one ends, compares at sparse decrees. It is sure to notice a
+    /// fork only if that is longer than a quarter of the distance to its own end.
+    fn note_short_forks(&mut self) {
+        for &(from, to) in self.network.contacts.keys() {
+            let (one, other) = (&self.hosts[from], &self.hosts[to]);
+            if one.set != 0 || other.set != 0 {
+                continue;
+            }
+            let (ahead, behind) = if one.executed > other.executed { (one, other) } else { (other, one) };
+            let saved =
+                ahead.member().and_then(|member| member.files.current_checkpoint()).unwrap_or_default();
+            let is_short = |first: Decree| {
+                saved > behind.executed && (behind.executed.0 - first.0) * 4 <= ahead.executed.0 - first.0
+            };
+            self.account.has_short_fork |=
+                self.histories.fork(ahead.position(), behind.position()).is_some_and(is_short);
+        }
+    }
+
+    fn has_host(&self, id: MemberId, is_meant: impl Fn(&Host) -> bool) -> bool {
+        self.hosts[self.first_set()].iter().any(|host| host.node.id == id && is_meant(host))
+    }
+
+    /// Whether enough members of the configuration of this host were empty, and knew of no history, to found a set.
+    pub(super) fn could_found(&self, host: usize) -> bool {
+        let is_unaware = |host: &Host| matches!(host.loss, Some((Loss::Empty { has_met_history: false }, _)));
+        let Some(own) = self.hosts[host].configuration.as_ref().filter(|_| is_unaware(&self.hosts[host]))
+        else {
+            return false;
+        };
+        if self.scenario.plan.node.waits_for_all_founders {
+            own.members.nodes.iter().all(|node| self.has_host(node.id, is_unaware))
+        } else {
+            own.members.has_majority(|id| self.has_host(id, is_unaware))
+        }
+    }
+
+    /// Whether the directory of this host is old, and a majority with it may have nobody who knows that.
+    pub(super) fn could_go_unnoticed(&self, host: usize) -> bool {
+        let known = &self.hosts[host];
+        match &known.loss {
+            Some((Loss::Old { members, witnesses, .. }, _)) => {
+                let is_unaware =
+                    |id| witnesses.known.keys().all(|witness| self.hosts[*witness].node.id != id);
+                members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
+            }
+            // Any other member sees that a twin is not at the address of its id.
+            Some((Loss::Copy, _)) => known
+                .configuration
+                .as_ref()
+                .is_some_and(|own| own.members.has_majority(|id| id == known.node.id)),
+            Some((Loss::Empty { .. } | Loss::Identity, _)) | None => false,
+        }
+    }
+
+    /// The fault that nobody can detect and that lets this host acknowledge another history, if there is one.
+    pub(super) fn excuse(&self, host: usize) -> Option<&'static str> {
+        let account = &self.account;
+        let has_voted = |host: &Host| {
+            host.executed > account.begins && !matches!(host.loss, Some((Loss::Empty { .. }, _)))
+        };
+        let own = self.hosts[host].configuration.as_ref().map(|own| &own.members);
+        if account.is_beyond {
+            Some("an earlier fault of this kind")
+        } else if self.could_found(host) {
+            Some("empty members have founded a set")
+        } else if account.relisted.len() > 1 {
+            Some("two lists that each differ by one member need not share a majority")
+        } else if account.is_restored && own == Some(&account.members) {
+            // All directories are old, but those with the requests since the restore know them.
+            let has_met = |other: usize| self.is_current(other) && self.contact(host, other) >= UNTIL_TOLD;
+            let has_met = self.first_set().any(has_met)
+                || account.forked.iter().any(|((one, other), since)| {
+                    [*one, *other].contains(&host) && self.now.since(*since) >= UNTIL_TOLD
+                });
+            (account.has_short_fork || !has_met).then_some("a restored member has had no chance to compare")
+        } else if self.first_set().any(|host| self.could_go_unnoticed(host)) {
+            Some("too few members could know that a directory is old")
+        } else if !account.members.nodes.iter().any(|node| self.has_host(node.id, has_voted)) {
+            Some("every voter since the last change is wiped")
+        } else {
+            None
+        }
+    }
+}

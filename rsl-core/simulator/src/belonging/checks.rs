@@ -1,0 +1,171 @@
+//! Safety, judged by what clients and operators see: acknowledgements, states, identities and readiness.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Driver;
+use super::account::Branch;
+use crate::checker::Violation;
+use crate::member::Member;
+use crate::world::Check;
+use rsl_core_protocol::types::{Decree, MemberSet};
+
+/// After so much contact, a member acknowledges no history of its own.
+const UNTIL_STOPPED: Duration = Duration::from_secs(10);
+/// After so much contact, two members are not both ready with different states.
+pub(super) const UNTIL_COMPARED: Duration = Duration::from_secs(15);
+
+impl Driver<'_> {
+    /// A host has answered requests of its clients with its present state.
+    pub(super) fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
+        let (set, state, now) = (self.hosts[host].set, self.hosts[host].state, self.now);
+        self.counts.acknowledged += 1;
+        self.note(host, || format!("acknowledges {state:?} at {decree}"));
+        let identity = self.hosts[host].member().and_then(Member::set);
+        if let Some(identity) =
+            identity.filter(|identity| !self.account.identities.iter().any(|known| known.contains(identity)))
+        {
+            self.account.identities[set].push(identity);
+        }
+        let Some(own) = self.hosts[host].configuration.clone().filter(|_| set == 0) else { return Ok(()) };
+        let fits = |branch: &Branch| self.histories.fit(state, branch.tip);
+        let index = match self.account.branches.iter().position(fits) {
+            Some(index) => index,
+            None => self.begin_branch(host, decree)?,
+        };
+        let branch = &mut self.account.branches[index];
+        if self.histories.contains(state, branch.tip) {
+            *branch = Branch { tip: state, acknowledged_at: now };
+        }
+        let is_new = own.number > self.account.number
+            && (own.number > 1 || own.members == self.account.members || self.account.is_restored);
+        if index == 0 && is_new {
+            self.enter(own.number, own.initial_decree, &own.members);
+        }
+        if index == 0 && (host == self.scenario.twin() || own.members != self.account.members) {
+            // It has been faster than the set, so the fork will show at a member that has lost nothing.
+            self.account.is_refounded |= self.could_found(host);
+            self.account.is_beyond |= self.could_found(host) || self.could_go_unnoticed(host);
+        }
+        self.check_own_history(host, index)
+    }
+
+    /// The set serves with other members. The operator stops most of those that have left.
+    fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
+        let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
+        (self.account.number, self.account.begins) = (number, begins);
+        for host in 0..self.scenario.twin() {
+            let id = self.hosts[host].node.id;
+            if earlier.contains(id)
+                && !members.contains(id)
+                && !self.account.is_restored
+                && self.rng.chance(700)
+            {
+                self.retire(host);
+            }
+        }
+    }
+
+    /// Adds the history of a host to those with acknowledged requests. Only the first needs no excuse.
+    fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
+        if let Some(main) = self.account.branches.first() {
+            let Some(excuse) = self.excuse(host) else {
+                let has_main = |other: &usize| self.histories.contains(self.hosts[*other].state, main.tip);
+                let rival =
+                    self.first_set().filter(has_main).find(|other| self.hosts[*other].admits_requests());
+                let text = format!(
+                    "host {host} acknowledges {decree} in a history that lacks acknowledged requests"
+                );
+                return Err(match rival {
+                    Some(rival) => {
+                        Violation::new("two histories", format!("{text}, while host {rival} serves"))
+                    }
+                    None if self.account.is_restored => Violation::new("stale leader", text),
+                    None => Violation::new("lost request", text),
+                });
+            };
+            self.note(host, || format!("begins another history: {excuse}"));
+            self.account.is_refounded |= self.could_found(host);
+            (self.account.is_beyond, self.counts.undetected) = (true, 1);
+        }
+        self.account.branches.push(Branch { tip: self.hosts[host].state, acknowledged_at: self.now });
+        Ok(self.account.branches.len() - 1)
+    }
+
+    /// No excuse lasts: two histories do not both go on once their members are in contact.
+    fn check_own_history(&self, host: usize, index: usize) -> Check {
+        let lately = self.scenario.plan.load * 4;
+        let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
+        for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
+            let has_reached = |other: &usize| {
+                let is_long =
+                    |since: Option<&_>| since.is_some_and(|since| self.now.since(*since) >= UNTIL_STOPPED);
+                self.hosts[*other].admits_requests()
+                    && self.histories.contains(self.hosts[*other].state, branch.tip)
+                    && is_long(self.network.contacts.get(&(*other, host)))
+                    && is_long(self.account.forked.get(&(host.min(*other), host.max(*other))))
+            };
+            if let Some(other) = self.first_set().find(has_reached).filter(|_| !self.account.has_short_fork) {
+                let text = format!(
+                    "host {host} acknowledges a history of its own, though host {other} serves and has reached it"
+                );
+                return Err(Violation::new("own history", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether two hosts belong to sets of their own by a founding that nobody could prevent.
+    fn are_two_sets(&self, one: usize, other: usize) -> bool {
+        let set = |host: usize| self.hosts[host].member().and_then(Member::set);
+        set(one) != set(other)
+            && (self.account.is_refounded || self.could_found(one) || self.could_found(other))
+    }
+
+    pub(super) fn compare_members(&mut self) -> Check {
+        let earlier = std::mem::take(&mut self.account.forked);
+        for &(from, to) in self.network.contacts.keys() {
+            let pair @ (one, other) = (from.min(to), from.max(to));
+            let hosts = [&self.hosts[one], &self.hosts[other]];
+            let fork = self.histories.fork(hosts[0].position(), hosts[1].position());
+            let Some(decree) =
+                fork.filter(|_| hosts.iter().all(|host| host.set == 0) && !self.are_two_sets(one, other))
+            else {
+                continue;
+            };
+            let since = earlier.get(&pair).copied().unwrap_or(self.now);
+            self.account.forked.insert(pair, since);
+            if self.now.since(since) >= UNTIL_COMPARED && hosts.iter().all(|host| host.is_ready(self.now)) {
+                if !self.account.has_short_fork {
+                    let text =
+                        format!("hosts {one} and {other} are ready, with different states since {decree}");
+                    return Err(Violation::new("ready and different", text));
+                }
+                (self.account.is_beyond, self.counts.undetected) = (true, 1);
+            }
+        }
+        Ok(())
+    }
+
+    /// A host has nothing of the other set.
+    pub(super) fn check_set(&self, host: usize) -> Check {
+        let (known, other) = (&self.hosts[host], 1 - self.hosts[host].set);
+        if self.histories.has_requests_of(known.state, other) {
+            return Err(Violation::new(
+                "foreign data",
+                format!("host {host} has applied requests of the other set"),
+            ));
+        }
+        if known
+            .member()
+            .and_then(Member::set)
+            .is_some_and(|own| self.account.identities[other].contains(&own))
+        {
+            return Err(Violation::new(
+                "foreign identity",
+                format!("host {host} has taken the identity of the other set"),
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! The tree of all states that any process has had. A state is known by the count and the chained hash of its requests.
+
+use std::collections::BTreeMap;
+
+use rsl_core_protocol::types::Decree;
+
+/// A place in the tree.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct State(usize);
+
+struct Entry {
+    before: State,
+    depth: usize,
+    /// The decree that has led to it.
+    decree: Decree,
+    /// Whether it has requests of the clients of the first set, and of the second.
+    sets: [bool; 2],
+}
+
+pub(super) struct Histories {
+    /// The first is the empty state.
+    entries: Vec<Entry>,
+    by_digest: BTreeMap<[u64; 2], State>,
+}
+
+impl Histories {
+    pub(super) fn new() -> Histories {
+        let empty = Entry { before: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
+        Histories { entries: vec![empty], by_digest: BTreeMap::new() }
+    }
+
+    pub(super) fn find(&self, [count, hash, ..]: [u64; 4]) -> Option<State> {
+        if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
+    }
+
+    /// The state with this digest, which a decree with requests of these sets has made of `before`.
+    pub(super) fn after(
+        &mut self,
+        before: State,
+        decree: Decree,
+        digest: [u64; 4],
+        sets: [bool; 2],
+    ) -> State {
+        self.find(digest).unwrap_or_else(|| {
+            let (earlier, state) = (&self.entries[before.0], State(self.entries.len()));
+            let sets = [0, 1].map(|set| sets[set] || earlier.sets[set]);
+            self.entries.push(Entry { before, depth: earlier.depth + 1, decree, sets });
+            self.by_digest.insert([digest[0], digest[1]], state);
+            state
+        })
+    }
+
+    pub(super) fn has_requests_of(&self, state: State, set: usize) -> bool {
+        self.entries[state.0].sets[set]
+    }
+
+    /// Whether `state` has all requests of `earlier`.
+    pub(super) fn contains(&self, mut state: State, earlier: State) -> bool {
+        while self.entries[state.0].depth > self.entries[earlier.0].depth {
+            state = self.entries[state.0].before;
+        }
+        state == earlier
+    }
+
+    /// Whether one of the states has all requests of the other.
+    pub(super) fn fit(&self, one: State, other: State) -> bool {
+        self.contains(one, other) || self.contains(other, one)
+    }
+
+    /// The first decree after which two processes had different states. Each has a state, and has executed up to a decree.
+    pub(super) fn fork(
+        &self,
+        (mut one, end): (State, Decree),
+        (mut other, other_end): (State, Decree),
+    ) -> Option<Decree> {
+        let mut first = Decree(u64::MAX);
+        while one != other {
+            let deeper =
+                if self.entries[one.0].depth > self.entries[other.0].depth { &mut one } else { &mut other };
+            first = first.min(self.entries[deeper.0].decree);
+            *deeper = self.entries[deeper.0].before;
+        }
+        (first <= end.min(other_end)).then_some(first)
+    }
+}
