@@ -8,11 +8,16 @@
 //! `breaks` an invariant, because a rule is weakened or the design gives no guarantee. `--show-output` prints the number
 //! of states and each counterexample. There, `c0r2m1` is the ballot of member 1 in round 2 of configuration 0.
 //!
-//! Not modelled: changes to other members, non-voting and legacy members, damaged logs,
-//! synthetic votes, writes that are not durable yet, and time.
+//! Twins, differing lists, founding on a checkpoint, whole-set restores and identities have small models of their own in
+//! [`counting`], where a quorum commits in one step.
+//!
+//! Not modelled: changes to other members through the log, non-voting and legacy members, damaged logs, synthetic votes,
+//! writes that are not durable yet, and time. The small models also leave out messages in flight, later configurations,
+//! histories that are too far apart to compare, and faults of two kinds in one run.
 
 mod admission;
 mod check;
+mod counting;
 mod directories;
 mod large;
 mod paxos;
