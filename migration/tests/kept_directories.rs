@@ -162,6 +162,19 @@ fn a_directory_with_generations_opens() {
     assert_eq!(read_record(&OsDisk, &dir).unwrap().unwrap().lineage(), record.lineage());
 }
 
+/// The hash of the history continues after the checkpoint, and the directory knows that it has voted [V7-47] [V7-54].
+#[test]
+fn a_directory_with_a_past_opens() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("past", base.path());
+    inspected(&dir);
+    let past = read_record(&OsDisk, &dir).unwrap().unwrap().past;
+    assert!(past.voted_in == 1 && past.list.len() == 1 && past.history.len() > 2, "{past:?}");
+    let (mut cluster, _ports) = start(dir.clone(), base.path(), &["101"]);
+    assert_eq!(status_when(&mut cluster, |status| status["count"] == 7)["hash"], "c49e12d527c44d9c");
+    assert!(read_record(&OsDisk, &dir).unwrap().unwrap().past.history.starts_with(&past.history[..3]));
+}
+
 /// The host name carries an IPv6 address and the mark of a non-voting member. The only voter leads without that member.
 #[test]
 fn a_directory_with_a_non_voting_member_opens() {

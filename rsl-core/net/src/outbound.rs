@@ -75,7 +75,7 @@ impl Outbounds {
 }
 
 impl PacketService {
-    /// When to connect to an address that has no connection. A peer that takes a greeting is called even without a packet: if it
+    /// When to connect to an address that has no connection. A peer that announces itself is called even without a packet: if it
     /// has lost its disk, its set must reach it before it founds another one [HARD-395].
     pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
@@ -138,12 +138,18 @@ impl PacketService {
         connected.into_iter().for_each(|address| self.greet(now, address));
     }
 
-    /// Sends the greeting first on a new connection, if the peer understands it.
+    /// Sends the greeting first on a new connection, because the peer checks it before it counts anything else. The greeting belongs to
+    /// the peer like any other packet, so the peer is connected once it has left.
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
-        let greeting = self.greeting.as_ref().filter(|_| self.reception.features(address).is_some());
-        let frame = greeting.map(|greeting| greeting.frame.clone());
-        if let (Some(frame), Some(outbound)) = (frame, self.outbound.all.get_mut(&address)) {
-            outbound.queue.push_first(Packet::new(frame, now + self.settings.send_timeout, None));
+        let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.all.get_mut(&address))
+        else {
+            return;
+        };
+        let place = self.peers.with_address(address).next();
+        let owner = place.map(|place| self.peers[place].key);
+        let packet = Packet::new(greeting.frame.clone(), now + self.settings.send_timeout, owner);
+        if let (true, Some(place)) = (outbound.queue.push_first(packet), place) {
+            self.peers.at(place).submitted(now);
         }
     }
 

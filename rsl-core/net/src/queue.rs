@@ -90,14 +90,16 @@ impl SendQueue {
         self.packets.push_back(packet);
     }
 
-    /// Puts a packet before all others on a new connection, unless it is already there.
-    pub(super) fn push_first(&mut self, packet: Packet) {
+    /// Puts a packet before all others on a new connection, unless it is already there. Returns whether it was added.
+    pub(super) fn push_first(&mut self, packet: Packet) -> bool {
         assert_eq!(self.written, 0, "nothing has been written to a new connection");
         let frame = &packet.frame.message;
-        if self.packets.front().is_none_or(|first| first.frame.message.as_ptr() != frame.as_ptr()) {
+        let is_new = self.packets.front().is_none_or(|first| first.frame.message.as_ptr() != frame.as_ptr());
+        if is_new {
             self.bytes += packet.frame.len() as u64;
             self.packets.push_front(packet);
         }
+        is_new
     }
 
     /// Puts packets before all others, except one that was written in part.

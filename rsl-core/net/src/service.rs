@@ -53,7 +53,7 @@ pub struct PacketService {
     pub(super) stats: NetStats,
 }
 
-/// The first message on a new connection to a peer that announces itself.
+/// The first message on a new connection.
 #[derive(Debug)]
 pub(super) struct Greeting {
     /// Every message that can carry it does.
@@ -175,8 +175,8 @@ impl PacketService {
     }
 
     /// Sets the announcement that all further messages carry if they can [V7-1]. `greeting`, a StatusQuery, becomes
-    /// the first message on every new connection to a peer that announces itself, so that the peer can identify the
-    /// connection at once. Peers without an announcement, such as legacy ones, do not get the greeting.
+    /// the first message on every new connection, so that both ends can check each other at once. A legacy replica answers it like any
+    /// other query.
     ///
     /// # Errors
     /// When the greeting cannot be encoded in its version.

@@ -15,7 +15,7 @@ use super::identity::{IdentityAtStart, read_record};
 use super::progress::{is_by_earlier_release, vouch};
 use super::rewrite::is_made;
 use crate::format::{
-    DirectoryRecord, FileName, LEGACY_GUARD_FILE, PROGRESS_FILE, PROMISE_FILE, Progress, Promise,
+    DirectoryRecord, FileName, LEGACY_GUARD_FILE, PROGRESS_FILE, PROMISE_FILE, Past, Progress, Promise,
     TEMP_DIRECTORY, VOUCH_FILE, copy_mark,
 };
 use crate::types::{Ballot, Decree, SetClaim, SetProposal};
@@ -97,6 +97,13 @@ impl Takeover {
 
     fn correct(self, record: &mut DirectoryRecord) {
         record.members.clear();
+        if self.voids_progress() {
+            record.past = Past::default();
+        }
+        if let Takeover::MadeCheckpoint(made) = self {
+            // `is_made` has seen this ballot number in its header.
+            record.past.founded_at = Some((made.next(), 1));
+        }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
             // As a proposal it comes back, unless the others have settled on another identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });

@@ -62,6 +62,11 @@ fn small_files_keep_their_bytes() {
     record.members =
         vec![MemberRecord { member: member("2"), generation: 4, held: Decree(39), incarnation: 9 }];
     dump.add("identity.dat, layout 2", record.encode());
+    (record.past.voted_in, record.past.list, record.past.founded_at) =
+        (3, vec![0x11, 0x22], Some((Decree(21), 1)));
+    (record.past.has_met_history, record.past.history) = (true, vec![(Decree(20), 0), (Decree(32), 0x3232)]);
+    assert_eq!(DirectoryRecord::decode(&record.encode()).unwrap(), record);
+    dump.add("identity.dat, layout 3", record.encode());
     dump.add("identity.dat after a restore", Lineage { set: SET, forks }.encode());
 
     let (mut repairs, command) = (Repairs::default(), CommandPosition { decree: Decree(41), index: 2 });

@@ -7,8 +7,8 @@ use rsl_core::node::files::send_state;
 use rsl_core::types::{Decree, ProtocolVersion};
 use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Request};
 use rsl_core::wire::{
-    Announcement, Header, LaneAddress, Link, Message, Named, ServiceReport, Standing, Vote, VoteContent,
-    offer_lane,
+    Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Refusal, Reminder, ServiceReport,
+    Standing, Statement, Vote, VoteContent, offer_lane,
 };
 
 use crate::legacy::Samples;
@@ -35,6 +35,16 @@ fn messages_between_members_keep_their_bytes() {
     (announcement.claim, announcement.max_vote_len) = (claim(), NonZeroU32::new(0x10_0000));
     announcement.standing = Some(Standing::Sound { generation: 2, began_with: Decree(30) });
     dump.add("announcement with every field", announcement.encode());
+    let mut statement = Statement::default();
+    (statement.incarnation, statement.configuration, statement.voted_in, statement.is_primary) =
+        (9, 3, 2, true);
+    statement.list = ListHash::of(&Samples::new(ProtocolVersion::V6).members());
+    statement.history = [(Decree(10), 0), (Decree(40), 0x4141)].into_iter().collect();
+    announcement.statement = Some(statement);
+    dump.add("announcement with a statement", announcement.encode());
+    let mut reminder = Reminder::default();
+    (reminder.refusal, reminder.statement) = (Some(Refusal::OtherHistory), Some(statement));
+    dump.add("refusal", Message::from(Named::Reminder(header, reminder)).encode().unwrap());
     dump.add("query that offers a lane", offer_lane(&query.encode().unwrap(), &lane));
 
     let mut stream = Vec::new();

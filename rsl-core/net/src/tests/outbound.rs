@@ -67,7 +67,8 @@ fn a_replaced_connection_begins_with_an_empty_queue() {
     let (peer, address) = listener(ip(242));
     host.net.set_peers(1, &[node(2, address)]);
     let directory = crate::types::DirectoryId::from_bytes([7; 16]).unwrap();
-    host.net.announce(crate::wire::Announcement::new(1, directory, ip(241), 1, 0), &query(0)).unwrap();
+    let announcement = crate::wire::Announcement::new(1, directory, ip(241), 1, 0);
+    host.net.announce(announcement, &query(0)).unwrap();
     let (big, small) = (vote(2, BIG), vote(3, 10));
     host.send(Destination::AllPeers, &big);
     let mut old = accept(&mut host, &peer);
@@ -77,7 +78,41 @@ fn a_replaced_connection_begins_with_an_empty_queue() {
     assert_eq!((host.net.take_reset(), host.net.links()[0].unsent), ([member(2)].into(), 0));
     host.send(Destination::AllPeers, &small);
     let mut new = accept(&mut host, &peer);
-    assert!(receive(&mut host, &mut new, packet(&small).len()) == packet(&small));
+    let greeting =
+        crate::wire::encode_packet(&query(0).encode_announcing(Some(&announcement)).unwrap()).unwrap();
+    let expected = [greeting, packet(&small)].concat();
+    assert!(receive(&mut host, &mut new, expected.len()) == expected);
+}
+
+/// Secondaries send each other reports only over links that are connected, and have nothing else to say after a restart [V7-27].
+#[test]
+fn a_greeting_alone_makes_a_link_connected_again() {
+    let mut host = Host::start(ip(243));
+    let (peer, address) = listener(ip(244));
+    host.net.set_peers(1, &[node(2, address)]);
+    let directory = crate::types::DirectoryId::from_bytes([7; 16]).unwrap();
+    let announcement = crate::wire::Announcement::new(1, directory, ip(243), 1, 0);
+    host.net.announce(announcement, &query(0)).unwrap();
+    host.send(Destination::AllPeers, &query(1));
+    let mut old = accept(&mut host, &peer);
+    let answer = Message::StatusResponse(crate::wire::StatusResponse {
+        header: Header { member: member(2), ..header(1) },
+        query: crate::types::Position::default(),
+        last_received_ago: 0,
+        log: LogRange::default(),
+        max_ballot: crate::types::Ballot::EMPTY,
+        state: 0,
+    });
+    old.write_all(
+        &crate::wire::encode_packet(&answer.encode_announcing(Some(&announcement)).unwrap()).unwrap(),
+    )
+    .unwrap();
+    host.run(QUIET);
+    drop(old);
+    host.until("the end of the connection", |host| !host.unreachable.is_empty());
+    let _new = accept(&mut host, &peer);
+    host.until("the greeting", |host| host.net.links()[0].connected);
+    assert_eq!(host.net.links()[0].unsent, 0);
 }
 
 /// If there is something to send, the service tries to connect every 20 ms until it succeeds. Otherwise it never

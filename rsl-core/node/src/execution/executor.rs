@@ -89,7 +89,7 @@ impl Executor<'_> {
         }
         state.progress.set_finished(decree);
         self.host.finished(vote);
-        state.add_to_checksum(vote);
+        state.finish(decree);
         if save_state {
             state.order.lock().ask(decree);
         }
@@ -152,15 +152,22 @@ impl Executor<'_> {
         self.host.notify(Notification::ConfigurationChanged(cookie.unwrap_or(Cookie::NONE)));
     }
 
-    /// Reads a portion of votes from the log. If a vote cannot be read, the replica ends: the log is damaged, so
-    /// its promises cannot be trusted [HARD-376].
+    /// Reads a portion of votes from the log. If a vote cannot be read, or is not the one that was committed, the replica ends: the
+    /// log is damaged, so its promises cannot be trusted [HARD-376] [V7-47].
     fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
-        let votes = match disk.read_votes(first, last, READ_BACK) {
-            Ok(votes) if votes.first().is_some_and(|vote| vote.decree() == first) => votes,
-            other => {
-                let why = other
-                    .err()
-                    .map_or_else(|| "the vote is not in the log".to_owned(), |error| error.to_string());
+        let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
+        let read = disk.read_votes(first, last, READ_BACK).map_err(|error| error.to_string()).and_then(
+            |votes| match (votes.first().map(Vote::decree), votes.iter().find(is_other).map(Vote::decree)) {
+                (found, _) if found != Some(first) => Err("the vote is not in the log".to_owned()),
+                (_, Some(other)) => {
+                    Err(format!("the log has another entry than was committed in decree {other}"))
+                }
+                (_, None) => Ok(votes),
+            },
+        );
+        let votes = match read {
+            Ok(votes) => votes,
+            Err(why) => {
                 self.state.order.lock().note_gap();
                 tracing::error!(decree = first.0, why, "a chosen vote cannot be read from the log");
                 self.host
@@ -174,3 +181,6 @@ impl Executor<'_> {
         Performed::ReadBack(bytes)
     }
 }
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

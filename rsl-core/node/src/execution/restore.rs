@@ -6,10 +6,10 @@ use std::path::Path;
 use super::{Executor, Notification};
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
-use crate::shared::Breadcrumb;
+use crate::shared::{Breadcrumb, History};
 use crate::start::StartTarget;
 use crate::storage::{
-    CheckpointReader, Directory, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition,
+    CheckpointReader, Directory, Provenance, RestoreTarget, Resume, SaveAnswer, StoredPosition, read_record,
 };
 use crate::types::{Configuration, Decree};
 use crate::wire::Vote;
@@ -23,19 +23,22 @@ pub struct Restoring<'a> {
     resumes: bool,
     resume: Option<Resume>,
     provenance: Provenance,
+    /// The hashes of the history in the identity file.
+    hashes: Vec<(Decree, u64)>,
 }
 
 impl<'a> Restoring<'a> {
     /// For the start of a replica.
     #[must_use]
     pub fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        Restoring { executor, directory, resumes: true, resume: None, provenance: Provenance::default() }
+        Restoring { resumes: true, ..Restoring::for_replay(executor, directory) }
     }
 
     /// For a replay, which never continues from a state on disk.
     #[must_use]
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        Restoring { executor, directory, resumes: false, resume: None, provenance: Provenance::default() }
+        let (provenance, hashes) = (Provenance::default(), Vec::new());
+        Restoring { executor, directory, resumes: false, resume: None, provenance, hashes }
     }
 
     /// Whether the application is given the checkpoint. One with a state on disk may not need it, and one under repair gets none.
@@ -89,7 +92,7 @@ impl RestoreTarget for Restoring<'_> {
         let decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         // Inside the callback, the current sequence number is the checkpoint's decree.
         state.progress.set_executed(decree);
-        state.checksums.lock().restart(decree);
+        *state.history.lock() = History::resume(decree, &self.hashes);
         let path = self.directory.join(FileName::Checkpoint(decree).to_string());
         match self.needs(checkpoint.as_deref_mut()) {
             Ok(needs) => host.load(checkpoint.filter(|_| needs).map(|reader| (reader, &*path))),
@@ -118,7 +121,8 @@ impl RestoreTarget for Restoring<'_> {
         let save_state = self.executor.execute_requests(vote, Vec::new());
         if state.failure().is_none() {
             host.finished(vote);
-            state.add_to_checksum(vote);
+            state.history.lock().add(vote);
+            state.finish(vote.decree());
         }
         save_state
     }
@@ -150,6 +154,8 @@ impl StartTarget for Restoring<'_> {
     }
 
     fn opened(&mut self, directory: &Directory, repairs: Repairs) {
+        let record = read_record(&**directory.disk(), directory.path()).ok().flatten();
+        self.hashes = record.map(|record| record.past.history).unwrap_or_default();
         let service = &self.executor.state.service;
         *service.repairs.lock() = repairs;
         *service.breadcrumb.lock() = Breadcrumb::open(directory.disk(), directory.path());

@@ -402,6 +402,8 @@ impl Files {
                 return Err(io::Error::other("the application failed to save its state").into());
             }
         }
+        // The header of a checkpoint cannot grow, so the hash of its history is in the identity file. The node retries a failed write.
+        let _ = self.write_identity();
         let info = writer.finish()?;
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.saved += 1;

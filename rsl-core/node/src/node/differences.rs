@@ -1,17 +1,19 @@
-//! The last line of defence: which members have another running checksum than this one, and who is right [V7-47].
+//! Which members have another running checksum than this one, and who is right [V7-47].
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use crate::format::Subject;
-use crate::shared::{Checksums, Comparison, samples_differ};
+use crate::shared::{Comparison, compare, samples_differ};
 use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
-/// A member that differs is forgotten when it has been silent for so long. It repeats its checksums more often.
+/// A member that differs is no longer reported when it has been silent for so long. It repeats its checksums more often.
 const SILENCE: Duration = Duration::from_secs(15);
+/// The most processes to remember. Callers need not be members.
+const MAX_PEERS: usize = 64;
 
 /// The first and the last of some decrees.
 pub(super) type Decrees = (Decree, Decree);
@@ -22,7 +24,7 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// Where it has executed the same, and where something else. The second is final, and has the time when it was found.
+    /// Where it has executed the same, and where something else. The second only narrows, and has the time when it was found.
     same: Option<Decrees>,
     different: Option<(Decrees, Instant)>,
 }
@@ -104,16 +106,16 @@ impl Differences {
     ) {
         let known = self.peers.remove(&member).filter(|known| known.incarnation == incarnation);
         // A member without checksums has stopped, and says so itself.
-        if sample.is_empty() {
+        if sample.is_empty() || self.peers.len() >= MAX_PEERS {
             return;
         }
         let (same, different) = known.map_or((None, None), |known| (known.same, known.different));
         self.peers.insert(member, Peer { incarnation, heard_at: now, sample, same, different });
     }
 
-    /// Whether any member is known to differ.
-    pub(super) fn exist(&self) -> bool {
-        self.peers.values().any(|peer| peer.different.is_some())
+    /// The members have changed. An earlier release has left that out of its sample.
+    pub(super) fn enter(&mut self, members: &MemberSet) {
+        self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }
 
     /// The decrees in which a member is known to differ.
@@ -121,24 +123,48 @@ impl Differences {
         Some(self.peers.get(&member)?.different?.0)
     }
 
+    /// The same for one process.
+    pub(super) fn of_process(&self, member: MemberId, incarnation: u64) -> Option<Decrees> {
+        Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
+    }
+
+    /// The longest history that a member has stated up to this decree, if the others do not contradict it.
+    pub(super) fn reaching(&self, decree: Decree) -> Vec<(Decree, u64)> {
+        let reaches =
+            |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
+        let mut samples = self.peers.values().map(|peer| &peer.sample).filter(reaches);
+        let longest = samples.clone().min_by_key(|sample| sample[0].0);
+        longest
+            .filter(|longest| !samples.any(|other| samples_differ(longest, other)))
+            .cloned()
+            .unwrap_or_default()
+    }
+
     /// Compares with the last samples of the others. This replica may have executed more since they have arrived.
-    pub(super) fn compare(&mut self, now: Instant, own: &Checksums) {
-        self.peers.retain(|_, peer| peer.different.is_none() || now.since(peer.heard_at) < SILENCE);
-        for peer in self.peers.values_mut().filter(|peer| peer.different.is_none()) {
-            match own.compare(&peer.sample) {
-                Some(Comparison::Same(first, last)) => {
+    pub(super) fn compare(&mut self, now: Instant, own: impl Fn(Decree) -> Option<u64>) {
+        for peer in self.peers.values_mut() {
+            // A sample that begins inside the known decrees may miss the first difference.
+            let begins_before = |first| peer.sample.iter().any(|(at, _)| *at < first && own(*at).is_some());
+            match (compare(&own, &peer.sample), &mut peer.different) {
+                (Some(Comparison::Same(first, last)), None) => {
                     let (from, to) = peer.same.unwrap_or((first, last));
                     peer.same = Some((from.min(first), to.max(last)));
                 }
-                Some(Comparison::Different(first, last)) => peer.different = Some(((first, last), now)),
-                None => {}
+                (Some(Comparison::Different(first, last)), None) => {
+                    peer.different = Some(((first, last), now))
+                }
+                (Some(Comparison::Different(first, last)), Some((known, _))) if begins_before(known.0) => {
+                    *known = (first.max(known.0).min(known.1), last.min(known.1).max(known.0));
+                }
+                _ => {}
             }
         }
     }
 
     /// The gravest difference.
     pub(super) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
-        let different = |member: MemberId| self.peers.get(&member)?.different;
+        let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SILENCE;
+        let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
         let is_of_majority = |one: MemberId| {
             let agrees = |other| !samples_differ(&self.peers[&one].sample, &self.peers[&other].sample);
@@ -167,6 +193,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
+    use crate::shared::Checksums;
     use crate::types::Node;
 
     const FIFTH: Decrees = (Decree(5), Decree(5));
@@ -174,7 +201,9 @@ mod tests {
     /// A member that has executed eight decrees, with `fifth` in the fifth.
     fn executed(fifth: u64) -> Checksums {
         let mut checksums = Checksums::default();
-        (1..=8).for_each(|decree| checksums.add(Decree(decree), if decree == 5 { fifth } else { decree }));
+        for decree in 1..=8 {
+            checksums.add(Decree(decree), if decree == 5 { fifth } else { decree });
+        }
         checksums
     }
 
@@ -198,7 +227,7 @@ mod tests {
         for (place, fifth) in fifths.iter().enumerate().skip(1) {
             differences.hear(now, id(place), 1, executed(*fifth).sample());
         }
-        differences.compare(now, &executed(fifths[0]));
+        differences.compare(now, |decree| executed(fifths[0]).after(decree));
         differences.judge(now + waited, id(0), &MemberSet { nodes, ..MemberSet::default() })
     }
 

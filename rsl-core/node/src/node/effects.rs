@@ -100,6 +100,12 @@ impl<C: Consensus> ReplicaNode<C> {
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, .. } = &apply {
                     self.state.progress.set_passed(vote.decree());
+                    self.state.history.lock().add(vote);
+                    vote.reconfiguration()
+                        .iter()
+                        .for_each(|members| self.summaries.differences.enter(members));
+                } else if let (Apply::Save(request), Some(identity)) = (&apply, &mut self.identity) {
+                    identity.prepare_save(request.at);
                 }
                 rest.applies.push(apply);
             }
@@ -107,11 +113,25 @@ impl<C: Consensus> ReplicaNode<C> {
                 if let Message::FetchVotes(header) | Message::FetchCheckpoint(header) = &mut request {
                     header.checksum = self.state.fingerprint();
                 }
+                match (&mut request, &mut self.identity) {
+                    (Message::FetchVotes(header), _) if header.checksum != 0 => {
+                        header.payload = self.state.history.lock().proof(header.decree);
+                    }
+                    (Message::FetchCheckpoint(header), Some(identity)) => {
+                        identity.copying = self.summaries.differences.reaching(header.decree);
+                    }
+                    _ => {}
+                }
                 actions.push(Action::Fetch(fetch, from, Box::new(request), kind))
             }
             Effect::CancelFetch(fetch) => actions.push(Action::CancelFetch(fetch)),
             Effect::CleanUp { serve_from } => {
                 self.files.index().trim(serve_from);
+                let checkpoint = self.files.current_checkpoint().unwrap_or_default();
+                self.state
+                    .history
+                    .lock()
+                    .trim(serve_from.min(checkpoint).min(self.state.progress.finished()));
                 rest.clean_up = true;
             }
             // Batches are written in order, and this number is written after the records of its batch. Therefore
@@ -148,12 +168,7 @@ impl<C: Consensus> ReplicaNode<C> {
     fn enter(&mut self, now: Instant, configuration: Configuration, actions: &mut Vec<Action>) {
         // The model of a legacy replica does not watch its connections.
         if let Some(identity) = &mut self.identity {
-            identity.machine.enter(&configuration);
-            identity.note_members(&configuration.members, actions);
-            let members = configuration.members.nodes.iter().map(|node| node.id);
-            identity
-                .generations
-                .enter(members.filter(|member| *member != self.settings.engine.member).collect());
+            identity.enter(&self.core, &configuration, actions);
             self.summaries.enter(&configuration.members);
             self.service.has_news = true;
             self.links.enter(&configuration, self.settings.engine.member);

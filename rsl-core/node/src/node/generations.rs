@@ -2,17 +2,15 @@
 //!
 //! A directory cannot see that it is an old one: that its member has voted from another directory since, or that it is a copy from
 //! earlier. The others can. Each directory takes a higher generation when it gets the right to vote, and tells them how far its log
-//! reaches. They ignore a member that comes back with less, and tell it so. It then learns before it votes.
+//! reaches. They refuse a member that comes back with less, and tell it so. It then learns before it votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::engine::{ConnectionId, Consensus};
+use crate::engine::{Caller, Consensus};
 use crate::format::{DirectoryRecord, MemberRecord};
-use crate::types::{Decree, MemberId};
-use crate::wire::{Announcement, Reminder, Standing, Summary};
+use crate::types::{Decree, DirectoryId, MemberId};
+use crate::wire::{Reminder, Standing};
 
-/// The most connections to refuse. The oldest are dropped first.
-const MAX_REFUSED: usize = 256;
 /// No history has so many decrees. The next generation must not overflow, whatever a peer says.
 const HIGHEST: u64 = 1 << 62;
 
@@ -27,8 +25,8 @@ pub(super) struct Generations {
     /// The other members of the configuration, and what is known of them.
     peers: BTreeSet<MemberId>,
     members: BTreeMap<MemberId, MemberRecord>,
-    /// The connections of old directories, with the incarnations of their processes.
-    refused: BTreeMap<ConnectionId, u64>,
+    /// The directories that have had those generations in this run.
+    directories: BTreeMap<MemberId, DirectoryId>,
     /// What the identity file lacks: a generation, or only progress.
     has_new_generation: bool,
     has_progress: bool,
@@ -43,7 +41,7 @@ impl Generations {
             is_in_doubt: core.must_relearn(),
             peers: BTreeSet::new(),
             members: record.members.iter().map(|known| (known.member, *known)).collect(),
-            refused: BTreeMap::new(),
+            directories: BTreeMap::new(),
             has_new_generation: false,
             has_progress: false,
         }
@@ -85,72 +83,44 @@ impl Generations {
 
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
+        self.directories.retain(|member, _| peers.contains(member));
         self.peers = peers;
     }
 
-    /// Takes the announcement of a status message. `is_member`: the sender is in this set, at the address of that member. A copy of
-    /// its directory may run elsewhere, and must not outrank it. Returns what the sender has to be told.
-    pub(super) fn hear(
-        &mut self,
-        connection: ConnectionId,
-        member: MemberId,
-        announcement: Option<&Announcement>,
-        is_member: bool,
-    ) -> Option<Reminder> {
-        let Some((incarnation, standing)) =
-            announcement.and_then(|word| Some((word.incarnation, word.standing?)))
-        else {
-            // Legacy and earlier releases do not keep the generation up.
-            self.refused.remove(&connection);
-            self.has_new_generation |= is_member && self.members.remove(&member).is_some();
-            return None;
-        };
-        let known = self.members.get(&member).copied();
-        let reminder = known.map(|MemberRecord { generation, held, .. }| {
-            let mut reminder = Reminder::default();
-            (reminder.incarnation, reminder.generation, reminder.held) = (incarnation, generation, held);
-            reminder
-        });
-        if let (Standing::Sound { generation, began_with }, Some(known)) = (standing, known)
-            && known.incarnation != incarnation
-            && (generation, began_with) < (known.generation, known.held)
-        {
-            self.refused.insert(connection, incarnation);
-            if self.refused.len() > MAX_REFUSED {
-                self.refused.pop_first();
-            }
-            return reminder;
-        }
-        self.refused.retain(|other, refused| *refused != incarnation && *other != connection);
-        let Standing::Sound { generation, .. } = standing else { return reminder };
-        if is_member {
-            self.raise(MemberRecord { member, generation, held: Decree::ZERO, incarnation });
-        }
-        None
+    /// The generation and the decree that a directory of this member must have. A second directory needs the next generation.
+    pub(super) fn demand(&self, caller: &Caller) -> Option<(u64, Decree)> {
+        let known = self.members.get(&caller.member)?;
+        let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
+        Some((known.generation + u64::from(is_second), known.held))
     }
 
-    pub(super) fn refuses(&self, connection: ConnectionId) -> bool {
-        self.refused.contains_key(&connection)
+    /// Whether the process has started on less than its member has had.
+    pub(super) fn is_old(&self, caller: &Caller) -> bool {
+        let Some(Standing::Sound { generation, began_with }) = caller.standing else { return false };
+        self.members.get(&caller.member).is_some_and(|known| known.incarnation != caller.incarnation)
+            && self.demand(caller) > Some((generation, began_with))
     }
 
-    /// Takes how far the log of a member reaches.
-    pub(super) fn note_summary(&mut self, member: MemberId, summary: &Summary) {
-        let Summary { generation, held, incarnation, .. } = *summary;
-        if held > Decree::ZERO {
-            self.raise(MemberRecord { member, generation, held, incarnation });
+    /// Remembers a process that has passed the check at the address of its member, and a committed decree that its log holds. A copy of
+    /// its directory may run elsewhere, and must not outrank it.
+    pub(super) fn remember(&mut self, caller: &Caller, held: Decree) {
+        let Some(Standing::Sound { generation, .. }) = caller.standing else { return };
+        let Caller { member, incarnation, .. } = *caller;
+        let known = self.members.get(&member).map(|known| (known.generation, known.held));
+        if !self.peers.contains(&member) || generation > HIGHEST {
+            return;
+        }
+        self.directories.insert(member, caller.directory);
+        if known < Some((generation, held)) {
+            self.has_new_generation |= generation > known.map_or(0, |(generation, _)| generation);
+            self.has_progress |= held > Decree::ZERO;
+            self.members.insert(member, MemberRecord { member, generation, held, incarnation });
         }
     }
 
-    fn raise(&mut self, heard: MemberRecord) {
-        let known = self.members.get(&heard.member).map(|known| (known.generation, known.held));
-        if self.peers.contains(&heard.member)
-            && heard.generation <= HIGHEST
-            && known < Some((heard.generation, heard.held))
-        {
-            self.has_new_generation |= heard.generation > known.map_or(0, |(generation, _)| generation);
-            self.has_progress |= heard.held > Decree::ZERO;
-            self.members.insert(heard.member, heard);
-        }
+    /// The member runs legacy or an early release, which do not keep the generation up.
+    pub(super) fn forget(&mut self, member: MemberId) {
+        self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
     /// Whether the identity file lacks a generation or, if that `counts`, progress.
@@ -175,7 +145,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::types::DirectoryId;
+    use crate::wire::Announcement;
 
     fn member() -> MemberId {
         "2".parse().unwrap()
@@ -190,32 +160,29 @@ mod tests {
             is_in_doubt,
             peers: [member()].into(),
             members: BTreeMap::new(),
-            refused: BTreeMap::new(),
+            directories: BTreeMap::new(),
             has_new_generation: false,
             has_progress: false,
         }
     }
 
-    /// Whether a process with this generation is refused.
-    fn refuses(own: &mut Generations, incarnation: u64, generation: u64, is_member: bool) -> bool {
-        let directory = DirectoryId::from_bytes([1; 16]).unwrap();
+    fn process(incarnation: u64, directory: u8, generation: u64) -> Caller {
+        let directory = DirectoryId::from_bytes([directory; 16]).unwrap();
         let mut word = Announcement::new(incarnation, directory, Ipv4Addr::LOCALHOST, 1, 2);
         word.standing = Some(Standing::Sound { generation, began_with: Decree(1) });
-        own.hear(ConnectionId(incarnation), member(), Some(&word), is_member);
-        own.refuses(ConnectionId(incarnation))
+        Caller::of(member(), &word)
     }
 
     /// [V7-46]
     #[test]
-    fn only_the_member_itself_outranks_its_earlier_directories() {
+    fn a_lower_generation_is_old_and_so_is_a_second_directory_of_the_same() {
         let mut own = generations(false);
-        assert!(!refuses(&mut own, 1, 7, true));
-        assert!(refuses(&mut own, 2, 6, true));
-        // A copy at another address, and a caller without an announcement.
-        assert!(!refuses(&mut own, 3, 90, false));
-        own.hear(ConnectionId(4), member(), None, false);
-        assert!(!refuses(&mut own, 5, 7, true));
-        assert!(refuses(&mut own, 6, 6, true));
+        own.remember(&process(1, 1, 7), Decree(1));
+        let is_old =
+            [(1, 6), (1, 7), (2, 7), (2, 8)].map(|(id, generation)| own.is_old(&process(2, id, generation)));
+        assert_eq!(is_old, [true, false, true, false]);
+        own.remember(&process(1, 1, 7), Decree(2));
+        assert!(own.is_old(&process(2, 1, 7)) && !own.is_old(&process(1, 1, 7)));
     }
 
     /// An old directory may be damaged too. Repairing the damage is not enough then [V7-46].

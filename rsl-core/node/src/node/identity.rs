@@ -1,17 +1,20 @@
-//! The identity file of a running replica, and all that changes it: the agreement on the identity of the set, and the generations of the
-//! directories [V7-25].
+//! The identity file of a running replica and all that changes it, and what the replica states about itself [V7-25].
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::generations::Generations;
 use super::{Action, Environment, Mark};
-use crate::engine::{Consensus, Destination, Origin, Sender, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Founding, SetIdentity, Step, View};
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Subject};
-use crate::types::{Ballot, Decree, Instant, MemberSet, SetClaim};
-use crate::wire::{Announcement, Header, Kind, Message, Named, Standing};
+use crate::shared::{History, NodeState};
+use crate::start::Started;
+use crate::types::{Ballot, Configuration, Decree, Instant, SetClaim, SetId};
+use crate::wire::{Announcement, Header, ListHash, Message, Statement};
 
 /// The progress of the other members is written at most this often. An older value is still true.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
@@ -33,42 +36,55 @@ pub(super) struct IdentityState {
     /// The newest contents of the file.
     record: DirectoryRecord,
     files: Arc<Files>,
+    history: Arc<Mutex<History>>,
+    /// The configuration in which the engine works.
+    configuration: Configuration,
+    /// Whether the last announcement was that of a primary, and the checkpoint that it had.
+    announced: (bool, Option<Decree>),
+    /// The decree of the last checkpoint that the engine has ordered.
+    saving: Option<Decree>,
+    /// The hashes that the source of a checkpoint has stated.
+    pub(super) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
     /// When the file is written next for the progress of the others, and for anything else.
     progress_at: Instant,
     retry_at: Instant,
 }
 
-fn view(core: &impl Consensus) -> View {
+pub(super) fn view(core: &impl Consensus) -> View {
     View { role: core.role(), promised: core.promised() }
 }
 
-fn is_empty(core: &impl Consensus) -> bool {
-    let status = core.status();
-    status.accepted.ballot == Ballot::EMPTY && status.log_range.checkpointed_decree == Decree::ZERO
-}
-
 impl IdentityState {
-    pub(super) fn new(
-        record: DirectoryRecord,
-        (core, files): (&impl Consensus, &Arc<Files>),
+    pub(super) fn new<J>(
+        mut record: DirectoryRecord,
+        (core, state): (&impl Consensus, &NodeState),
+        Started { files, recovered, .. }: &Started<J>,
         max_vote_len: u64,
         random: &mut dyn FnMut() -> u64,
         now: Instant,
     ) -> IdentityState {
-        let (file, generations) = (record.identity, Generations::new(&record, core));
+        let checkpoint = recovered.checkpoint.map(|info| info.decree);
+        let is_prepared = record.note_prepared(core.reached().0, &recovered.voting_configuration, checkpoint);
+        record.past.has_lost_identity &= !files.directory().is_vouched();
+        let (file, mut generations) = (record.identity, Generations::new(&record, core));
+        is_prepared.then(|| generations.note_unwritten());
         let mut announcement =
             Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
         announcement.features |= Announcement::RECEIPTS;
         announcement.max_vote_len = u32::try_from(max_vote_len).ok().and_then(NonZeroU32::new);
-        announcement.standing = Some(generations.standing());
         files.set_identity(record.clone());
         IdentityState {
             machine: SetIdentity::new(file.member, announcement, random()),
             generations,
             record,
             files: Arc::clone(files),
+            history: Arc::clone(&state.history),
+            configuration: recovered.voting_configuration.clone(),
+            announced: (false, None),
+            saving: None,
+            copying: Vec::new(),
             writing: None,
             progress_at: now + WRITE_INTERVAL,
             retry_at: now,
@@ -80,55 +96,56 @@ impl IdentityState {
         self.machine.deadline(view(core)).filter(|_| self.writing.is_none())
     }
 
-    /// Whom a message comes from. `None` if it is of no use to this directory yet.
-    pub(super) fn judge(
-        &mut self,
-        now: Instant,
-        core: &impl Consensus,
-        (from, message, announcement): (&Origin, &Message, Option<&Announcement>),
-        actions: &mut Vec<Action>,
-    ) -> Option<Sender> {
-        let sender = self.machine.judge(now, view(core), from, message, announcement);
-        for alert in self.machine.take_alerts() {
-            tracing::error!("{alert}");
-        }
-        // An empty directory belongs to the history from which it takes its first record [V7-45].
-        if let Some(set) = announcement.and_then(|announcement| announcement.claim.settled)
-            && self.machine.settled().is_none()
-            && self.machine.is_source(from, message)
-            && is_empty(core)
-        {
-            // A member that may not vote may be the first one that was restored, while the others continue with the old history.
-            if announcement.is_some_and(|announcement| announcement.standing == Some(Standing::InDoubt)) {
-                return (message.kind() == Kind::InquiryResponse).then_some(sender);
-            }
-            self.machine.adopt(now, set);
-            self.record.identity.claim = self.machine.announcement().claim;
-            tracing::info!(%set, "this empty directory joins the replica set");
-            self.write_first(actions);
-            actions.push(self.announce(core));
-        }
-        Some(sender)
+    /// Whether nothing ties the directory to a set: it is empty, or has lost its identity [V7-45].
+    pub(super) fn is_adrift(&self, core: &impl Consensus) -> bool {
+        let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
+        self.machine.settled().is_none()
+            && (self.record.past.has_lost_identity || core.must_relearn() && is_empty())
     }
 
-    /// Compares a member's announcement with what is remembered of its directory. Returns whether the engine may get the message.
-    pub(super) fn admits_directory(
+    /// The directory belongs to this set before it takes its first record.
+    pub(super) fn adopt(
         &mut self,
+        now: Instant,
+        set: SetId,
         core: &impl Consensus,
-        (from, message, announcement): (&Origin, &Message, Option<&Announcement>),
         actions: &mut Vec<Action>,
-    ) -> bool {
-        if Announcement::fits(message) {
-            let is_of_set = announcement.is_none_or(|word| word.claim.settled == self.machine.settled());
-            let member = message.header().member;
-            let is_member = is_of_set && self.machine.is_at_its_address(from, member, announcement);
-            let reminder = self.generations.hear(from.connection, member, announcement, is_member);
-            if let Some(reminder) = reminder.filter(|_| matches!(message, Message::StatusQuery(_))) {
-                let message = Named::Reminder(self.header(core), reminder).into();
-                actions.push(Action::Send(Destination::Connection(from.connection), message));
-            }
+    ) {
+        self.machine.adopt(now, set);
+        self.record.identity.claim = self.machine.announcement().claim;
+        tracing::info!(%set, "this directory joins the replica set");
+        self.write_first(actions);
+        actions.push(self.announce(core));
+    }
+
+    /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
+    pub(super) fn founding(&mut self) -> Founding {
+        let (past, stated) = (&mut self.record.past, self.machine.founding());
+        if !past.has_met_history && (stated == Founding::ListsDiffer || self.machine.has_met_history()) {
+            past.has_met_history = true;
+            self.generations.note_unwritten();
         }
-        !self.generations.refuses(from.connection)
+        match stated {
+            Founding::ListsDiffer => stated,
+            _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
+            Founding::Open if past.has_met_history => Founding::ByAll,
+            _ => stated,
+        }
+    }
+
+    /// The configuration and the history, as they are now.
+    pub(super) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
+        let (mut statement, past) = (Statement::default(), &self.record.past);
+        statement.incarnation = self.machine.announcement().incarnation;
+        (statement.configuration, statement.is_primary) = (self.configuration.number, core.is_primary());
+        (statement.voted_in, statement.is_founder) = (past.voted_in, past.is_founder(core.reached().0));
+        if core.version().has_configuration() {
+            statement.list = ListHash::of(&self.configuration.members);
+        }
+        if self.differs().is_none() {
+            statement.history = history.stated(self.files.current_checkpoint());
+        }
+        statement
     }
 
     /// The header of a message that says nothing about votes.
@@ -143,29 +160,64 @@ impl IdentityState {
     }
 
     fn publish(&mut self) {
+        let checkpoints = self.files.current_checkpoint().into_iter().chain(self.saving);
+        self.record.past.history = self.history.lock().to_store(checkpoints);
+        self.record.past.has_lost_identity &= self.record.identity.claim.settled.is_none();
         self.generations.write_into(&mut self.record);
         self.files.set_identity(self.record.clone());
     }
 
-    /// Tells the others when the directory has lost or gained its right to vote. That precedes all votes of the turn.
-    pub(super) fn update_standing(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) {
-        if !self.generations.follow(core) {
-            return;
-        }
-        self.machine.set_standing(self.generations.standing());
-        actions.push(self.announce(core));
-        if self.generations.own() != self.record.generation {
-            self.write_first(actions);
-            actions.push(self.ask(core));
-        }
+    /// The file gets the hash of the history up to this decree before the checkpoint is published.
+    pub(super) fn prepare_save(&mut self, decree: Decree) {
+        let is_unwritten = self.generations.is_unwritten(false);
+        self.saving = Some(decree);
+        self.publish();
+        is_unwritten.then(|| self.generations.note_unwritten());
     }
 
-    /// Closes or opens the way back to legacy, before the first vote in this configuration.
-    pub(super) fn note_members(&mut self, members: &MemberSet, actions: &mut Vec<Action>) {
-        let has_non_voting = members.nodes.iter().any(|node| !node.is_voting());
+    /// Records and announces what a turn of the engine has changed. That precedes all votes of the turn.
+    pub(super) fn follow(&mut self, core: &impl Consensus, is_due: bool, actions: &mut Vec<Action>) {
+        let ((newest, number), has_other_standing) = (core.reached(), self.generations.follow(core));
+        let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
+        let has_founded = has_other_standing && is_sound && core.has_founded();
+        has_founded.then(|| past.found(newest));
+        let has_voted =
+            is_sound && number == self.configuration.number && past.note_vote(newest, &self.configuration);
+        let has_generation = self.generations.own() != self.record.generation;
+
+        let now = (core.is_primary(), self.files.current_checkpoint());
+        let checkpoint = now.1.filter(|_| now.1 != self.announced.1 || is_due);
+        let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
+        copy.into_iter().for_each(|decree| *self.history.lock() = History::resume(decree, &self.copying));
+        let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
+        if has_founded || has_generation || copy.is_some() {
+            self.write_first(actions);
+        } else if has_voted || checkpoint.is_some_and(|decree| !is_stored(decree)) {
+            self.generations.note_unwritten();
+        }
+        if is_due || has_other_standing || has_voted || now != self.announced {
+            actions.push(self.announce(core));
+        }
+        actions.extend(has_generation.then(|| self.ask(core)));
+    }
+
+    /// The engine works in this configuration from here on.
+    pub(super) fn enter(
+        &mut self,
+        core: &impl Consensus,
+        configuration: &Configuration,
+        actions: &mut Vec<Action>,
+    ) {
+        let (nodes, own) = (&configuration.members.nodes, self.record.identity.member);
+        self.configuration = configuration.clone();
+        self.machine.enter(configuration);
+        self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
+        // That closes or opens the way back to legacy, before the first vote in this configuration.
+        let has_non_voting = nodes.iter().any(|node| !node.is_voting());
         if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
             self.write_first(actions);
         }
+        self.follow(core, true, actions);
     }
 
     /// The replica has stopped for a difference in these decrees, in this run or an earlier one.
@@ -230,8 +282,12 @@ impl IdentityState {
         self.machine.stored(now, claim);
     }
 
-    /// Gives the network the current identity.
-    pub(super) fn announce(&self, core: &impl Consensus) -> Action {
+    /// Gives the network the current identity and statement.
+    pub(super) fn announce(&mut self, core: &impl Consensus) -> Action {
+        self.announced = (core.is_primary(), self.files.current_checkpoint());
+        let statement = self.statement(core, &self.history.lock());
+        self.machine.set_standing(self.generations.standing());
+        self.machine.set_statement(statement);
         let greeting = Header { configuration: 1, ..self.header(core) };
         Action::Announce(Box::new((*self.machine.announcement(), Message::StatusQuery(greeting))))
     }

@@ -39,6 +39,8 @@ struct Silence {
 struct Link {
     /// What the peer has announced in its last answer.
     announcement: Option<Announcement>,
+    /// A status query has been answered on the present connection.
+    is_answered: bool,
     silence: Option<Silence>,
     /// When the engine is told that the connection has ended, and the pause before it is told the next time.
     reset_at: Option<Instant>,
@@ -115,9 +117,14 @@ impl Links {
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
         let before = limit(link);
         if Announcement::fits(message) {
-            link.announcement = announcement.copied();
+            (link.announcement, link.is_answered) = (announcement.copied(), true);
         }
         limit(link) != before
+    }
+
+    /// Whether the greeting on the connection to this member has had no answer.
+    pub(super) fn awaits_answer(&self, member: MemberId) -> bool {
+        self.links.get(&member).is_some_and(|link| !link.is_answered)
     }
 
     /// The incarnation of the process that answers at the address of this member, if it knows summaries.
@@ -153,7 +160,7 @@ impl Links {
     /// The connection to this member has ended. A peer that closes each new one must not get a long message over and over.
     pub(super) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
-        link.silence = None;
+        (link.silence, link.is_answered) = (None, false);
         if link.reset_at.is_none() {
             link.reset_at = Some(now + link.pause);
             link.pause = (link.pause * 2).clamp(FIRST_PAUSE, self.patience);

@@ -58,7 +58,7 @@ impl Mark {
 #[derive(Debug)]
 pub(super) struct Marks {
     return_mark: Option<Position>,
-    is_vouched: bool,
+    pub(super) is_vouched: bool,
     has_relearned: bool,
     /// When the node has last looked for an operator's word. `None` before the first turn.
     looked_at: Option<Instant>,

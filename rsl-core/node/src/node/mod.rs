@@ -40,6 +40,7 @@ pub use self::marks::Mark;
 use self::marks::Marks;
 use self::pipelining::PipeliningSwitch;
 use self::presence::Presence;
+use self::receive::Refusals;
 use self::reports::Reports;
 use self::service::Service;
 pub use self::service::{Order, ServiceStatus};
@@ -124,6 +125,7 @@ pub struct ReplicaNode<C> {
     /// The peers with which a long message has advanced since the last turn.
     moving: Vec<MemberId>,
     absences: Absences,
+    refusals: Refusals,
     summaries: Summaries,
     service: Service,
     presence: Presence,
@@ -166,10 +168,9 @@ impl<C: Consensus> ReplicaNode<C> {
         restart.lacks_state = state.progress.lacks_state();
         settings.engine.stores_state = state.stored.is_on();
         let core = open(settings.engine.clone(), restart, random(), now);
-        let open = |record| {
-            IdentityState::new(record, (&core, &started.files), settings.engine.max_vote_len, random, now)
-        };
-        let mut identity = started.identity.take().map(open);
+        let (record, limit) = (started.identity.take(), settings.engine.max_vote_len);
+        let mut identity =
+            record.map(|record| IdentityState::new(record, (&core, state), started, limit, random, now));
         let takes_state = matches!(state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
         // Another state does not mend a wrong log.
         if let Some(identity) = identity.as_mut().filter(|_| takes_state)
@@ -183,7 +184,7 @@ impl<C: Consensus> ReplicaNode<C> {
             .lock()
             .extend(settings.client_address.clone().map(|address| (settings.engine.member, address)));
         state.differs.store(differs, Ordering::Relaxed);
-        actions.extend(identity.as_ref().map(|identity| identity.announce(&core)));
+        actions.extend(identity.as_mut().map(|identity| identity.announce(&core)));
         // If the application declined to save during the replay, saving stays off until it allows it again [XFER-46].
         let refusal = started.saving_refused.then_some(Event::Command(Command::AllowSaveState(false)));
         ReplicaNode {
@@ -201,6 +202,7 @@ impl<C: Consensus> ReplicaNode<C> {
             links: Links::new(settings.engine.election_delay),
             moving: Vec::new(),
             absences: Absences::new(&settings.engine),
+            refusals: Refusals::default(),
             summaries: Summaries::default(),
             service: Service::new(started),
             presence: Presence::default(),
@@ -335,18 +337,16 @@ impl<C: Consensus> ReplicaNode<C> {
         let now = environment.now();
         arrived.drain(..).for_each(|event| self.handle(now, event, actions));
         self.arrived = arrived;
-        self.take_summaries(now, environment);
         let is_due = now >= self.absences.check_at();
         let restart = self.watch_service(now, is_due, environment, actions);
-        if is_due {
-            self.ask_unknown_peers(environment, actions);
-        }
         self.note_served_logs();
         self.add_conditions(now, environment);
         self.watch_links(now, environment, actions);
         self.add_requests(now, actions);
         if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
-            self.events.push(Event::Links(environment.links()));
+            let links = environment.links();
+            self.identity.iter_mut().for_each(|identity| identity.machine.locate(&links));
+            self.events.push(Event::Links(links));
         }
 
         self.core.handle(now, mem::take(&mut self.events), &mut self.output);
@@ -355,7 +355,7 @@ impl<C: Consensus> ReplicaNode<C> {
             self.accept_messages(now);
         }
         self.publish(now, actions);
-        self.identity.iter_mut().for_each(|identity| identity.update_standing(&self.core, actions));
+        self.identity.iter_mut().for_each(|identity| identity.follow(&self.core, is_due, actions));
         self.marks.update(&self.core, self.files.directory(), actions);
         actions
             .extend(self.identity.as_mut().and_then(|identity| identity.step(now, &self.core, environment)));
@@ -364,6 +364,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         let stop = if is_due { self.check_files(now, actions) } else { None };
         if is_due {
+            self.refusals.told.clear();
             self.check_differences(now, actions);
             self.check_absences(now);
             self.check_stranded(now);
@@ -386,7 +387,10 @@ impl<C: Consensus> ReplicaNode<C> {
         if let Some(vouched) = self.marks.look_for_vouch(now, &self.core, self.files.directory()) {
             self.events.insert(0, vouched);
         }
-        let Some(identity) = &self.identity else { return };
+        let Some(identity) = &mut self.identity else { return };
+        if self.core.must_relearn() {
+            self.events.insert(0, Event::Founding(identity.founding()));
+        }
         if let Some(yes) = self.pipelining.may_begin(now, &self.core, &identity.machine, environment) {
             self.events.insert(0, Event::MayPipeline(yes));
         }

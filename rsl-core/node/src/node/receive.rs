@@ -1,9 +1,38 @@
-//! Which messages of the packet port reach the engine, and what the node takes from them.
+//! The check of each message before the engine gets it [V7-27].
+//!
+//! The receiver judges the sender by what that has stated on the connection: its set, address and list, then its history, then its
+//! directory. A sender that differs is not counted, whatever it thinks of itself, and is told why.
 
+use std::collections::BTreeSet;
+
+use super::identity::view;
+use super::summaries::MAX_CHECKSUMS;
 use super::{Action, Observation, ReplicaNode};
-use crate::engine::{Consensus, Direction, Event, Origin, Sender};
-use crate::types::{Instant, MemberId};
-use crate::wire::{Announcement, Header, Kind, Message};
+use crate::engine::{Caller, ConnectionId, Consensus, Destination, Direction, Event, Origin};
+use crate::types::{Decree, Instant, MemberId};
+use crate::wire::{Announcement, Header, Kind, Message, Named, Refusal, Reminder, Standing, Statement};
+
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// The connections on which a refusal has left in this second.
+    pub(super) told: BTreeSet<ConnectionId>,
+    /// The members whose answers were dropped. The engine asks them again when they have passed.
+    unheard: BTreeSet<MemberId>,
+}
+
+/// A message, and what is known of its sender.
+#[derive(Clone, Copy)]
+struct Arrival<'a> {
+    from: Origin,
+    member: MemberId,
+    /// `None` if the sender states nothing, like legacy.
+    caller: Option<Caller>,
+    /// It runs at the address of that member.
+    is_there: bool,
+    /// It is in the same set, and is there if it is a member. A replica that has missed a change does not know all who call it.
+    is_of_set: bool,
+    statement: Option<&'a Statement>,
+}
 
 impl<C: Consensus> ReplicaNode<C> {
     pub(super) fn receive(
@@ -14,57 +43,282 @@ impl<C: Consensus> ReplicaNode<C> {
         announcement: Option<&Announcement>,
         actions: &mut Vec<Action>,
     ) {
+        let (kind, member) = (message.kind(), message.header().member);
         let Some(identity) = &mut self.identity else {
-            return self.take_message(now, from, message, announcement);
+            return self.events.push(Event::Message { from, message });
         };
-        let packet = (&from, &message, announcement);
-        let Some(sender) = identity.judge(now, &self.core, packet, actions) else { return };
-        if announcement.is_some() {
-            *self.state.set_identity.lock() = identity.machine.settled();
-        }
-        match sender {
-            Sender::Stranger => actions.push(Action::Observe(Observation::Stranger(message.header().member))),
+        let is_adrift = identity.is_adrift(&self.core);
+        let machine = &mut identity.machine;
+        machine.set_adrift(is_adrift);
+        let passed = machine.check(now, view(&self.core), &from, &message, announcement);
+        machine.take_alerts().iter().for_each(|alert| tracing::error!("{alert}"));
+        let (caller, is_there) =
+            (machine.caller(&from, member).copied(), machine.is_at_its_address(&from, member, announcement));
+        let statement = announcement.and_then(|word| word.statement.as_ref());
+        let has_set =
+            || caller.is_some_and(|caller| caller.settled.is_some() && caller.settled == machine.settled());
+        let is_of_set = if machine.is_peer(member) { is_there } else { has_set() };
+        let arrival = Arrival { from, member, caller, is_there, is_of_set, statement };
+        if let Err(refusal) = passed {
+            // The engine counts no replica that it does not list, but a founder has to know that one calls.
+            let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
+            self.refuse(&arrival, &message, refusal, actions);
             // A numbered question has no name, and the sender sees by the answer that this is another set.
-            Sender::Asker if message.header().member.is_empty() => {
-                self.take_message(now, from, message, announcement)
+            if is_unlisted || (member.is_empty() && matches!(message, Message::StatusQuery(_))) {
+                self.events.push(Event::Message { from, message });
             }
-            Sender::Asker => self.answer_only(from, &message),
-            Sender::Member if !identity.admits_directory(&self.core, packet, actions) => {}
-            Sender::Member => self.take_message(now, from, message, announcement),
+            return;
+        }
+        if from.direction == Direction::Outbound {
+            self.note_answer(now, &message, announcement);
+        }
+        if is_adrift && !self.may_take_from(now, &arrival, &message, actions) {
+            return;
+        }
+        if matches!(kind, Kind::Summary | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer) {
+            return self.take_parcel(now, &arrival, message.into(), actions);
+        }
+        self.hear_history(now, &arrival, arrival.statement, Vec::new());
+        let held = match &message {
+            // The newest record does not count: a start drops a torn one.
+            Message::VoteAccepted(ack) if self.core.is_primary() && ack.ballot == self.core.promised() => {
+                Some(ack.decree.previous().min(self.core.passed()))
+            }
+            _ => Announcement::fits(&message).then_some(Decree::ZERO),
+        };
+        match self.check_past(&arrival, held) {
+            Err(refusal) => self.refuse(&arrival, &message, refusal, actions),
+            Ok(()) => self.take_message(now, &arrival, message, announcement, actions),
+        }
+    }
+
+    /// Whatever else is wrong with a member, its connection delivers.
+    fn note_answer(&mut self, now: Instant, message: &Message, announcement: Option<&Announcement>) {
+        self.absences.hear(now, message);
+        self.summaries.has_answer |= announcement.is_some();
+        let (member, links) = (message.header().member, &mut self.links);
+        let (before, has_other_limit) = (links.process(member), links.answered(message, announcement));
+        self.service.has_news |= links.process(member) != before;
+        if has_other_limit {
+            self.agree_on_limit(now);
+        }
+    }
+
+    /// A directory that is adrift takes nothing from a set that could become a record, until it belongs to that set [V7-45].
+    fn may_take_from(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        message: &Message,
+        actions: &mut Vec<Action>,
+    ) -> bool {
+        let set = arrival.caller.and_then(|caller| caller.settled);
+        let Some((identity, set)) = self.identity.as_mut().zip(set) else { return true };
+        let is_vouched = self.marks.is_vouched && arrival.from.direction == Direction::Outbound;
+        if is_vouched || identity.machine.is_source(&arrival.from, message) {
+            identity.adopt(now, set, &self.core, actions);
+            *self.state.set_identity.lock() = Some(set);
+            return true;
+        }
+        // The engine only asks for an invitation to a later configuration.
+        let is_later = message.header().configuration > self.core.reached().1 && message.kind() != Kind::Join;
+        is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
+    }
+
+    /// Compares the sender's history with that of this replica. `checksums` are those of a summary [V7-47].
+    fn hear_history(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        statement: Option<&Statement>,
+        checksums: Vec<(Decree, u64)>,
+    ) {
+        let has_sample = checksums.len() <= MAX_CHECKSUMS && (statement.is_some() || !checksums.is_empty());
+        let Some(caller) = arrival.caller.filter(|_| has_sample && arrival.is_of_set) else { return };
+        let (history, differences) = (self.state.history.lock(), &mut self.summaries.differences);
+        let mut sample: Vec<(Decree, u64)> = match statement {
+            Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
+            // Only the growth of these sums counts. They must not begin with 0, like a hash that can be continued.
+            None => history
+                .since_change(checksums)
+                .into_iter()
+                .map(|(at, sum)| (at, sum.wrapping_add(1)))
+                .collect(),
+        };
+        sample.sort_unstable();
+        sample.dedup();
+        differences.hear(now, caller.member, caller.incarnation, sample);
+        differences.compare(now, |decree| history.after(decree));
+        let speaks_for_set =
+            |stated: &Statement| stated.is_primary && stated.configuration > self.core.reached().1;
+        if statement.is_some_and(speaks_for_set)
+            && caller.settled.is_some()
+            && caller.settled == *self.state.set_identity.lock()
+        {
+            self.summaries.refuted = self.summaries.refuted.or(differences.of(caller.member));
+        }
+    }
+
+    /// Checks the history and the directory of a sender that is the member which it names, and remembers the decree that it has
+    /// said to hold [V7-46].
+    fn check_past(&mut self, arrival: &Arrival<'_>, held: Option<Decree>) -> Result<(), Refusal> {
+        // A replica that has stopped for a difference judges nobody.
+        let Some(identity) = self.identity.as_mut().filter(|_| !self.state.differs()) else { return Ok(()) };
+        let (held, generations) = (held.filter(|_| arrival.is_there), &mut identity.generations);
+        let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.standing.is_some()) else {
+            held.into_iter().for_each(|_| generations.forget(arrival.member));
+            return Ok(());
+        };
+        if self.summaries.differences.of_process(caller.member, caller.incarnation).is_some() {
+            return Err(Refusal::OtherHistory);
+        } else if generations.is_old(caller) {
+            return Err(Refusal::OldDirectory);
+        }
+        if let Some(held) = held.filter(|_| caller.settled == identity.machine.settled()) {
+            generations.remember(caller, held);
+        }
+        Ok(())
+    }
+
+    /// Drops a message, and tells the sender why.
+    fn refuse(
+        &mut self,
+        arrival: &Arrival<'_>,
+        message: &Message,
+        refusal: Refusal,
+        actions: &mut Vec<Action>,
+    ) {
+        let (Arrival { from, member, .. }, kind) = (*arrival, message.kind());
+        if kind != Kind::Reminder && (self.refusals.told.insert(from.connection) || kind == Kind::StatusQuery)
+        {
+            self.remind(arrival, Some(refusal), actions);
+        }
+        if from.direction == Direction::Outbound && self.summaries.members.contains(member) {
+            self.refusals.unheard.insert(member);
+        }
+        match refusal {
+            // An earlier release would take an answer as leave to go on.
+            Refusal::OldDirectory => {}
+            Refusal::OtherHistory => self.answer_only(from, message),
+            _ if member.is_empty() => {}
+            _ if matches!(message, Message::StatusQuery(_)) => self.answer_only(from, message),
+            _ => actions.push(Action::Observe(Observation::Stranger(member))),
+        }
+    }
+
+    /// Sends the result of the check to a sender that knows such messages.
+    fn remind(&self, arrival: &Arrival<'_>, refusal: Option<Refusal>, actions: &mut Vec<Action>) {
+        let caller = arrival.caller.filter(|caller| caller.standing.is_some());
+        let Some((identity, caller)) = self.identity.as_ref().zip(caller) else { return };
+        let is_member = matches!(refusal, None | Some(Refusal::OtherHistory | Refusal::OldDirectory))
+            && !self.state.differs();
+        let lacks = caller.standing == Some(Standing::InDoubt) || identity.generations.is_old(&caller);
+        let demand = identity.generations.demand(&caller).filter(|_| is_member && lacks);
+        let (history, mut reminder) = (self.state.history.lock(), Reminder::default());
+        let mut statement = identity.statement(&self.core, &history);
+        let answer =
+            arrival.statement.filter(|_| is_member).and_then(|theirs| history.answer(&theirs.history));
+        statement.history = answer.filter(|answer| answer.len() > 1).unwrap_or(statement.history);
+        (reminder.incarnation, reminder.refusal, reminder.statement) =
+            (caller.incarnation, refusal, Some(statement));
+        (reminder.generation, reminder.held) = demand.unwrap_or_default();
+        let to = match arrival.from.direction {
+            Direction::Outbound => Destination::Peer(caller.member),
+            Direction::Inbound | Direction::Learn => Destination::Connection(arrival.from.connection),
+        };
+        if refusal.is_some() || demand.is_some() {
+            actions.push(Action::Send(to, Named::Reminder(identity.header(&self.core), reminder).into()));
+        }
+    }
+
+    /// Takes a message that is for the node alone.
+    fn take_parcel(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        mut message: Named,
+        actions: &mut Vec<Action>,
+    ) {
+        let Arrival { from, member, is_there, .. } = *arrival;
+        let mut held = None;
+        if let Named::Summary(_, summary) = &mut message {
+            self.summaries.note_sign_of(now, member);
+            self.hear_history(
+                now,
+                arrival,
+                summary.statement.as_ref(),
+                std::mem::take(&mut summary.checksums),
+            );
+            held = arrival
+                .caller
+                .filter(|caller| caller.incarnation == summary.incarnation)
+                .map(|_| summary.held);
+        } else if let Named::Reminder(_, reminder) = &message {
+            return self.take_reminder(now, arrival, reminder);
+        }
+        match (self.check_past(arrival, held), message) {
+            (Err(refusal), _) if self.refusals.told.insert(from.connection) => {
+                self.remind(arrival, Some(refusal), actions)
+            }
+            (Ok(()), Named::Summary(_, summary)) if is_there && self.summaries.members.contains(member) => {
+                self.take_summary(member, summary)
+            }
+            (Ok(()), Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report)) => {
+                self.take_report(now, (from, member, is_there), report)
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes the result of another member's check of this replica.
+    fn take_reminder(&mut self, now: Instant, arrival: &Arrival<'_>, reminder: &Reminder) {
+        self.hear_history(now, arrival, reminder.statement.as_ref(), Vec::new());
+        let (member, Some(identity)) = (arrival.member, &mut self.identity) else { return };
+        let theirs = reminder.statement.map_or(0, |stated| stated.configuration);
+        if !arrival.is_of_set || reminder.incarnation != identity.machine.announcement().incarnation {
+            return;
+        }
+        // What a member remembers from another history says nothing about this one, unless this one has missed a change.
+        let is_apart = self.summaries.differences.of(member).is_some() && theirs <= self.core.reached().1;
+        if !is_apart && identity.generations.is_outdated_by(reminder) {
+            // A replica in doubt says why it waits.
+            if !self.core.must_relearn() {
+                self.reports.tell_outdated(now, member);
+            }
+            self.events.insert(0, Event::Outdated(reminder.held));
+        } else if let Some(refusal) = reminder.refusal.filter(|refusal| *refusal != Refusal::OldDirectory) {
+            self.reports.tell_refusal(now, member, refusal, theirs);
         }
     }
 
     fn take_message(
         &mut self,
         now: Instant,
-        from: Origin,
+        arrival: &Arrival<'_>,
         message: Message,
         announcement: Option<&Announcement>,
+        actions: &mut Vec<Action>,
     ) {
-        let kind = message.kind();
-        if from.direction == Direction::Outbound {
-            self.absences.hear(now, &message);
-            self.summaries.has_answer |= announcement.is_some();
-            let (member, links) = (message.header().member, &mut self.links);
-            let (before, has_other_limit) = (links.process(member), links.answered(&message, announcement));
-            self.service.has_news |= links.process(member) != before;
-            if has_other_limit {
-                self.agree_on_limit(now);
+        let (Arrival { from, member, .. }, Some(identity)) = (*arrival, &self.identity) else { return };
+        if from.direction == Direction::Outbound && !identity.machine.has_checked(&from) {
+            // The answer to the greeting is missing, so nothing says who this is.
+            let is_first = self.summaries.members.contains(member) && self.refusals.unheard.insert(member);
+            return actions.extend(is_first.then(|| self.probe(member)));
+        } else if from.direction == Direction::Outbound && self.refusals.unheard.remove(&member) {
+            self.events.push(Event::Reset(member));
+        }
+        if let Some(word) = announcement {
+            *self.state.set_identity.lock() = identity.machine.settled();
+            if word.standing == Some(Standing::InDoubt) && matches!(message, Message::StatusQuery(_)) {
+                self.remind(arrival, None, actions);
             }
         }
         match (&message, announcement) {
-            _ if matches!(
-                kind,
-                Kind::Summary | Kind::Reminder | Kind::ServiceReport | Kind::ServiceAnswer
-            ) =>
-            {
-                return self.summaries.arrived.push((from, message));
-            }
             _ if self.state.differs() => return self.answer_only(from, &message),
             (Message::Join(join), Some(announcement)) => {
                 self.inviters.note(&self.state, &from, join, announcement)
             }
-            _ if kind == Kind::Receipt => self.links.moved(now, message.header().member),
+            _ if message.kind() == Kind::Receipt => self.links.moved(now, member),
             _ => {}
         }
         self.events.push(Event::Message { from, message });

@@ -8,6 +8,7 @@ use super::differences::{Difference, Finding};
 use crate::engine::Report;
 use crate::format::Subject;
 use crate::types::{Instant, LogLimit, MemberId};
+use crate::wire::Refusal;
 
 /// Logs reports of the engine.
 #[derive(Debug, Default)]
@@ -72,6 +73,30 @@ impl Reports {
                 "this directory is an old one: member {member} knows that this member has voted from another directory, or that its \
                  log was once longer. Check which volume is mounted. The replica catches up with the others before it votes \
                  (see docs/RECOVERY.md#an-old-directory)"
+            );
+        }
+    }
+
+    pub(super) fn tell_refusal(
+        &mut self,
+        now: Instant,
+        member: MemberId,
+        refusal: Refusal,
+        configuration: u32,
+    ) {
+        if self.said.allows(now, ("refusal", member)).is_some() {
+            tracing::warn!(
+                "member {member}, which is in configuration {configuration}, does not count this replica: {refusal}"
+            );
+        }
+    }
+
+    pub(super) fn tell_no_summaries(&mut self, now: Instant, member: MemberId) {
+        if self.said.allows(now, ("no summaries", member)).is_some() {
+            tracing::warn!(
+                %member,
+                see = "docs/RECOVERY.md#a-member-is-down",
+                "this member is connected, but does not say how far its log reaches: an old directory of it could go unnoticed"
             );
         }
     }

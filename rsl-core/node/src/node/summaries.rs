@@ -1,4 +1,4 @@
-//! The summaries and reminders between the nodes of a set: when they leave, and what follows from those that arrive.
+//! The summaries with which a member repeats its statement, and what follows from the histories that the members state.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::differences::{Difference, Differences, Finding};
+use super::differences::{Decrees, Difference, Differences, Finding};
 use super::{Action, Environment, ReplicaNode};
-use crate::engine::{Consensus, Destination, Effect, Event, Origin, Role};
+use crate::engine::{Consensus, Destination, Effect, Event, Role};
 use crate::format::Subject;
 use crate::types::{Decree, Instant, MemberId, MemberSet, RareBranch};
-use crate::wire::{Message, Named, Summary};
+use crate::wire::{Named, Summary};
 
 /// A summary is repeated after this time although nothing has changed, because it may have been lost.
 pub(super) const REPEAT: Duration = Duration::from_secs(10);
@@ -24,15 +24,15 @@ const MAX_CLIENT_ADDRESS: usize = 4096;
 struct Sent {
     /// The process that it was for.
     incarnation: u64,
-    /// The last executed decree and the held one.
+    /// The last committed decree and the held one.
     decrees: (Decree, Decree),
     at: Instant,
+    /// Since when that process has sent none itself.
+    silent_since: Instant,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Summaries {
-    /// Those that have arrived, the reminders, and the reports of services. A turn checks their senders.
-    pub(super) arrived: Vec<(Origin, Message)>,
     /// A member has answered, perhaps from a new process.
     pub(super) has_answer: bool,
     /// A chosen decree that the log holds durably.
@@ -40,12 +40,18 @@ pub(super) struct Summaries {
     /// The members that vote on the next decree.
     pub(super) members: Arc<MemberSet>,
     sent: BTreeMap<MemberId, Sent>,
-    differences: Differences,
+    pub(super) differences: Differences,
+    /// The primary of a later configuration has committed something else in these decrees. It speaks for a majority.
+    pub(super) refuted: Option<Decrees>,
     /// The gravest difference in each subject, also those of the service.
     pub(super) findings: Vec<Finding>,
 }
 
 impl Summaries {
+    pub(super) fn note_sign_of(&mut self, now: Instant, member: MemberId) {
+        self.sent.entry(member).and_modify(|sent| sent.silent_since = now);
+    }
+
     pub(super) fn enter(&mut self, members: &Arc<MemberSet>) {
         self.sent.retain(|member, _| members.contains(*member));
         self.members = Arc::clone(members);
@@ -53,42 +59,7 @@ impl Summaries {
 }
 
 impl<C: Consensus> ReplicaNode<C> {
-    /// Takes the summaries and reminders that have arrived. A member is known by its id and its address together.
-    pub(super) fn take_summaries(&mut self, now: Instant, environment: &impl Environment) {
-        if self.summaries.arrived.is_empty() {
-            return;
-        }
-        let links = environment.links();
-        for (from, message) in mem::take(&mut self.summaries.arrived) {
-            let member = message.header().member;
-            let is_peer = links.iter().any(|link| link.member == member && link.ip == *from.address.ip());
-            let message = Named::from(message);
-            if let Named::ServiceReport(_, report) | Named::ServiceAnswer(_, report) = message {
-                self.take_report(now, (from, member, is_peer), report);
-                continue;
-            }
-            let Some(identity) = self.identity.as_mut().filter(|_| is_peer) else { continue };
-            match message {
-                Named::Summary(_, summary) if summary.checksums.len() <= MAX_CHECKSUMS => {
-                    identity.generations.note_summary(member, &summary);
-                    self.take_summary(now, member, summary);
-                }
-                Named::Reminder(_, reminder)
-                    if reminder.incarnation == identity.machine.announcement().incarnation
-                        && identity.generations.is_outdated_by(&reminder) =>
-                {
-                    // A replica in doubt says why it waits.
-                    if !self.core.must_relearn() {
-                        self.reports.tell_outdated(now, member);
-                    }
-                    self.events.insert(0, Event::Outdated(reminder.held));
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn take_summary(&mut self, now: Instant, member: MemberId, summary: Summary) {
+    pub(super) fn take_summary(&mut self, member: MemberId, summary: Summary) {
         let (own, mut addresses) = (self.settings.engine.member, self.state.client_addresses.lock());
         addresses.retain(|known, _| {
             *known != member && (*known == own || self.summaries.members.contains(*known))
@@ -100,10 +71,10 @@ impl<C: Consensus> ReplicaNode<C> {
         if summary.wants_checkpoint > Decree::ZERO && self.core.role() == Role::Secondary {
             self.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
         }
-        self.summaries.differences.hear(now, member, summary.incarnation, summary.checksums);
     }
 
-    /// Sends a summary to each process that has had none. `is_due`: also to all others, if there is news for them.
+    /// Sends a summary to each process that has had none. `is_due`: also to all others, if there is news for them. A member
+    /// that has not answered on an open connection is then greeted again.
     pub(super) fn send_summaries(
         &mut self,
         now: Instant,
@@ -121,30 +92,39 @@ impl<C: Consensus> ReplicaNode<C> {
             // The newest record does not count: a start drops a torn one.
             self.summaries.held = self.core.passed().min(self.core.accepted().previous());
         }
-        let checksums = self.state.checksums.lock();
-        let decrees = (checksums.last(), self.summaries.held);
+        let history = self.state.history.lock();
+        let decrees = (history.last(), self.summaries.held);
         let wants_checkpoint = self.presence.has_lost().then(|| self.core.status().copy_at).flatten();
-        let is_urgent = wants_checkpoint.is_some() || self.summaries.differences.exist();
-        for link in environment.links().into_iter().filter(|link| link.connected) {
-            let Some(incarnation) = self.links.summarized_process(link.member) else { continue };
-            let has_had_it = |sent: &Sent| {
-                let has_news = is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT;
-                sent.incarnation == incarnation && !(is_due && has_news)
-            };
-            if self.summaries.sent.get(&link.member).is_some_and(has_had_it) {
+        for link in environment.links() {
+            if is_due && link.unsent == 0 && self.links.awaits_answer(link.member) {
+                actions.push(self.probe(link.member));
+            }
+            let Some(incarnation) = self.links.summarized_process(link.member).filter(|_| link.connected)
+            else {
                 continue;
+            };
+            let last = self.summaries.sent.get(&link.member).filter(|sent| sent.incarnation == incarnation);
+            let silent_since = last.map_or(now, |sent| sent.silent_since);
+            let is_urgent =
+                wants_checkpoint.is_some() || self.summaries.differences.of(link.member).is_some();
+            let has_news = |sent: &Sent| is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT;
+            if last.is_some_and(|sent| !(is_due && has_news(sent))) {
+                continue;
+            } else if now.since(silent_since) > 3 * REPEAT {
+                self.reports.tell_no_summaries(now, link.member);
             }
             let mut summary = Summary::default();
             (summary.incarnation, summary.generation) =
                 (identity.machine.announcement().incarnation, identity.generations.own());
-            summary.held = self.summaries.held;
+            (summary.held, summary.statement) =
+                (self.summaries.held, Some(identity.statement(&self.core, &history)));
             if identity.differs().is_none() {
-                summary.checksums = checksums.sample();
+                summary.checksums = history.sample();
             }
             summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
             summary.client_address =
                 self.settings.client_address.clone().filter(|address| !address.is_empty());
-            self.summaries.sent.insert(link.member, Sent { incarnation, decrees, at: now });
+            self.summaries.sent.insert(link.member, Sent { incarnation, decrees, at: now, silent_since });
             actions.push(Action::Send(
                 Destination::Peer(link.member),
                 Named::Summary(identity.header(&self.core), summary).into(),
@@ -156,9 +136,10 @@ impl<C: Consensus> ReplicaNode<C> {
     pub(super) fn check_differences(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let mut findings = self.compare_service(now);
         let Some(identity) = &mut self.identity else { return };
-        let Summaries { differences, members, .. } = &mut self.summaries;
-        differences.compare(now, &self.state.checksums.lock());
-        let of_requests = differences.judge(now, self.settings.engine.member, members);
+        let Summaries { differences, members, refuted, .. } = &mut self.summaries;
+        differences.compare(now, |decree| self.state.history.lock().after(decree));
+        let judged = || differences.judge(now, self.settings.engine.member, members);
+        let of_requests = refuted.map(Difference::Own).or_else(judged);
         findings.extend(of_requests.map(|difference| Finding::of(Subject::Requests, difference)));
         findings.sort_by_key(|finding| finding.subject);
         let cause = |finding: &Finding| match finding.difference {

@@ -41,18 +41,8 @@ impl<C: Consensus> ReplicaNode<C> {
         }
     }
 
-    fn probe(&self, member: MemberId) -> Action {
+    pub(super) fn probe(&self, member: MemberId) -> Action {
         Action::Send(Destination::Peer(member), Message::StatusQuery(Header::anonymous(self.core.version())))
-    }
-
-    /// Asks the connected peers that have not said what they are. The answer to the first question is lost if the peer was just
-    /// restarting, and votes are answered without an announcement. Legacy members never say it, so a set that may have some is spared.
-    pub(super) fn ask_unknown_peers(&self, environment: &impl Environment, actions: &mut Vec<Action>) {
-        if self.identity.is_some() && (self.core.is_pipelining() || self.state.service.is_on()) {
-            let idle = environment.links().into_iter().filter(|peer| peer.connected && peer.unsent == 0);
-            let unknown = idle.filter(|peer| self.links.process(peer.member).is_none());
-            actions.extend(unknown.map(|peer| self.probe(peer.member)));
-        }
     }
 
     pub(super) fn check_absences(&mut self, now: Instant) {

@@ -1,6 +1,6 @@
-//! The running checksum of the requests that a replica has executed since its start, or of their answers [V7-47].
+//! A running checksum over decrees: of the committed entries, or of the answers to them [V7-47].
 //!
-//! Members start from different checkpoints, so their sums differ. But the sum grows by the same amount between two decrees at all that
+//! Members may begin it at different decrees, so their sums differ. But the sum grows by the same amount between two decrees at all that
 //! have executed the same. Each keeps it at the same decrees: the newest ones, and rounder and rounder ones before.
 
 use std::collections::VecDeque;
@@ -38,17 +38,26 @@ impl Checksums {
         *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
     }
 
-    /// Adds the next decree, with its checksum.
-    pub(crate) fn add(&mut self, decree: Decree, checksum: u64) {
-        if decree <= self.last.0 {
-            return;
-        } else if !decree.follows(self.last.0) {
-            return self.restart(decree);
+    /// Continues after the last of these sums. The first one is 0.
+    pub(crate) fn resume(sums: &[(Decree, u64)]) -> Checksums {
+        let mut checksums = Checksums::default();
+        checksums.restart(sums.first().map_or(Decree::ZERO, |(decree, _)| *decree));
+        sums.iter().skip(1).for_each(|(decree, sum)| checksums.keep(*decree, *sum));
+        checksums
+    }
+
+    /// Adds the next decree, with its checksum. Returns the sum.
+    pub(crate) fn add(&mut self, decree: Decree, checksum: u64) -> u64 {
+        if decree.follows(self.last.0) {
+            self.keep(decree, self.last.1.wrapping_add(term(decree, checksum)));
+        } else if decree > self.last.0 {
+            self.restart(decree);
         }
-        // The factor is odd and depends on the decree, so the same requests in another order give another sum.
-        let mixed =
-            (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1);
-        self.last = (decree, self.last.1.wrapping_add(mixed));
+        self.last.1
+    }
+
+    fn keep(&mut self, decree: Decree, sum: u64) {
+        self.last = (decree, sum);
         let level = decree.0.trailing_zeros() as usize;
         if self.levels.len() <= level {
             self.levels.resize_with(level + 1, VecDeque::new);
@@ -58,6 +67,11 @@ impl Checksums {
             kept.pop_front();
         }
         kept.push_back(self.last);
+    }
+
+    /// The decree after which the sum was 0.
+    pub(crate) const fn first(&self) -> Decree {
+        self.first
     }
 
     /// The last decree.
@@ -81,41 +95,42 @@ impl Checksums {
         sums
     }
 
-    fn after(&self, decree: Decree) -> Option<u64> {
+    pub(crate) fn after(&self, decree: Decree) -> Option<u64> {
         if decree == self.first {
             return Some(0);
         }
         let kept = self.levels.get(decree.0.trailing_zeros() as usize)?;
         kept.binary_search_by_key(&decree, |(decree, _)| *decree).ok().map(|place| kept[place].1)
     }
+}
 
-    /// Compares with the sample of another member. `None` if they have no two decrees in common.
-    pub(crate) fn compare(&self, theirs: &[(Decree, u64)]) -> Option<Comparison> {
-        let mut common = theirs
-            .iter()
-            .filter_map(|(decree, sum)| Some((*decree, self.after(*decree)?.wrapping_sub(*sum))));
-        let (first, offset) = common.next()?;
-        let mut last = first;
-        for (decree, found) in common {
-            if decree <= last {
-                return None;
-            } else if found != offset {
-                return Some(Comparison::Different(last.next(), decree));
-            }
-            last = decree;
+/// By how much a decree raises the sum. The factor is odd and depends on the decree, so another order gives another sum.
+pub(super) const fn term(decree: Decree, checksum: u64) -> u64 {
+    (checksum ^ checksum >> 32).wrapping_mul(decree.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) << 1 | 1)
+}
+
+/// Compares the own sums with the sample of another member. `None` if they have no two decrees in common.
+pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u64)]) -> Option<Comparison> {
+    let mut common =
+        theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));
+    let (first, offset) = common.next()?;
+    let mut last = first;
+    for (decree, found) in common {
+        if decree <= last {
+            return None;
+        } else if found != offset {
+            return Some(Comparison::Different(last.next(), decree));
         }
-        (last > first).then(|| Comparison::Same(first.next(), last))
+        last = decree;
     }
+    (last > first).then(|| Comparison::Same(first.next(), last))
 }
 
 /// Whether the samples of two members show that they have executed something else.
 #[must_use]
 pub fn samples_differ(one: &[(Decree, u64)], other: &[(Decree, u64)]) -> bool {
-    let mut offsets = one.iter().filter_map(|(decree, sum)| {
-        let place = other.binary_search_by_key(decree, |(decree, _)| *decree).ok()?;
-        Some(other[place].1.wrapping_sub(*sum))
-    });
-    offsets.next().is_some_and(|first| offsets.any(|offset| offset != first))
+    let own = |decree| one.binary_search_by_key(&decree, |(at, _)| *at).ok().map(|place| one[place].1);
+    matches!(compare(own, other), Some(Comparison::Different(..)))
 }
 
 #[cfg(all(test, not(rsl_loom)))]
@@ -126,15 +141,16 @@ mod tests {
     fn member(first: u64, last: u64, wrong: u64) -> Checksums {
         let mut checksums = Checksums::default();
         checksums.restart(Decree(first));
-        (first + 1..=last)
-            .for_each(|decree| checksums.add(Decree(decree), decree * 7 + u64::from(decree == wrong)));
+        for decree in first + 1..=last {
+            checksums.add(Decree(decree), decree * 7 + u64::from(decree == wrong));
+        }
         checksums
     }
 
     /// [V7-47]
     #[test]
     fn members_with_other_starts_and_ends_find_the_decrees_that_differ() {
-        let compare = |own: &Checksums, other: &Checksums| own.compare(&other.sample());
+        let compare = |own: &Checksums, other: &Checksums| compare(|at| own.after(at), &other.sample());
         assert_eq!(
             compare(&member(0, 40, 0), &member(7, 40, 0)),
             Some(Comparison::Same(Decree(8), Decree(40)))

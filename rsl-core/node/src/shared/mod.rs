@@ -5,6 +5,7 @@ mod breadcrumb;
 mod callbacks;
 mod checksums;
 mod clocks;
+mod history;
 mod progress;
 mod result;
 mod service;
@@ -22,9 +23,10 @@ pub use self::admission::{Admission, Grouping, Stopwatch};
 pub(crate) use self::breadcrumb::Breadcrumb;
 pub use self::callbacks::{CallbackLock, Inside};
 pub use self::checksums::samples_differ;
-pub(crate) use self::checksums::{Checksums, Comparison};
+pub(crate) use self::checksums::{Checksums, Comparison, compare};
 pub use self::clocks::CLOCK_TOLERANCE;
 pub(crate) use self::clocks::{MajorityClock, Offset};
+pub(crate) use self::history::History;
 pub use self::progress::Progress;
 pub use self::result::{Cookie, Refused};
 pub(crate) use self::service::{Applied, DIGESTS};
@@ -34,8 +36,8 @@ pub(crate) use self::trail::{PARTS, Span, Trail, span_of};
 use crate::engine::{Command, StopReason, Write};
 use crate::execution::ExecutionOrder;
 use crate::start::Started;
-use crate::types::{Configuration, MemberId, ProtocolVersion, SetId};
-use crate::wire::{Header, Vote};
+use crate::types::{Configuration, Decree, MemberId, ProtocolVersion, SetId};
+use crate::wire::Header;
 
 /// The part of a node that any thread may use. Nothing in it waits for an event: the driver wakes whoever has work.
 #[derive(Debug)]
@@ -58,7 +60,7 @@ pub struct NodeState {
     pub set_identity: Mutex<Option<SetId>>,
     /// Where the clients reach the members, as these have said themselves.
     pub client_addresses: Mutex<BTreeMap<MemberId, Bytes>>,
-    pub(crate) checksums: Mutex<Checksums>,
+    pub(crate) history: Arc<Mutex<History>>,
     /// The replica has stopped, because it differs from a majority.
     pub(crate) differs: AtomicBool,
     allows_saving: AtomicBool,
@@ -80,7 +82,7 @@ impl NodeState {
             configuration: Mutex::new(Configuration::empty(0)),
             set_identity: Mutex::new(None),
             client_addresses: Mutex::default(),
-            checksums: Mutex::default(),
+            history: Arc::default(),
             differs: AtomicBool::new(false),
             allows_saving: AtomicBool::new(true),
             failure: OnceLock::new(),
@@ -110,10 +112,8 @@ impl NodeState {
     }
 
     /// Called when a decree is executed and its callers have their answers.
-    pub(crate) fn add_to_checksum(&self, vote: &Vote) {
-        let checksum = if vote.request_count() > 0 { vote.checksum_of_requests() } else { 0 };
-        self.checksums.lock().add(vote.decree(), checksum);
-        self.service.finish(vote.decree(), vote.decree() > self.stored.skips_through());
+    pub(crate) fn finish(&self, decree: Decree) {
+        self.service.finish(decree, decree > self.stored.skips_through());
     }
 
     /// Whether the replica has stopped, because it differs from a majority [V7-47].
@@ -131,10 +131,11 @@ impl NodeState {
         self.set_identity.lock().map_or(0, SetId::fingerprint)
     }
 
-    /// Whether the sender of this request may have votes or a checkpoint. One of another set may not [V7-45].
+    /// Whether the sender of this request may have votes or a checkpoint. One of another set or history may not [V7-45] [V7-47].
     pub fn serves(&self, request: &Header) -> bool {
         let own = self.fingerprint();
-        !self.differs() && (own == 0 || request.checksum == 0 || request.checksum == own)
+        let is_of_set = own == 0 || request.checksum == 0 || request.checksum == own;
+        is_of_set && !self.differs() && !self.history.lock().refutes(request.decree, request.payload)
     }
 
     /// Whether the replica is primary, and the application has been notified of the end of every earlier term.

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use super::{OtherMember, Start, StartError, StartJournal};
 use rsl_core_protocol::format::{DirectoryRecord, IDENTITY_FILE, Identity, JournalKey};
 use rsl_core_protocol::types::DirectoryId;
+use rsl_core_protocol::wire::ListHash;
 use rsl_core_storage::{
-    Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, LockError, LogWriter,
+    Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, Listing, LockError, LogWriter,
     give_up_damaged_journal, read_lineage, read_record,
 };
 
@@ -105,8 +106,8 @@ pub(super) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), 
     Ok(())
 }
 
-/// Checks the identity file, or creates the first one. A damaged file counts as missing: the directory gets a new
-/// identity, and the other members supply the identity of the set, because they all took part in the agreement on it.
+/// Checks the identity file, or creates the first one. After damage the directory gets a new identity, and a majority of its members
+/// supplies that of the set [V7-45].
 ///
 /// # Errors
 /// When the directory belongs to a member that is no peer, or cannot be examined.
@@ -118,7 +119,7 @@ pub(super) fn open_identity(
 ) -> Result<DirectoryRecord, StartError> {
     let (node, path) = (start.node, directory.path().join(IDENTITY_FILE));
     let (disk, failed) = (&**directory.disk(), |source| DirectoryError::Io { path: path.clone(), source });
-    let mut lineage = None;
+    let (mut lineage, is_lost) = (None, matches!(found, IdentityAtStart::Damaged(_)));
     let known = match found {
         IdentityAtStart::Absent => None,
         IdentityAtStart::NewSet(_) => {
@@ -136,7 +137,8 @@ pub(super) fn open_identity(
         |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
     let Some(mut record) = known else {
         let file = current(random_directory_id(random));
-        let record = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
+        let mut record: DirectoryRecord = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
+        record.past.has_lost_identity = is_lost;
         write_identity(directory, &record);
         return Ok(record);
     };
@@ -173,6 +175,33 @@ pub(super) fn open_identity(
         write_identity(directory, &record);
     }
     Ok(record)
+}
+
+/// Until the first checkpoint, the members come from the caller. A list that drops one of them could make a second majority, so the
+/// list may only grow, and the longer one is recorded before it counts [V7-54].
+pub(super) fn check_list(
+    start: &Start<'_>,
+    directory: &Directory,
+    record: &mut DirectoryRecord,
+) -> Result<(), StartError> {
+    let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
+    let given = start.members.filter(|_| start.version.has_configuration() && record.past.voted_in <= 1);
+    let recorded = &record.past.list;
+    let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
+    else {
+        return Ok(());
+    };
+    let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
+    if !files.checkpoints.is_empty() {
+        return Ok(());
+    } else if !(recorded.iter().all(|entry| given.contains(entry))
+        || files.logs.is_empty()
+        || directory.is_vouched())
+    {
+        return Err(StartError::OtherMembers);
+    }
+    record.past.list = given;
+    Ok(directory.write_record(record).map_err(failed)?)
 }
 
 /// The replica continues if that fails, because nothing depends on the file yet, and it writes the file again before anything does.

@@ -15,6 +15,12 @@ pub enum StartError {
     /// The directory belongs to another member [V7-25].
     #[error(transparent)]
     OtherMember(Box<OtherMember>),
+    /// The directory has no checkpoint, and has voted with members that the caller's list lacks [V7-54].
+    #[error(
+        "this directory has voted with members that the given list lacks, or has with another right to vote: start it with its earlier \
+         list, and change the members while the set runs (see docs/RECOVERY.md#the-lists-of-members-differ)"
+    )]
+    OtherMembers,
     /// The application has reported a failure.
     #[error("the application has failed: {0}")]
     Application(String),

@@ -137,10 +137,11 @@ impl Start<'_> {
         directory::take_over(&self, &directory)?;
         let found = IdentityAtStart::read(&**self.disk, directory.path());
         let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
-        let identity = self
+        let mut identity = self
             .has_identity
             .then(|| directory::open_identity(&self, &directory, found, random))
             .transpose()?;
+        identity.iter_mut().try_for_each(|record| directory::check_list(&self, &directory, record))?;
         let mut provenance = Provenance::default();
         provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);
         provenance.is_unused = directory.progress().is_ok_and(|progress| progress == Progress::default());

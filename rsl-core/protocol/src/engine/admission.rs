@@ -30,6 +30,7 @@ use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion,
 use crate::wire::{Doubt, Header, InquiryResponse, Named, Prepare, PrimaryCookie};
 
 pub(super) use rule::Circumstances;
+pub use rule::Founding;
 pub use wait::Wait;
 
 /// A wait is reported after this time, and again after each interval.
@@ -69,6 +70,7 @@ struct Loss {
     /// The first configuration that began after the loss, if a primary has said so.
     known_from: Option<u32>,
     vouched: Option<Vouched>,
+    founding: Founding,
     /// The highest configuration that this directory has heard of. The mark keeps it.
     heard_of: u32,
     /// The configuration that the answers are about.
@@ -117,6 +119,7 @@ impl Loss {
             proved: Progress::default(),
             known_from: mark.and_then(Promise::known_from),
             vouched: None,
+            founding: Founding::Open,
             configuration,
             listened: Duration::ZERO,
             waited: Duration::ZERO,
@@ -147,12 +150,20 @@ pub(super) struct Admission {
     newcomers: Newcomers,
     /// What the progress file was told last.
     noted: Noted,
+    /// Its last admission was that of a founder.
+    has_founded: bool,
 }
 
 impl Admission {
     pub(super) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Admission {
         let loss = Loss::recover(disk, run, now);
-        Admission { relearn: disk.relearn, loss, newcomers: Newcomers::default(), noted: None }
+        Admission {
+            relearn: disk.relearn,
+            loss,
+            newcomers: Newcomers::default(),
+            noted: None,
+            has_founded: false,
+        }
     }
 
     /// Whether the directory may lack something, so that this replica does not vote yet.
@@ -190,6 +201,16 @@ impl Admission {
         (loss.proved.newest, loss.ends_at) = (None, None);
         loss.proved.chosen = loss.proved.chosen.max(held);
         loss.proved.configuration = loss.proved.configuration.max(number);
+    }
+
+    pub(super) const fn on_founding(&mut self, founding: Founding) {
+        if let Some(loss) = &mut self.loss {
+            loss.founding = founding;
+        }
+    }
+
+    pub(super) const fn has_founded(&self) -> bool {
+        self.has_founded
     }
 
     pub(super) const fn on_vouched(&mut self) {
@@ -330,6 +351,8 @@ impl Admission {
         if self.loss.as_ref().is_some_and(|loss| loss.ends_at.is_none()) {
             match self.judge_loss(cx, window, circumstances) {
                 Ok(reason) => {
+                    self.has_founded =
+                        matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
                     self.loss
                         .iter()
                         .filter(|_| reason == RareBranch::Vouched)
@@ -394,11 +417,13 @@ impl Admission {
             return;
         }
         match wait {
-            Wait::Founders { .. } => tracing::warn!("this replica does not vote: {wait}"),
+            Wait::Founders { .. } | Wait::OtherMembers => {
+                tracing::warn!("this replica does not vote: {wait}")
+            }
             _ => tracing::error!(alert = true, "this replica does not vote: {wait}"),
         }
         match wait {
-            Wait::OtherSet => RareBranch::FoundingRefused.reached(),
+            Wait::OtherSet | Wait::OtherMembers => RareBranch::FoundingRefused.reached(),
             Wait::SoundMembers { .. } => RareBranch::TooFewSound.reached(),
             Wait::Change => RareBranch::AwaitedChange.reached(),
             _ => {}

@@ -60,6 +60,10 @@ pub trait Consensus: Sized + Send {
     fn return_mark(&self) -> Option<Position> { None }
     /// Whether the directory may lack something.
     fn must_relearn(&self) -> bool { false }
+    /// Whether the directory has got its right to vote in this run, as a founder.
+    fn has_founded(&self) -> bool { false }
+    /// The newest accepted vote, and the number of the configuration that votes.
+    fn reached(&self) -> (Position, u32) { (self.status().accepted, self.status().configuration) }
     /// The highest decree that it is known to lack.
     fn has_held(&self) -> Decree { Decree::ZERO }
     /// Why the replica does not vote.
@@ -161,6 +165,14 @@ impl Consensus for Engine {
 
     fn accepted(&self) -> Decree {
         self.cx.accepted.decree()
+    }
+
+    fn has_founded(&self) -> bool {
+        self.admission.has_founded()
+    }
+
+    fn reached(&self) -> (Position, u32) {
+        (self.cx.accepted.position(), self.cx.configuration.number)
     }
 
     fn unready(&self, now: Instant) -> Option<Unready> {

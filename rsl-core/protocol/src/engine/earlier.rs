@@ -167,7 +167,7 @@ macro_rules! same_variants {
                 Event::Newcomer(answer) => notify(Notice::Newcomer(&answer)),
                 Event::Reset(_) | Event::VoteLimit(_) | Event::HeartbeatInterval(_) => {}
                 Event::SourceSilent(_) | Event::ServesFrom(_) => {}
-                Event::AwaitsIdentity(_) | Event::Outdated(_) | Event::Differs => {}
+                Event::AwaitsIdentity(_) | Event::Outdated(_) | Event::Founding(_) | Event::Differs => {}
             }
             None
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::effect::{AppendSeq, BootstrapToken, ChangeToken, FetchId, QuestionId, RequestToken, StopReason};
 use super::recovered::CheckpointInfo;
-use super::{ReadToken, Write};
+use super::{Founding, ReadToken, Write};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{Message, PrimaryCookie, StatusResponse};
@@ -153,6 +153,8 @@ pub enum Event {
     /// Another member remembers a later directory of this one, or more of this directory, which has held this decree. So this one has
     /// lost something [V7-46].
     Outdated(Decree),
+    /// What the members have stated, for a directory in doubt. It counts before the messages of the turn.
+    Founding(Founding),
     /// This replica has executed other requests than a majority. It never participates again [V7-47].
     Differs,
 }

@@ -86,7 +86,7 @@
 //! | `invariants.rs` | assertions after every turn |
 //! | `outbox.rs` | holds a message back until its log record is durable (used by the drivers) |
 //! | `consensus.rs` | the trait through which a driver runs this engine or the model of the legacy library |
-//! | `identity/` | a filter before the engine: refuses replicas of another set |
+//! | `identity/` | the check of each connection before the engine gets its messages; the identity of the set |
 //!
 //! # Messages
 //!
@@ -201,7 +201,7 @@ mod window;
 mod tests;
 
 pub use self::core::Engine;
-pub use admission::Wait;
+pub use admission::{Founding, Wait};
 pub use claims::Claim;
 pub use consensus::Consensus;
 pub use context::Role;
@@ -211,7 +211,7 @@ pub use effect::{
     FetchId, FetchKind, Output, Question, QuestionId, RequestToken, SaveRequest, StopReason,
 };
 pub use forwarding::{Fate, Write};
-pub use identity::{IdentityAlert, Sender, SetIdentity, Step, View};
+pub use identity::{Caller, IdentityAlert, Sender, SetIdentity, Step, View};
 pub use input::{
     Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
 };

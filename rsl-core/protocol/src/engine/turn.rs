@@ -103,6 +103,7 @@ impl Engine {
             Event::FilesDamaged => self.cx.log.end_file(),
             Event::MayPipeline(yes) => self.window.permit_pipelining(yes),
             Event::Vouched => self.admission.on_vouched(),
+            Event::Founding(founding) => self.admission.on_founding(founding),
             Event::Newcomer(answer) => {
                 if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {
                     self.admission.on_newcomer(&self.cx, &self.proposer, &answer);

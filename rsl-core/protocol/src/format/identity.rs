@@ -5,20 +5,25 @@ use std::net::Ipv4Addr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::Past;
 use crate::types::{Decree, DirectoryId, Fork, MemberId, ProtocolVersion, SetClaim, SetId};
 use crate::wire::codec::{Reader, put_member_id};
 use crate::wire::{DecodeError, checksum, put_claim, read_claim};
 
 const MAGIC: &[u8; 8] = b"RSLIDENT";
-/// The layout with an [`Identity`] alone, and the one with a [`DirectoryRecord`]. Later ones may add fields before the checksum.
+/// The layouts with an [`Identity`] alone, with a [`DirectoryRecord`], and with a [`Past`] too. Later ones may add fields before the
+/// checksum.
 const IDENTITY: u16 = 1;
 const RECORD: u16 = 2;
+const PAST: u16 = 3;
 /// The size of the first layout, and the place of its directory id.
 const SIZE: usize = 215;
 const DIRECTORY: std::ops::Range<usize> = 10..26;
-/// The most forks and members in a record. Earlier releases take a file of more than 4 KiB for damaged.
+/// Earlier releases take a longer file for damaged.
+pub(super) const MAX_SIZE: usize = 4096;
+/// The most forks and members in a record.
 const MAX_FORKS: usize = 16;
-const MAX_MEMBERS: usize = 32;
+pub(super) const MAX_MEMBERS: usize = 32;
 
 /// The set, member and addresses that a directory belongs to: the part of the file that every release reads [V7-25].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,6 +185,8 @@ pub struct DirectoryRecord {
     pub differs_in: Subject,
     /// The configuration has non-voting members.
     pub has_non_voting: bool,
+    /// What it has taken part in.
+    pub past: Past,
 }
 
 impl From<Identity> for DirectoryRecord {
@@ -192,6 +199,7 @@ impl From<Identity> for DirectoryRecord {
             differs: None,
             differs_in: Subject::Requests,
             has_non_voting: false,
+            past: Past::default(),
         }
     }
 }
@@ -210,7 +218,8 @@ impl DirectoryRecord {
     }
 
     fn fields(&self) -> BytesMut {
-        let mut out = self.identity.fields(RECORD);
+        let has_past = self.past != Past::default();
+        let mut out = self.identity.fields(if has_past { PAST } else { RECORD });
         let (first, last) = self.differs.unwrap_or_default();
         let forks = &self.forks[self.forks.len().saturating_sub(MAX_FORKS)..];
         let members = &self.members[..self.members.len().min(MAX_MEMBERS)];
@@ -228,8 +237,11 @@ impl DirectoryRecord {
                 .for_each(|number| out.put_u64_le(*number));
         }
         let flags = u8::from(self.has_non_voting) | (self.differs_in as u8) << 1;
-        if flags != 0 {
+        if flags != 0 || has_past {
             out.put_u8(flags);
+        }
+        if has_past {
+            self.past.put(&mut out);
         }
         out
     }
@@ -268,6 +280,9 @@ impl DirectoryRecord {
             2 => Subject::State,
             _ => Subject::Requests,
         };
+        if reader.remaining() > 0 {
+            record.past = Past::read(&mut reader)?;
+        }
         Ok(record)
     }
 }

@@ -18,6 +18,7 @@ mod checkpoint;
 mod identity;
 mod journal;
 mod names;
+mod past;
 mod progress;
 mod record;
 mod repairs;
@@ -35,6 +36,7 @@ pub use names::{
     OWNER_FILE, PROMISE_FILE, TEMP_DIRECTORY, is_foreign,
 };
 pub use names::{copy_mark, parse_copy_mark};
+pub use past::Past;
 pub use progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
 pub use repairs::{EXECUTION_FILE, ExecutionNote, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};

@@ -79,8 +79,6 @@ branches! {
     ForwardedAgain,
     /// A member stands for election because the primary asks it to.
     TookOver,
-    /// A directory follows as a non-voting member because a sound majority has answered.
-    FollowsWithoutVote,
     /// A primary gets nothing chosen, and lets the others elect a successor.
     VotesStalled,
     /// The same, because its execution stands still.
@@ -116,6 +114,11 @@ thread_local! {
 }
 
 impl RareBranch {
+    /// A non-voting member is admitted like any other.
+    #[deprecated(note = "use `RareBranch::Returned`")]
+    #[expect(non_upper_case_globals, reason = "programs name it like a variant")]
+    pub const FollowsWithoutVote: RareBranch = RareBranch::Returned;
+
     /// Counts the branch. No decision depends on the counts.
     pub fn reached(self) {
         COUNTS.with(|counts| counts[self as usize].update(|count| count + 1));

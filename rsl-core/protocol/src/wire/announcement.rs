@@ -7,11 +7,14 @@ use std::num::NonZeroU32;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::codec::{Reader, put_ballot};
-use super::{DecodeError, EncodeError, Message, checksum, parcel};
+use super::parcel::Field as _;
+use super::{DecodeError, EncodeError, Message, Statement, checksum, parcel};
 use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, SetId, SetProposal};
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
+/// The first bytes of the statement. It follows the checksum, because earlier releases would take a longer trailer for one with a lane.
+const STATEMENT: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const SIZE: u16 = 161;
 /// The size of the passed decree, which follows them in some answers.
@@ -59,6 +62,8 @@ pub struct Announcement {
     pub lane: Option<LaneAddress>,
     /// Whether its directory may vote. Earlier releases send none, and know no [summaries](super::Named::Summary).
     pub standing: Option<Standing>,
+    /// Its configuration and its history. Earlier releases send none.
+    pub statement: Option<Statement>,
 }
 
 /// What a member says about its right to vote, so that the others can compare it with what they remember [V7-46].
@@ -121,6 +126,7 @@ impl Announcement {
             passed: None,
             lane: None,
             standing: None,
+            statement: None,
         }
     }
 
@@ -150,7 +156,7 @@ impl Announcement {
             + passed.map_or(0, |_| PASSED)
             + self.lane.map_or(0, |_| LANE)
             + self.standing.map_or(0, |_| STANDING);
-        let mut out = BytesMut::with_capacity(size.into());
+        let mut out = BytesMut::with_capacity(usize::from(size) + STATEMENT.len() + self.statement.size());
         out.put_slice(MAGIC);
         out.put_u16_le(size);
         out.put_u16_le(self.highest_version);
@@ -178,6 +184,10 @@ impl Announcement {
         let sum = checksum(&out);
         out.put_u64_le(sum);
         assert_eq!(out.len(), usize::from(size), "size of a trailer");
+        if let Some(statement) = &self.statement {
+            out.put_slice(STATEMENT);
+            statement.put(&mut out);
+        }
         out.freeze()
     }
 
@@ -196,7 +206,10 @@ impl Announcement {
         if checksum(fields).to_le_bytes() != *sum {
             return None;
         }
-        Announcement::read(&bytes.slice_ref(fields)).ok().flatten()
+        // The checksum of the packet covers the statement.
+        let statement = rest[length.into()..].strip_prefix(STATEMENT).map(|fields| bytes.slice_ref(fields));
+        let statement = statement.and_then(|fields| Statement::read(&mut Reader::new(&fields)).ok());
+        Some(Announcement { statement, ..Announcement::read(&bytes.slice_ref(fields)).ok()?? })
     }
 
     /// Returns `None` for a trailer without a directory.
@@ -231,6 +244,7 @@ impl Announcement {
             passed,
             lane,
             standing,
+            statement: None,
         }))
     }
 }

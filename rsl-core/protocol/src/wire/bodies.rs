@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::parcel::bodies;
+use super::{Refusal, Statement};
 use crate::types::{CommandPosition, Decree, Instant};
 
 bodies! {
@@ -73,7 +74,7 @@ bodies! {
         pub batches: Vec<(BatchId, u32)>,
     }
 
-    /// What a member tells each of the others about once a second while it executes requests.
+    /// Repeats a member's statement about once a second while its log grows, and says how far that log reaches.
     #[non_exhaustive]
     pub struct Summary {
         /// The incarnation in its announcement.
@@ -82,13 +83,14 @@ bodies! {
         pub generation: u64,
         /// A chosen decree that its log holds durably. 0 while it may not vote.
         pub held: Decree,
-        /// Its running checksum of the executed requests after some decrees, in ascending order. None if it has stopped for a
-        /// difference [V7-47].
+        /// For a release without statements: the hash of its history after some decrees of its configuration, in ascending order.
         pub checksums: Vec<(Decree, u64)>,
         /// Its files were deleted, and it wants to copy a checkpoint of this decree or a later one. Otherwise 0.
         pub wants_checkpoint: Decree,
         /// Where the clients of its service reach it.
         pub client_address: Option<Bytes>,
+        /// Its configuration and its history.
+        pub statement: Option<Statement>,
     }
 
     /// What a member that runs a `Replicated` tells each of the others about its application and its clock.
@@ -118,7 +120,7 @@ bodies! {
         pub waits_to_skip: Option<CommandPosition>,
     }
 
-    /// What a member remembers of the directory of the receiver [V7-46].
+    /// The result of a member's check of the receiver: why it refuses the receiver, and what it remembers of its directory [V7-27].
     #[derive(Copy)]
     #[non_exhaustive]
     pub struct Reminder {
@@ -128,5 +130,9 @@ bodies! {
         pub generation: u64,
         /// A chosen decree that its log has held in that generation.
         pub held: Decree,
+        /// `None` for a directory in doubt, which has passed and only has to know the generation.
+        pub refusal: Option<Refusal>,
+        /// The sender's configuration, and its history at the decrees that the receiver has stated.
+        pub statement: Option<Statement>,
     }
 }

@@ -39,6 +39,7 @@ mod named;
 mod numbered;
 pub mod packet;
 mod parcel;
+mod statement;
 mod traits;
 mod vote;
 
@@ -63,6 +64,7 @@ pub use message::{
 pub use named::{Kind, Named};
 pub use numbered::{Doubt, InquiryResponse, ReadIndexResponse};
 pub use packet::{PACKET_HEADER_SIZE, PacketDecoder, encode_packet, packet_header, packet_limit};
+pub use statement::{HistorySample, ListHash, Refusal, Statement};
 pub use traits::MessageTraits;
 pub use vote::{Link, Vote, VoteContent};
 

@@ -244,9 +244,9 @@ messages! {
         7 => ForwardRefused(BatchId): PARCEL,
         /// A long message between the two members advances. Its sender cannot see that once the bytes are in buffers on the way.
         8 => Receipt(()): PARCEL,
-        /// How far the sender is, and a checksum of what it has executed.
+        /// The sender's statement again, and how far its log reaches.
         9 => Summary(Summary): PARCEL,
-        /// Answers the status query of a directory that is in doubt, or that has less than the sender remembers.
+        /// Answers a member that the sender refuses, or whose directory is in doubt.
         10 => Reminder(Reminder): MessageTraits { is_answer: true, ..PARCEL },
         /// The primary gives up its leadership. Of each run of the receiver it has proposed no batch after the one in this list.
         11 => ForwardsEnded(Vec<BatchId>): PARCEL,

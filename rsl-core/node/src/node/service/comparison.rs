@@ -50,7 +50,7 @@ impl Comparison {
                 report.map(|report| (report.incarnation, report.answers.clone())).unwrap_or_default();
             self.answers.hear(now, member, incarnation, sample);
         }
-        self.answers.compare(now, &applied.answers);
+        self.answers.compare(now, |decree| applied.answers.after(decree));
         let span = |(member, report): (&MemberId, &&ServiceReport)| {
             let key = (*member, report.incarnation);
             let known = [

@@ -293,7 +293,7 @@ impl<C: Consensus> ReplicaNode<C> {
     /// What `rsl check` asks for.
     pub fn findings(&self, now: Instant) -> Findings {
         let (shared, mut findings) = (&self.state.service, Findings::default());
-        findings.requests = self.state.checksums.lock().sample();
+        findings.requests = self.state.history.lock().sample();
         findings.service = shared.is_on().then(|| self.report(now, None));
         findings.has_digest = shared.traits.get().is_some_and(|traits| traits.has_digest);
         findings.differences = self.summaries.findings.iter().map(|finding| format!("{finding}\n")).collect();

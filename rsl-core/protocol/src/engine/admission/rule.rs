@@ -5,7 +5,6 @@
 //! | a primary knew this run before the configuration began | nobody has voted there before the loss |
 //! | a primary has answered, and has then got two more decrees chosen | a majority without this member refuses all from before the loss |
 //! | all other voting members have answered, and every majority has a sound one | what was chosen, or still can be, is in an answer |
-//! | it is non-voting, and a sound majority has answered | no later configuration, where it may have voted, has begun |
 //! | nobody has a history | the set or the configuration is new |
 //! | an operator vouches | |
 
@@ -21,6 +20,23 @@ use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 const LISTENING: Duration = Duration::from_millis(500);
 /// The most that one turn counts for. A process that was frozen has not listened meanwhile.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
+
+/// What the statements of the listed members, and the directory's own past, mean for founding a set [V7-54].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Founding {
+    /// Nobody has stated a history.
+    #[default]
+    Open,
+    /// Nobody states one now, but a member once did. So its silence must not count as consent.
+    ByAll,
+    /// Nobody states a history, and this member's directory was made the beginning of a new set.
+    From(MemberId),
+    /// A member has accepted log entries in this configuration.
+    Over,
+    /// A member has another list.
+    ListsDiffer,
+}
 
 /// What the rule needs to know from the other parts of the engine.
 #[derive(Clone, Copy, Debug)]
@@ -120,11 +136,18 @@ impl Loss {
         !self.is_short(cx) && self.proved.newest.is_some_and(|newest| cx.newest().covers(newest))
     }
 
-    /// Nothing is known of a vote after the state that this directory begins with: that of a new configuration, or of a
-    /// checkpoint which an operator has given to all members.
+    /// Nothing is known of a vote after the state that this directory begins with: that of a new configuration, or one which an
+    /// operator has prepared. A log that ends at a checkpoint may also be that of an idle member, which then states its history.
     fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
         let had_one = |answer: &Answer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
+        };
+        let is_at_start = match self.founding {
+            Founding::Open | Founding::ByAll => is_at_start,
+            Founding::From(founder) => {
+                is_at_start || self.answers.get(&founder).is_some_and(|answer| answer.newest == cx.newest())
+            }
+            Founding::Over | Founding::ListsDiffer => false,
         };
         is_at_start && !self.has_history(cx) && !self.answers.values().any(had_one)
     }
@@ -138,6 +161,7 @@ impl Loss {
         let is_harmless = |promised: Ballot| promised.member.is_empty() || is_sound(promised.member);
         cx.configuration.number <= 1
             && !cx.settings.waits_for_all_founders
+            && self.founding != Founding::ByAll
             && cx.accepted.ballot() == Ballot::EMPTY
             && cx.voters().filter(|member| self.answers.contains_key(member)).count() >= cx.others_needed()
             && cx.peers.keys().filter(|member| self.answers.contains_key(member)).count()
@@ -229,12 +253,12 @@ impl Loss {
         }
         let mut lost = self.members_with(|answer| answer.doubt.is_some());
         lost.retain(|member| cx.is_voter(*member));
-        if !cx.votes && cx.voting_peers - silent.len() - lost.len() >= cx.quorum() {
-            return Ok(RareBranch::FollowsWithoutVote);
-        }
         let is_whole = self.holds_all(cx);
-        if cx.votes && silent.is_empty() && lost.len() + usize::from(!is_whole) < cx.quorum() {
+        if silent.is_empty() && lost.len() + usize::from(cx.votes && !is_whole) < cx.quorum() {
             return Ok(if is_whole { RareBranch::RelearnedAll } else { RareBranch::Returned });
+        }
+        if self.founding == Founding::ListsDiffer {
+            return Err(Wait::OtherMembers);
         }
         if !self.sees_no_history(cx, window, circumstances.is_at_start) {
             return Err(if silent.is_empty() {

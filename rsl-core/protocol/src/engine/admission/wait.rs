@@ -19,6 +19,8 @@ pub enum Wait {
     },
     /// It would found a set, but a member of an existing set calls it.
     OtherSet,
+    /// A member in its list has another list.
+    OtherMembers,
     /// No primary answers it, so it needs an answer from every other member.
     Answers {
         /// Those that have not answered.
@@ -52,6 +54,7 @@ impl Wait {
             Wait::Learning => "docs/RECOVERY.md#a-member-falls-behind",
             Wait::Founders { .. } => "docs/RECOVERY.md#a-new-set-does-not-begin",
             Wait::OtherSet => "docs/RECOVERY.md#a-replica-would-begin-a-second-set",
+            Wait::OtherMembers => "docs/RECOVERY.md#the-lists-of-members-differ",
             Wait::Answers { .. } => "docs/RECOVERY.md#a-replica-waits-for-other-members",
             Wait::SoundMembers { .. } => "docs/RECOVERY.md#too-many-members-have-lost-data",
             Wait::History { .. } => "docs/RECOVERY.md#log-entries-are-missing",
@@ -75,6 +78,10 @@ impl fmt::Display for Wait {
             Wait::OtherSet => f.write_str(
                 "it was started to begin a new set, but a member of an existing set has contacted it; start it without a list of \
                  members, or with the present members of that set",
+            ),
+            Wait::OtherMembers => f.write_str(
+                "a member in its list has another list. To begin a new set, start all members with the same list; to join an existing \
+                 set, have that set add this member",
             ),
             Wait::Answers { silent } => write!(
                 f,
@@ -101,7 +108,11 @@ impl fmt::Display for Wait {
             ),
         }?;
         let last_resort = match self {
-            Wait::Membership | Wait::Learning | Wait::Founders { .. } | Wait::OtherSet => "",
+            Wait::Membership
+            | Wait::Learning
+            | Wait::Founders { .. }
+            | Wait::OtherSet
+            | Wait::OtherMembers => "",
             Wait::Answers { .. } | Wait::SoundMembers { .. } | Wait::History { .. } | Wait::Change => {
                 "; as a last resort, `rsl vouch DIR` lets it vote as it is"
             }

@@ -156,6 +156,10 @@ impl Agreement {
         !self.is_widely_known && self.legacy.is_empty()
     }
 
+    pub(super) fn votes(&self, member: MemberId) -> bool {
+        !self.non_voting.contains(&member)
+    }
+
     pub(super) fn is_member(&self, member: MemberId) -> bool {
         self.members.contains_key(&member)
     }

@@ -15,12 +15,12 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use agreement::{Agreement, Kind, Word};
-pub use strangers::IdentityAlert;
-use strangers::Strangers;
+pub use strangers::{Caller, IdentityAlert};
+use strangers::{Expected, Strangers};
 
-use super::{Direction, Origin, PeerLink, Role};
+use super::{Direction, Founding, Origin, PeerLink, Role};
 use crate::types::{Ballot, Configuration, Instant, MemberId, SetClaim, SetId};
-use crate::wire::{Announcement, Message, Standing};
+use crate::wire::{Announcement, ListHash, Message, Refusal, Standing, Statement};
 
 /// The pause after a claim could not be stored.
 const STORE_PAUSE: Duration = Duration::from_secs(1);
@@ -81,6 +81,8 @@ pub struct SetIdentity {
     addresses: BTreeMap<MemberId, Ipv4Addr>,
     /// This replica has been primary or secondary in this run.
     has_worked: bool,
+    /// Nothing ties the directory to a set: it is empty, or has lost its identity. It takes none from one member alone.
+    is_adrift: bool,
     /// A claim that has to be stored before the next step.
     unstored: Option<SetClaim>,
     /// The driver is storing a claim.
@@ -103,6 +105,7 @@ impl SetIdentity {
             ports: BTreeMap::new(),
             addresses: BTreeMap::new(),
             has_worked: false,
+            is_adrift: false,
             unstored: None,
             storing: false,
             store_after: Instant::default(),
@@ -132,17 +135,100 @@ impl SetIdentity {
         self.announcement.standing = Some(standing);
     }
 
-    /// Whether an empty directory would fetch records from the sender of this message. It has to [adopt](Self::adopt) its identity first.
+    /// States this from here on.
+    pub const fn set_statement(&mut self, statement: Statement) {
+        self.announcement.statement = Some(statement);
+    }
+
+    /// Says whether the directory is empty or has lost its identity. It then waits for a [source](Self::is_source).
+    pub const fn set_adrift(&mut self, yes: bool) {
+        self.is_adrift = yes;
+    }
+
+    /// Whether the directory must take nothing from a member with an identity yet.
+    #[must_use]
+    pub const fn is_adrift(&self) -> bool {
+        self.is_adrift && self.settled().is_none()
+    }
+
+    /// Whether a directory that is adrift has to [adopt](Self::adopt) the identity of the sender of this message: the sender invites
+    /// it to a configuration that has it, is the beginning of a new set that has it, or speaks for a majority of its list [V7-45].
     #[must_use]
     pub fn is_source(&self, from: &Origin, message: &Message) -> bool {
-        let header = message.header();
+        let Some(sender) = self.caller(from, message.header().member) else { return false };
+        let lists_me =
+            sender.list.is_none_or(|(_, list)| list == ListHash::default() || list.has(self.member));
+        // A member that may not vote may be the first one that was restored, while the others continue with the old history.
+        let is_sound = sender.settled.is_some() && sender.standing != Some(Standing::InDoubt);
         match message {
-            Message::StatusResponse(_) => {
-                from.direction == Direction::Outbound && self.ports.contains_key(&header.member)
+            Message::StatusResponse(_)
+                if from.direction == Direction::Outbound && self.is_peer(sender.member) =>
+            {
+                is_sound && ((sender.is_founder && lists_me) || self.is_named_by_majority(sender.settled))
             }
-            Message::Join(_) => header.configuration > self.configuration,
+            Message::Join(join) => is_sound && lists_me && join.header.configuration > self.configuration,
             _ => false,
         }
+    }
+
+    /// Whether most of the other voters answer with this identity at their addresses. Legacy members cannot have one, and the
+    /// members of a sole voter all count.
+    fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
+        let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
+        let asked = self.ports.keys().filter(|member| self.agreement.votes(**member) || !has_voters);
+        let answers = asked.map(|member| self.strangers.member(*member)).filter(|known| *known != Some(None));
+        let names_it = |known: &&Caller| {
+            known.settled == set
+                && self.strangers.has_reached(known.member, known.incarnation)
+                && !known.contradicts(self.list())
+        };
+        2 * answers.clone().flatten().flatten().filter(names_it).count() > answers.count()
+    }
+
+    /// What the listed members have stated, for a directory that might found a set with them [V7-54].
+    #[must_use]
+    pub fn founding(&self) -> Founding {
+        let stated = self.ports.keys().filter_map(|member| self.strangers.member(*member)?);
+        // A restored set is founded beside the members of the old one.
+        let stated = stated.filter(|known| self.is_known(known.member));
+        if stated.clone().any(|known| known.contradicts(self.list())) {
+            Founding::ListsDiffer
+        } else if stated.clone().any(|known| known.voted_in >= self.configuration.max(1)) {
+            Founding::Over
+        } else {
+            stated
+                .into_iter()
+                .find(|known| known.is_founder)
+                .map_or(Founding::Open, |known| Founding::From(known.member))
+        }
+    }
+
+    /// Whether a listed member has stated that it has accepted log entries.
+    #[must_use]
+    pub fn has_met_history(&self) -> bool {
+        self.ports.keys().filter_map(|member| self.strangers.member(*member)?).any(|known| known.voted_in > 0)
+    }
+
+    fn list(&self) -> Option<(u32, ListHash)> {
+        self.announcement.statement.as_ref().map(|own| (own.configuration, own.list))
+    }
+
+    /// Whether this is another member of the configuration.
+    #[must_use]
+    pub fn is_peer(&self, member: MemberId) -> bool {
+        self.ports.contains_key(&member)
+    }
+
+    /// What the process behind a message of this member has stated. `None` if it announces nothing.
+    #[must_use]
+    pub fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
+        self.strangers.caller(from, member)
+    }
+
+    /// Whether a status message has arrived on the connection of this message, so that its sender has been checked.
+    #[must_use]
+    pub fn has_checked(&self, from: &Origin) -> bool {
+        self.strangers.has_heard(from.connection)
     }
 
     /// The directory belongs to this set. The caller stores that before the first record.
@@ -170,6 +256,11 @@ impl SetIdentity {
         }
     }
 
+    /// Takes the addresses to which the host names of the members resolve.
+    pub fn locate(&mut self, links: &[PeerLink]) {
+        self.addresses.extend(links.iter().map(|link| (link.member, link.ip)));
+    }
+
     /// Takes a message and its announcement before the engine does. Returns whether the engine may get the
     /// message.
     pub fn admits(
@@ -192,6 +283,25 @@ impl SetIdentity {
         message: &Message,
         announcement: Option<&Announcement>,
     ) -> Sender {
+        match self.check(now, view, from, message, announcement) {
+            Ok(()) => Sender::Member,
+            Err(_) if matches!(message, Message::StatusQuery(_)) => Sender::Asker,
+            Err(_) => Sender::Stranger,
+        }
+    }
+
+    /// Like [`admits`](Self::admits).
+    ///
+    /// # Errors
+    /// Why the sender is not the member that it names.
+    pub fn check(
+        &mut self,
+        now: Instant,
+        view: View,
+        from: &Origin,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) -> Result<(), Refusal> {
         if view.works() && !self.has_worked {
             self.has_worked = true;
             self.strangers.work();
@@ -210,10 +320,10 @@ impl SetIdentity {
             self.strangers.compare(now, member, own, theirs.filter(|_| matches!(response.state, 1 | 2)));
         }
         // In another configuration the member may listen elsewhere.
-        let port = port.filter(|_| header.configuration == self.configuration);
-        let admitted = member == self.member || self.strangers.admits(now, from, member, own, port);
-        if !admitted {
-            return if matches!(message, Message::StatusQuery(_)) { Sender::Asker } else { Sender::Stranger };
+        let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
+        let port = port.filter(|_| stated.unwrap_or(header.configuration) == self.configuration);
+        if member != self.member {
+            self.strangers.check(now, from, member, Expected { set: own, list: self.list(), port })?;
         }
         let is_member = || self.is_at_its_address(from, member, announcement);
         let kind = match message {
@@ -224,33 +334,40 @@ impl SetIdentity {
                 Kind::Answer(response.max_ballot)
             }
             Message::Join(_) => Kind::Invitation,
-            _ => return Sender::Member,
+            _ => return Ok(()),
         };
         if member != self.member {
             let claim = announcement.map(|announcement| announcement.claim);
-            let heard = self.agreement.hear(&Word { member, claim, kind }, view.promised);
+            // The owner of an old promise may be a member of another set by now.
+            let is_alone = self.is_adrift() && claim.is_some_and(|claim| claim.settled.is_some());
+            let promised = if is_alone { Ballot::EMPTY } else { view.promised };
+            let heard = self.agreement.hear(&Word { member, claim, kind }, promised);
             self.unstored = self.unstored.or(heard.filter(|_| !self.storing));
         }
-        Sender::Member
+        Ok(())
     }
 
     /// Whether the sender runs where this member does. Another set, or a copy of a directory, may call with the same member id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
+        let caller = self.caller(from, member).map(|known| (known.incarnation, known.port));
+        let process = word.map(|word| (word.incarnation, word.rsl_port)).or(caller);
+        let has_its_port = process.is_none_or(|(_, port)| self.ports.get(&member) == Some(&port));
         from.direction == Direction::Outbound
-            || self.addresses.get(&member) == Some(from.address.ip())
-            || word.is_some_and(|word| self.strangers.has_reached(member, word.incarnation))
+            || (self.addresses.get(&member) == Some(from.address.ip()) && has_its_port)
+            || process.is_some_and(|(incarnation, _)| self.strangers.has_reached(member, incarnation))
     }
 
     /// Whether all other members of the configuration have announced this feature.
     #[must_use]
     pub fn all_have(&self, feature: u64) -> bool {
-        self.ports.keys().all(|member| self.strangers.has_feature(*member, feature))
+        self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
     }
 
     /// The other members, each with the features that it has announced last: 0 for a legacy one, `None` until it has been heard.
     pub fn features(&self) -> impl Iterator<Item = (MemberId, Option<u64>)> + '_ {
-        self.ports.keys().map(|member| (*member, self.strangers.features(*member)))
+        let features = |known: Option<&Caller>| known.map_or(0, |known| known.features);
+        self.ports.keys().map(move |member| (*member, self.strangers.member(*member).map(features)))
     }
 
     /// Whether a primary may begin to have several votes in flight: all other members are connected, and have announced that
@@ -270,7 +387,7 @@ impl SetIdentity {
     /// Whether the member has announced the identity that this replica has. Then it is a source for a state on disk.
     #[must_use]
     pub fn is_of_this_set(&self, member: MemberId) -> bool {
-        self.strangers.announced_set(member) == Some(self.settled())
+        self.strangers.member(member).flatten().is_some_and(|known| known.settled == self.settled())
     }
 
     /// The latest time for the next call of [`step`](Self::step), even without a message.

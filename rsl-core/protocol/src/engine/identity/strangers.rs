@@ -1,5 +1,5 @@
-//! Whose messages the engine does not get: those of replicas of another set, and of processes that use a
-//! member's id but listen at another address [V7-27].
+//! What the process at the other end of each connection has stated, and whether it is the member that it names: one of this set, at
+//! that member's address, and with the same list of members [V7-27].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,8 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Origin};
-use crate::types::{Instant, MemberId, SetId};
-use crate::wire::Announcement;
+use crate::types::{DirectoryId, Instant, MemberId, SetId};
+use crate::wire::{Announcement, ListHash, Refusal, Standing};
 
 /// The most connections to remember. The oldest are dropped first.
 const MAX_CONNECTIONS: usize = 1024;
@@ -52,6 +52,13 @@ pub enum IdentityAlert {
         /// The port in the configuration.
         configured: u16,
     },
+    /// A peer has other members in the same configuration.
+    OtherMembers {
+        /// The member it claims to be.
+        member: MemberId,
+        /// The address where it says that it listens.
+        listens: SocketAddrV4,
+    },
 }
 
 impl fmt::Display for IdentityAlert {
@@ -76,29 +83,82 @@ impl fmt::Display for IdentityAlert {
                  messages are dropped. If it runs on a copy of the member's directory, stop it; if the member has moved, \
                  change the configuration to its new address (see docs/RECOVERY.md#a-member-has-moved)"
             ),
+            IdentityAlert::OtherMembers { member, listens } => write!(
+                f,
+                "member {member} at {listens} has another list of members than this replica, so neither counts the other. A new \
+                 member has to be added to the set, and the founders of a new set need equal lists \
+                 (see docs/RECOVERY.md#the-lists-of-members-differ)"
+            ),
         }
     }
 }
 
-/// The remembered part of an announcement.
+/// What a process has last stated about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Caller {
+    /// The member that it claims to be.
+    pub member: MemberId,
+    /// The random number of the process.
+    pub incarnation: u64,
+    /// The identity of its set, if that is settled.
+    pub settled: Option<SetId>,
+    /// The identity of its directory.
+    pub directory: DirectoryId,
+    /// Whether that may vote. Early releases do not say.
+    pub standing: Option<Standing>,
+    pub(super) features: u64,
+    /// The port where it says that it listens.
+    pub(super) port: u16,
+    /// Its configuration and the members of that. Earlier releases do not say, nor do they state the next two.
+    pub(super) list: Option<(u32, ListHash)>,
+    pub(super) voted_in: u32,
+    pub(super) is_founder: bool,
+}
+
+impl Caller {
+    /// What an announcement says about its sender.
+    #[must_use]
+    pub fn of(member: MemberId, word: &Announcement) -> Caller {
+        let statement = word.statement.as_ref();
+        Caller {
+            member,
+            incarnation: word.incarnation,
+            settled: word.claim.settled,
+            directory: word.directory,
+            standing: word.standing,
+            features: word.features,
+            port: word.rsl_port,
+            list: statement.map(|stated| (stated.configuration, stated.list)),
+            voted_in: statement.map_or(0, |stated| stated.voted_in),
+            is_founder: statement.is_some_and(|stated| stated.is_founder),
+        }
+    }
+
+    /// Whether it has stated other members for the same configuration. Versions 1 and 2 state no members.
+    pub(super) fn contradicts(&self, own: Option<(u32, ListHash)>) -> bool {
+        self.list.zip(own).is_some_and(|((number, list), (own_number, own_list))| {
+            number == own_number && list != own_list && ![list, own_list].contains(&ListHash::default())
+        })
+    }
+}
+
+/// What a sender has to match.
 #[derive(Clone, Copy, Debug)]
-struct Known {
-    /// The random number of its process.
-    incarnation: u64,
-    /// The identity of its set, if it is settled.
-    settled: Option<SetId>,
-    features: u64,
-    /// The address where it says that it listens.
-    listens: SocketAddrV4,
+pub(super) struct Expected {
+    pub(super) set: Option<SetId>,
+    pub(super) list: Option<(u32, ListHash)>,
+    /// The port of the member that it names, if both are in the same configuration.
+    pub(super) port: Option<u16>,
 }
 
 /// The filter between the network and the engine.
 #[derive(Debug, Default)]
 pub(super) struct Strangers {
-    /// The last announcement on each connection; `None` if there was none, as from a legacy replica.
-    connections: BTreeMap<ConnectionId, Option<Known>>,
-    /// The last announcement of each member, for connections without one.
-    members: BTreeMap<MemberId, Option<Known>>,
+    /// The process on each connection; `None` if it announces nothing, like a legacy replica.
+    connections: BTreeMap<ConnectionId, Option<Caller>>,
+    /// The last process of each member, for connections without a status message.
+    members: BTreeMap<MemberId, Option<Caller>>,
     /// The process that answers at the configured address of each member.
     reached: BTreeMap<MemberId, u64>,
     /// The members of another set that already participated when this replica did not yet.
@@ -125,13 +185,15 @@ impl Strangers {
         word: Option<&Announcement>,
         port: Option<u16>,
     ) {
-        let known = word.map(|word| Known {
-            incarnation: word.incarnation,
-            settled: word.claim.settled,
-            features: word.features,
-            listens: SocketAddrV4::new(word.ip, word.rsl_port),
-        });
-        self.connections.insert(from.connection, known);
+        let known = word.map(|word| Caller::of(member, word));
+        if self.connections.insert(from.connection, known) != Some(known)
+            && let Some(news) = known
+        {
+            let others = self.connections.values_mut().flatten();
+            others
+                .filter(|other| (other.member, other.incarnation) == (member, news.incarnation))
+                .for_each(|other| *other = news);
+        }
         if self.connections.len() > MAX_CONNECTIONS {
             self.connections.pop_first();
         }
@@ -144,17 +206,32 @@ impl Strangers {
                 None => self.reached.remove(&member),
             };
         }
-        if known.is_none_or(|known| self.is_there(from, member, known, port)) {
+        if known.is_none_or(|known| self.is_there(from, &known, port)) {
             self.members.insert(member, known);
         }
     }
 
     /// Whether the member's configured address leads to the process that sent the announcement. If ports are
     /// mapped on the way, compares the process that answers at that address.
-    fn is_there(&self, from: &Origin, member: MemberId, known: Known, port: Option<u16>) -> bool {
+    fn is_there(&self, from: &Origin, known: &Caller, port: Option<u16>) -> bool {
         from.direction == Direction::Outbound
-            || port.is_none_or(|port| port == known.listens.port())
-            || self.has_reached(member, known.incarnation)
+            || port.is_none_or(|port| port == known.port)
+            || self.has_reached(known.member, known.incarnation)
+    }
+
+    /// The process behind a message of `member`. `None` if it has announced nothing.
+    pub(super) fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
+        self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
+    }
+
+    /// Whether a status message has arrived on this connection.
+    pub(super) fn has_heard(&self, connection: ConnectionId) -> bool {
+        self.connections.contains_key(&connection)
+    }
+
+    /// The last process of a member: `None` until it has been heard, and `Some(None)` if it announces nothing.
+    pub(super) fn member(&self, member: MemberId) -> Option<Option<&Caller>> {
+        self.members.get(&member).map(Option::as_ref)
     }
 
     /// This replica participates, so it belongs to the set.
@@ -189,54 +266,38 @@ impl Strangers {
         }
     }
 
-    /// Whether the engine may get a message of `member`. `port` is the member's port in the configuration, if
-    /// both replicas are in the same one.
-    pub(super) fn admits(
+    /// Why the engine may not get a message of `member`.
+    pub(super) fn check(
         &mut self,
         now: Instant,
         from: &Origin,
         member: MemberId,
-        own: Option<SetId>,
-        port: Option<u16>,
-    ) -> bool {
-        if self.is_outsider(own) {
-            return false;
+        expected: Expected,
+    ) -> Result<(), Refusal> {
+        if self.is_outsider(expected.set) {
+            return Err(Refusal::OtherSet);
         }
-        let known = self.connections.get(&from.connection).or_else(|| self.members.get(&member));
-        let Some(known) = known.copied().flatten() else { return true };
-        if let (Some(own), Some(theirs)) = (own, known.settled)
-            && own != theirs
-        {
-            let address = from.address;
-            self.alert(now, member, IdentityAlert::OtherSet { member, address, theirs, own });
-            return false;
-        }
-        let Some(configured) = port.filter(|_| !self.is_there(from, member, known, port)) else {
-            return true;
+        let Some(known) = self.caller(from, member) else { return Ok(()) };
+        let (address, listens) = (from.address, SocketAddrV4::new(*from.address.ip(), known.port));
+        let (refusal, alert) = match (expected.set.zip(known.settled), expected.port) {
+            (Some((own, theirs)), _) if own != theirs => {
+                (Refusal::OtherSet, IdentityAlert::OtherSet { member, address, theirs, own })
+            }
+            (_, Some(configured)) if !self.is_there(from, known, expected.port) => {
+                (Refusal::Elsewhere, IdentityAlert::Elsewhere { member, listens, configured })
+            }
+            _ if known.contradicts(expected.list) => {
+                (Refusal::OtherMembers, IdentityAlert::OtherMembers { member, listens })
+            }
+            _ => return Ok(()),
         };
-        let listens = SocketAddrV4::new(*from.address.ip(), known.listens.port());
-        self.alert(now, member, IdentityAlert::Elsewhere { member, listens, configured });
-        false
-    }
-
-    /// Whether the member has announced this feature last.
-    pub(super) fn has_feature(&self, member: MemberId, feature: u64) -> bool {
-        self.members.get(&member).copied().flatten().is_some_and(|known| known.features & feature != 0)
-    }
-
-    /// The features that the member has announced last, which are none for a legacy one. `None` if it has not been heard.
-    pub(super) fn features(&self, member: MemberId) -> Option<u64> {
-        self.members.get(&member).map(|known| known.map_or(0, |known| known.features))
+        self.alert(now, member, alert);
+        Err(refusal)
     }
 
     /// Whether this process answers at the configured address of the member.
     pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
         self.reached.get(&member) == Some(&incarnation)
-    }
-
-    /// The identity in the last announcement of the member. `None` if there was no announcement.
-    pub(super) fn announced_set(&self, member: MemberId) -> Option<Option<SetId>> {
-        self.members.get(&member).copied().flatten().map(|known| known.settled)
     }
 
     /// Whether nothing indicates that the member belongs to another set.
@@ -250,6 +311,7 @@ impl Strangers {
             IdentityAlert::OtherSet { .. } => 0,
             IdentityAlert::Outsider { .. } => 1,
             IdentityAlert::Elsewhere { .. } => 2,
+            IdentityAlert::OtherMembers { .. } => 3,
         };
         let last = self.alerted.get(&(member, kind));
         let is_due = last.is_none_or(|last| now.since(*last) >= ALERT_PAUSE);

@@ -1,0 +1,51 @@
+//! Tests of the entries that are read back from the log.
+
+use std::cell::RefCell;
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::*;
+use crate::engine::SaveRequest;
+use crate::execution::Snapshot;
+use crate::files::Saved;
+use crate::shared::{Admission, CallbackLock};
+use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
+use crate::types::{Ballot, MemberId, ProtocolVersion};
+use crate::wire::{Header, VoteContent};
+
+/// A log with one entry, and the reason for which its replica has stopped.
+struct Machine(Vote, RefCell<Option<StopReason>>);
+
+#[rustfmt::skip]
+impl Host for Machine {
+    fn load(&self, _: Option<(&mut CheckpointReader, &Path)>) -> bool { unreachable!() }
+    fn execute(&self, _: &Vote, _: &mut dyn FnMut() -> Cookie) -> bool { unreachable!() }
+    fn stored_position(&self) -> io::Result<Option<StoredPosition>> { unreachable!() }
+    fn save(&self, _: &mut dyn Write) -> SaveAnswer { unreachable!() }
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> { unreachable!() }
+    fn notify(&self, _: Notification) {}
+    fn post(&self, _: Event, _: bool) {}
+    fn is_running(&self) -> bool { true }
+    fn stop(&self, reason: StopReason) { self.1.replace(Some(reason)); }
+    fn finished(&self, _: &Vote) {}
+}
+
+#[rustfmt::skip]
+impl ExecutionDisk for Machine {
+    fn save(&self, _: &SaveRequest, _: &Vote, _: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer) -> Saved { unreachable!() }
+    fn read_votes(&self, _: Decree, _: Decree, _: u64) -> io::Result<Vec<Vote>> { Ok(vec![self.0.clone()]) }
+}
+
+/// [V7-47]
+#[test]
+fn an_entry_that_was_not_committed_ends_the_replica() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
+    let vote = |text: &'static str| {
+        Vote::new(header, &VoteContent { requests: vec![text.into()], ..VoteContent::default() })
+    };
+    let state = NodeState::new(Admission::new(1, 1), 0, CallbackLock::default());
+    state.history.lock().add(&vote("committed").unwrap());
+    let host = Machine(vote("replaced").unwrap(), RefCell::default());
+    Executor { state: &state, host: &host }.perform(Step::ReadBack(Decree(1), Decree(1)), &host, Instant(0));
+    assert!(matches!(host.1.take(), Some(StopReason::LogFailed(why)) if why.contains("another entry")));
+}

@@ -1,0 +1,129 @@
+//! The hash of the committed history [V7-47].
+//!
+//! It covers requests and changes of the members, and continues across restarts and copies of checkpoints. It begins anew only at a
+//! checkpoint that came without one, and the history before that decree is then unknown.
+
+use std::collections::VecDeque;
+
+use super::checksums::{Checksums, term};
+use crate::types::Decree;
+use crate::wire::{HistorySample, ListHash, Vote};
+
+/// At least so many of the newest decrees have their hash, even if their log is deleted.
+const NEWEST: usize = 1024;
+/// About so many hashes are stored in the identity file.
+const STORED: usize = 128;
+
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    sums: Checksums,
+    /// The hash after each decree that can still be read from the log, up to the last one.
+    all: VecDeque<u64>,
+    /// No change of the members follows this decree.
+    unchanged_from: Decree,
+}
+
+fn checksum_of(vote: &Vote) -> u64 {
+    match vote.reconfiguration() {
+        Some(members) => ListHash::of(members).sum(),
+        None if vote.request_count() > 0 => vote.checksum_of_requests(),
+        None => 0,
+    }
+}
+
+impl History {
+    /// Continues after the checkpoint of `decree`. `known` counts only if it has the hash after that very decree.
+    pub(crate) fn resume(decree: Decree, known: &[(Decree, u64)]) -> History {
+        let known = known.iter().position(|(at, _)| *at == decree).map(|place| &known[..=place]);
+        let sums = Checksums::resume(known.unwrap_or(&[(decree, 0)]));
+        History { all: sums.after(decree).into_iter().collect(), sums, unchanged_from: decree }
+    }
+
+    /// Adds a committed entry.
+    pub(crate) fn add(&mut self, vote: &Vote) {
+        let decree = vote.decree();
+        if decree.follows(self.last()) {
+            self.all.push_back(self.sums.add(decree, checksum_of(vote)));
+            self.unchanged_from = vote.reconfiguration().map_or(self.unchanged_from, |_| decree);
+        } else if decree > self.last() {
+            *self = History::resume(decree, &[]);
+        }
+    }
+
+    /// The entries before this decree are not read from the log again.
+    pub(crate) fn trim(&mut self, first: Decree) {
+        let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
+        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(NEWEST)));
+    }
+
+    pub(crate) const fn last(&self) -> Decree {
+        self.sums.last()
+    }
+
+    /// The hash after a decree, if it is known.
+    pub(crate) fn after(&self, decree: Decree) -> Option<u64> {
+        let back = usize::try_from(self.last().0.checked_sub(decree.0)?).ok()?;
+        self.all.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
+    }
+
+    /// Whether another entry was committed at the decree of this one.
+    pub(crate) fn contradicts(&self, vote: &Vote) -> bool {
+        let decree = vote.decree();
+        let hashes = self.after(decree).zip(self.after(decree.previous()));
+        hashes.is_some_and(|(after, before)| after.wrapping_sub(before) != term(decree, checksum_of(vote)))
+    }
+
+    /// The first hash, and those that are known of these decrees, in ascending order.
+    fn at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
+        let decrees = decrees.into_iter().chain([self.sums.first()]);
+        let mut hashes: Vec<_> = decrees.filter_map(|decree| Some((decree, self.after(decree)?))).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        hashes
+    }
+
+    /// What a member states: the hash at its checkpoint, at its last decree, and at rounder and rounder decrees before that.
+    pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
+        let rounded =
+            (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
+        self.at(rounded.chain(checkpoint)).into_iter().collect()
+    }
+
+    /// The hashes at the decrees that a member has stated, if it is behind and could not compare others.
+    pub(crate) fn answer(&self, theirs: &[(Decree, u64)]) -> Option<HistorySample> {
+        let is_behind = theirs.last().is_some_and(|(last, _)| *last <= self.last());
+        is_behind.then(|| theirs.iter().filter_map(|(at, _)| Some((*at, self.after(*at)?))).collect())
+    }
+
+    /// What a restart needs to continue after one of these checkpoints.
+    pub(crate) fn to_store(&self, checkpoints: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
+        self.at(self.sums.sample_of(STORED).into_iter().map(|(decree, _)| decree).chain(checkpoints))
+    }
+
+    /// The part of a sample in which the hash grows as it does in the releases that leave out changes of the members.
+    pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
+        sample.retain(|(decree, _)| *decree >= self.unchanged_from);
+        sample
+    }
+
+    /// A sample that every release can compare.
+    pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
+        self.since_change(
+            self.at(self.sums.sample().into_iter().map(|(at, _)| at).chain([self.unchanged_from])),
+        )
+    }
+
+    /// The number with which a member asks for the entries from this decree on: where its hash begins, and that hash. 0 is unknown.
+    pub(crate) fn proof(&self, from: Decree) -> u64 {
+        self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
+    }
+
+    /// Whether a member with this [proof](Self::proof) has committed something else before that decree.
+    pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
+        let own = self.proof(from);
+        own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests;

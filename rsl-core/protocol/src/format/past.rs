@@ -1,0 +1,195 @@
+//! The part of the identity file that says what a directory has taken part in [V7-54].
+
+use bytes::{BufMut, BytesMut};
+
+use super::DirectoryRecord;
+use super::identity::{MAX_MEMBERS, MAX_SIZE};
+use crate::types::{Ballot, Configuration, Decree, Position};
+use crate::wire::codec::Reader;
+use crate::wire::{DecodeError, ListHash};
+
+/// What a directory has taken part in. Its logs cannot tell that, because they may be lost or replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Past {
+    /// The last configuration in which it has accepted a log entry as a member, or 0.
+    pub voted_in: u32,
+    /// The [entries](crate::wire::ListHash::entries) of the members of that configuration, in ascending order. Empty if unknown.
+    pub list: Vec<u64>,
+    /// The decree and the ballot number of its newest entry when it became the beginning of a new set [V7-54].
+    pub founded_at: Option<(Decree, u32)>,
+    /// One of its listed members has had a history, so a majority of empty directories does not show that the set is new.
+    pub has_met_history: bool,
+    /// This file was found damaged, and the directory has not had the identity of a set since.
+    pub has_lost_identity: bool,
+    /// The hash of the committed history after some decrees, in ascending order. The hash begins at the first one [V7-47].
+    pub history: Vec<(Decree, u64)>,
+}
+
+impl Past {
+    /// Whether the directory is the beginning of a new set, and has accepted nothing since it became that.
+    #[must_use]
+    pub fn is_founder(&self, newest: Position) -> bool {
+        self.founded_at == Some((newest.decree, newest.ballot.id))
+    }
+
+    /// The directory becomes the beginning of a new set, with this newest entry.
+    pub const fn found(&mut self, newest: Position) {
+        self.founded_at = Some((newest.decree, newest.ballot.id));
+    }
+
+    /// Takes the newest entry of a directory that may vote. Returns whether there is something to store.
+    pub fn note_vote(&mut self, newest: Position, configuration: &Configuration) -> bool {
+        let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
+        // The first list is recorded before the first vote, because the directory may promise already.
+        let lacks_list = self.list.is_empty() && (has_voted || configuration.number == 1);
+        let is_news = lacks_list || (has_voted && self.voted_in != configuration.number);
+        if is_news && !configuration.members.nodes.is_empty() {
+            self.voted_in = if has_voted { configuration.number } else { self.voted_in };
+            self.list = ListHash::entries(&configuration.members);
+            return true;
+        }
+        false
+    }
+
+    pub(super) fn put(&self, out: &mut BytesMut) {
+        let (decree, ballot) = self.founded_at.unwrap_or_default();
+        let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
+        let flags = [self.founded_at.is_some(), self.has_met_history, self.has_lost_identity];
+        out.put_u8(flags.iter().rev().fold(0, |all, flag| all << 1 | u8::from(*flag)));
+        out.put_u32_le(self.voted_in);
+        out.put_u64_le(decree.0);
+        out.put_u32_le(ballot);
+        out.put_u64_le(list.len() as u64);
+        list.iter().for_each(|entry| out.put_u64_le(*entry));
+        // Beside many members, the oldest hashes after the first have no room.
+        let room = (MAX_SIZE - out.len() - 16) / 16;
+        let excess = self.history.len().saturating_sub(room);
+        out.put_u64_le((self.history.len() - excess) as u64);
+        for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {
+            out.put_u64_le(decree.0);
+            out.put_u64_le(*hash);
+        }
+    }
+
+    pub(super) fn read(from: &mut Reader<'_>) -> Result<Past, DecodeError> {
+        let (flags, voted_in) = (from.u8("flags")?, from.u32("configuration")?);
+        let founded_at = (Decree(from.u64("decree")?), from.u32("ballot")?);
+        let list =
+            (0..from.u64("length of the list")?).map(|_| from.u64("member")).collect::<Result<_, _>>()?;
+        let history = (0..from.u64("number of hashes")?)
+            .map(|_| Ok((Decree(from.u64("decree")?), from.u64("hash")?)))
+            .collect::<Result<_, DecodeError>>()?;
+        Ok(Past {
+            voted_in,
+            list,
+            founded_at: (flags & 1 != 0).then_some(founded_at),
+            has_met_history: flags & 2 != 0,
+            has_lost_identity: flags & 4 != 0,
+            history,
+        })
+    }
+}
+
+impl DirectoryRecord {
+    /// At a start: notes that an operator has prepared the directory as the beginning of a new set, and returns whether that is so.
+    /// ChangeReplicaSet changes nothing but the members in a checkpoint, and legacy's utility knows nothing of this file.
+    pub fn note_prepared(
+        &mut self,
+        newest: Position,
+        configuration: &Configuration,
+        checkpoint: Option<Decree>,
+    ) -> bool {
+        let Some(checkpoint) = checkpoint.filter(|decree| *decree > Decree::ZERO) else { return false };
+        let (past, members) = (&mut self.past, &configuration.members);
+        let is_prepared = if *past == Past::default() {
+            let is_unused =
+                self.members.is_empty() && self.generation == 0 && newest.decree.follows(checkpoint);
+            is_unused || self.members.iter().any(|known| !members.contains(known.member))
+        } else {
+            let has_list = !past.list.is_empty() && past.voted_in == configuration.number;
+            has_list && past.list != ListHash::entries(members)
+        };
+        if is_prepared {
+            *past = Past { history: std::mem::take(&mut past.history), ..Past::default() };
+            past.found(newest);
+        }
+        is_prepared
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::format::{Identity, MemberRecord};
+    use crate::types::{DirectoryId, MemberId, MemberSet, Node};
+
+    const CHECKPOINT: Option<Decree> = Some(Decree(9));
+
+    fn configuration(number: u32, ids: &[u64]) -> Configuration {
+        let node = |id: &u64| Node {
+            id: MemberId::from_number(*id),
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port: 1,
+            learn_port: 2,
+            app_port: 0,
+            host_name: "".into(),
+        };
+        let members = Arc::new(MemberSet { nodes: ids.iter().map(node).collect(), ..MemberSet::default() });
+        Configuration { number, initial_decree: Decree(1), members }
+    }
+
+    fn unused() -> DirectoryRecord {
+        let directory = DirectoryId::from_bytes([1; 16]).unwrap();
+        Identity::new(directory, MemberId::from_number(1), Ipv4Addr::LOCALHOST, 1, 2).into()
+    }
+
+    fn at(decree: u64) -> Position {
+        Position::new(Decree(decree), Ballot::new(1, MemberId::from_number(1)))
+    }
+
+    /// [V7-54]
+    #[test]
+    fn a_log_that_ends_at_a_checkpoint_begins_a_set_only_until_the_directory_votes() {
+        let (mut record, members) = (unused(), configuration(1, &[1, 2, 3]));
+        assert!(!unused().note_prepared(at(11), &members, CHECKPOINT));
+        assert!(record.note_prepared(at(10), &members, CHECKPOINT));
+        record.past.note_vote(at(10), &members);
+        assert_eq!((record.past.is_founder(at(10)), record.past.voted_in), (true, 0));
+        assert!(record.past.note_vote(at(11), &members) && !record.past.note_vote(at(12), &members));
+        assert!(!record.note_prepared(at(13), &members, Some(Decree(12))));
+        assert_eq!((record.past.is_founder(at(13)), record.past.voted_in), (false, 1));
+    }
+
+    /// [V7-54]
+    #[test]
+    fn other_members_in_the_same_configuration_are_the_word_of_an_operator() {
+        let mut record = unused();
+        record.past.note_vote(at(11), &configuration(1, &[1, 2, 3]));
+        assert!(!record.note_prepared(at(11), &configuration(1, &[3, 2, 1]), CHECKPOINT));
+        assert!(!record.note_prepared(at(11), &configuration(2, &[1, 4, 5]), CHECKPOINT));
+        assert!(record.note_prepared(at(11), &configuration(1, &[1, 4, 5]), CHECKPOINT));
+        assert_eq!((record.past.is_founder(at(11)), record.past.voted_in), (true, 0));
+    }
+
+    /// Earlier releases take a longer file for damaged [V7-25].
+    #[test]
+    fn the_fullest_record_fits_and_keeps_its_first_and_its_newest_hashes() {
+        let mut record = unused();
+        let known = |id| MemberRecord {
+            member: MemberId::from_number(id),
+            generation: 1,
+            held: Decree(1),
+            incarnation: 1,
+        };
+        (record.members, record.past.list) = ((1..=32).map(known).collect(), (1..=32).collect());
+        record.past.history = (0..200).map(|decree| (Decree(decree), decree)).collect();
+        let bytes = record.encode();
+        let history = DirectoryRecord::decode(&bytes).unwrap().past.history;
+        assert!(bytes.len() <= MAX_SIZE);
+        assert_eq!((history[0], history.last()), ((Decree(0), 0), Some(&(Decree(199), 199))));
+    }
+}

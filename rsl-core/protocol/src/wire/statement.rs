@@ -1,0 +1,205 @@
+//! What a member states about itself so that the others can check it, and the reasons for which they refuse it [V7-27].
+
+use std::fmt;
+use std::ops::Deref;
+
+use bytes::BytesMut;
+
+use super::codec::Reader;
+use super::parcel::{Field, bodies};
+use super::{DecodeError, checksum};
+use crate::types::{Decree, MemberId, MemberSet, Node};
+
+bodies! {
+    /// The configuration and the history of a member. It follows each [`Announcement`](super::Announcement), and stands inside other
+    /// bodies, so it cannot grow.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    pub struct Statement {
+        /// The incarnation in its announcement.
+        pub incarnation: u64,
+        /// The number of the configuration in which it votes.
+        pub configuration: u32,
+        /// The members of that configuration.
+        pub list: ListHash,
+        /// The last configuration in which its directory has accepted a log entry as a member, or 0.
+        pub voted_in: u32,
+        /// Its directory is the beginning of a new set, and has accepted nothing since it became that.
+        pub is_founder: bool,
+        /// It is the primary of that configuration.
+        pub is_primary: bool,
+        /// The hash of its committed history after some decrees. Empty if it has stopped for a difference [V7-47].
+        pub history: HistorySample,
+    }
+
+    /// Stands for the ids and the votes of a list of members. Addresses and order do not count, because each machine may have its
+    /// own names for the others.
+    #[derive(Copy)]
+    pub struct ListHash {
+        sum: u64,
+        /// A Bloom filter of the ids, in two halves.
+        filter: (u64, u64),
+    }
+}
+
+impl ListHash {
+    /// The hash of these members.
+    #[must_use]
+    pub fn of(members: &MemberSet) -> ListHash {
+        let add = |ListHash { sum, filter: (low, high) }, node: &Node| {
+            let (own_low, own_high) = bits_of(node.id);
+            ListHash {
+                sum: sum.wrapping_add(ListHash::entry(node)),
+                filter: (low | own_low, high | own_high),
+            }
+        };
+        members.nodes.iter().fold(ListHash::default(), add)
+    }
+
+    /// A number for each member with or without its vote, in ascending order.
+    #[must_use]
+    pub fn entries(members: &MemberSet) -> Vec<u64> {
+        let mut entries: Vec<u64> = members.nodes.iter().map(ListHash::entry).collect();
+        entries.sort_unstable();
+        entries
+    }
+
+    fn entry(node: &Node) -> u64 {
+        spread(checksum(node.id.as_bytes()) ^ u64::from(node.is_voting()))
+    }
+
+    /// The hash as one number.
+    #[must_use]
+    pub const fn sum(self) -> u64 {
+        self.sum
+    }
+
+    /// Whether the list has this member. Of the ids that a list of seven lacks, about one in 700 passes too.
+    #[must_use]
+    pub fn has(self, member: MemberId) -> bool {
+        let (low, high) = bits_of(member);
+        self.filter.0 & low == low && self.filter.1 & high == high
+    }
+}
+
+/// The checksum is linear, so the sums of two lists of similar ids would often be equal without this step of SplitMix64.
+const fn spread(number: u64) -> u64 {
+    let number = (number ^ number >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    let number = (number ^ number >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
+    number ^ number >> 31
+}
+
+fn bits_of(member: MemberId) -> (u64, u64) {
+    let hash = spread(checksum(member.as_bytes()));
+    let bit = |place: u32| 1 << (hash >> (6 * place) & 63);
+    (bit(0) | bit(1), bit(2) | bit(3))
+}
+
+/// A few decrees in ascending order, each with the hash of the history up to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HistorySample {
+    hashes: [(Decree, u64); HistorySample::MAX],
+    len: usize,
+}
+
+impl HistorySample {
+    /// The most decrees in a sample.
+    pub const MAX: usize = 14;
+}
+
+impl FromIterator<(Decree, u64)> for HistorySample {
+    /// Keeps the first [`MAX`](Self::MAX) of them.
+    fn from_iter<I: IntoIterator<Item = (Decree, u64)>>(hashes: I) -> HistorySample {
+        let mut sample = HistorySample::default();
+        for (place, hash) in sample.hashes.iter_mut().zip(hashes) {
+            (*place, sample.len) = (hash, sample.len + 1);
+        }
+        sample
+    }
+}
+
+impl Deref for HistorySample {
+    type Target = [(Decree, u64)];
+
+    fn deref(&self) -> &[(Decree, u64)] {
+        &self.hashes[..self.len]
+    }
+}
+
+impl Field for HistorySample {
+    fn size(&self) -> usize {
+        size_of::<u64>() + self.iter().map(Field::size).sum::<usize>()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        (self.len as u64).put(out);
+        self.iter().for_each(|hash| hash.put(out));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        match u32::read(from)? {
+            count if count as usize > HistorySample::MAX => Err(DecodeError::BadLength(count)),
+            count => (0..count).map(|_| Field::read(from)).collect(),
+        }
+    }
+}
+
+/// Why a member does not count the sender of a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// A reason of a later release.
+    Unknown = 0,
+    /// The two have different identities of their sets.
+    OtherSet = 1,
+    /// The sender has the id of a member, but does not listen at that member's address.
+    Elsewhere = 2,
+    /// The two have different members in the same configuration.
+    OtherMembers = 3,
+    /// The two have committed different log entries.
+    OtherHistory = 4,
+    /// The sender's directory has less than the member remembers of it.
+    OldDirectory = 5,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::Unknown => "its own log says why",
+            Refusal::OtherSet => "the two belong to different sets (see docs/RECOVERY.md#a-member-of-another-set)",
+            Refusal::Elsewhere => {
+                "it knows this member id at another address (see docs/RECOVERY.md#a-member-has-moved)"
+            }
+            Refusal::OtherMembers => {
+                "the two have different lists of members (see docs/RECOVERY.md#the-lists-of-members-differ)"
+            }
+            Refusal::OtherHistory => {
+                "the two have committed different log entries (see docs/RECOVERY.md#members-that-differ)"
+            }
+            Refusal::OldDirectory => {
+                "it remembers more of this member than the directory has (see docs/RECOVERY.md#an-old-directory)"
+            }
+        })
+    }
+}
+
+impl Field for Refusal {
+    fn size(&self) -> usize {
+        size_of::<u64>()
+    }
+
+    fn put(&self, out: &mut BytesMut) {
+        (*self as u64).put(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match u64::read(from)? {
+            1 => Refusal::OtherSet,
+            2 => Refusal::Elsewhere,
+            3 => Refusal::OtherMembers,
+            4 => Refusal::OtherHistory,
+            5 => Refusal::OldDirectory,
+            _ => Refusal::Unknown,
+        })
+    }
+}
