@@ -13,6 +13,8 @@ pub(super) struct SilentSources {
     members: Vec<(MemberId, Instant)>,
     /// The last one, if it was only given up for an election, before its timeout.
     given_up: Option<MemberId>,
+    /// The last one that was given up so, even if it has been asked since.
+    spared: Option<MemberId>,
     wait: Wait,
 }
 
@@ -39,6 +41,10 @@ impl SilentSources {
     pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.given_up = Some(member);
+        // It may have had no time to answer, so once it comes before those that have had a whole timeout.
+        if self.spared.replace(member) != Some(member) {
+            self.members.rotate_right(1);
+        }
     }
 
     /// Whether the invitations of that member are ignored. It may be the only inviter, so only a whole timeout counts.
