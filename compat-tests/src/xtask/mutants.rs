@@ -27,7 +27,7 @@ pub(crate) struct Options {
     /// One JSON object at the end.
     #[arg(long)]
     json: bool,
-    /// Most simulated clusters per mutant; three times as many in the profile `swarm`.
+    /// Most simulated clusters per mutant; three times as many in the profiles `swarm` and `belonging`.
     #[arg(long, default_value_t = SEEDS, value_name = "COUNT")]
     seeds: u64,
 }
@@ -51,7 +51,7 @@ impl Outcome {
         match (&self.catcher, &self.error) {
             (_, Some(error)) => format!("ERROR: {error}"),
             (None, None) => "SURVIVED".to_owned(),
-            (Some((Catcher::Simulator | Catcher::Swarm, found)), None) => {
+            (Some((Catcher::Simulator | Catcher::Swarm | Catcher::Belonging, found)), None) => {
                 let after = found.seeds.map(|seeds| format!(" after {seeds} seeds")).unwrap_or_default();
                 format!("caught by the simulator{after}: [{}] {}", found.by, found.text)
             }
@@ -180,6 +180,7 @@ impl Catcher {
         match self {
             Catcher::Simulator => "simulator",
             Catcher::Swarm => "swarm",
+            Catcher::Belonging => "belonging",
             Catcher::Tests => "tests",
             Catcher::Model => "model",
         }

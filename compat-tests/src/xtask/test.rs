@@ -39,8 +39,9 @@ pub(crate) const UNIT_TESTED: [&str; 10] = [
 pub(crate) const ALL_TESTS: [&str; 6] = ["--workspace", "--all-features", "--lib", "--bins", "--test", "*"];
 
 /// The simulator's steps: what follows "simulator" in the name, the seeds, and the profile.
-const SIMULATIONS: [(&str, &str, &str); 6] = [
+const SIMULATIONS: [(&str, &str, &str); 7] = [
     (", with any faults together", "0..2000", "swarm"),
+    (", with the slips of operators", "0..1000", "belonging"),
     ("", "0..800", "ci"),
     (", with old replicas", "0..240", "mixed"),
     (", with many votes in flight", "0..400", "pipelining"),

@@ -91,6 +91,7 @@ impl World<'_> {
                 (known.is_stranded, known.needs_progress) = (false, false);
                 known.process = Some(process);
                 self.counts.starts += 1;
+                self.review_witnesses();
                 self.trace.note(self.now, &[1, node as u64, status.accepted.decree.0], || {
                     format!(
                         "node {node} starts in version {version}: accepted {}, promised {}, executed {}",
@@ -129,8 +130,11 @@ impl World<'_> {
                     if !known.disk.repair() {
                         known.standing = Standing::Lost;
                     }
+                } else if !fails_to_load && self.would_notice_wipe(node) {
+                    self.wipe(node);
                 } else if !fails_to_load {
-                    self.nodes[node].is_stranded = !self.wipe(node);
+                    // The manual says to keep a directory that may be the last trace of a history.
+                    self.nodes[node].is_stranded = true;
                 }
                 let pause = self.rng.millis(100, 5_000);
                 self.after(pause, Event::Start(node));

@@ -1,12 +1,15 @@
-//! After everything has healed, every member acknowledges votes, reads, forwards, and can take over. Learning alone is not enough.
+//! After everything has healed, every member acknowledges votes, reports to the others, reads, forwards, and can take over. Learning alone is not enough.
 
 use super::clients::Way;
 use super::network::End;
-use super::plan::member;
+use super::plan::{member, node_of};
 use super::soundness::{nodes_of, voters_of};
 use super::world::{Check, Phase, World};
 use rsl_core_protocol::engine::{Event as EngineEvent, Role};
 use rsl_core_protocol::types::{Decree, Instant};
+
+/// The longest time between two reports of an idle member with a slow clock, in microseconds.
+const REPORTS: u64 = 13_000_000;
 
 /// What one member has to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub(super) struct Examination {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     BeReady,
+    /// It tells every other member how far its log reaches.
+    Report,
     Read,
     /// The backlog of requests has to end first, because a forwarded request would be queued after it.
     EndRequests,
@@ -52,6 +57,7 @@ impl World<'_> {
         let can_be_asked = !self.is_legacy(primary);
         let applies = match task {
             Task::BeReady | Task::Read => true,
+            Task::Report => status.version.has_primary_cookie(),
             Task::EndRequests | Task::Forward => {
                 can_be_asked && self.can_forward(node) && status.version.has_primary_cookie()
             }
@@ -64,6 +70,14 @@ impl World<'_> {
         let Some(process) = &self.nodes[examination.node].process else { return false };
         match examination.task {
             Task::BeReady => process.node.unready(process.clock.shows(self.now)).is_none(),
+            Task::Report => {
+                let peers = process.peers.iter().filter_map(|peer| node_of(*peer));
+                let mut peers =
+                    peers.filter(|peer| !self.is_legacy(*peer) && self.nodes[*peer].process.is_some());
+                peers.all(|peer| {
+                    self.has_reported(examination.node, peer, Instant(self.now.0.saturating_sub(REPORTS)))
+                })
+            }
             Task::Read => {
                 examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
             }
@@ -80,7 +94,7 @@ impl World<'_> {
 
     fn give_task(&mut self, end: End, examination: &mut Examination) -> Check {
         match examination.task {
-            Task::BeReady | Task::EndRequests => {}
+            Task::BeReady | Task::Report | Task::EndRequests => {}
             Task::Read => self.begin_read(end),
             Task::Forward => {
                 let timeout = self.time_bound(0) / 3;
@@ -100,7 +114,8 @@ impl World<'_> {
             // All do one task before the next, because an election would cure a member that is shut out.
             match task {
                 _ if node + 1 < self.nodes.len() => self.set_task(node + 1, task),
-                Task::BeReady => self.set_task(0, Task::Read),
+                Task::BeReady => self.set_task(0, Task::Report),
+                Task::Report => self.set_task(0, Task::Read),
                 Task::Read => self.set_task(0, Task::EndRequests),
                 Task::EndRequests => self.set_task(0, Task::Forward),
                 Task::Forward => self.set_task(0, Task::TakeOver),

@@ -16,6 +16,7 @@ use rsl_core_protocol::types::Decree;
 impl World<'_> {
     pub(super) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
         if self.is_healed() {
+            self.skip();
             return Ok(());
         }
         let mut fault = self.plan.faults[index].1.clone();
@@ -132,11 +133,10 @@ impl World<'_> {
                     .for_each(|end| self.give(end, EngineEvent::SaveCheckpoint(decree)));
             }
             Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
+            Fault::LoseStore { node, .. } if !self.may_lose(node) => self.skip(),
             Fault::LoseStore { node, down } => {
-                if self.may_lose(node) {
-                    self.crash(node, Crash::Kill, down);
-                    self.empty_store(node);
-                }
+                self.crash(node, Crash::Kill, down);
+                self.empty_store(node);
             }
             Fault::Drain { lasts } => self.drain(lasts)?,
             Fault::Harm { node, harm, down } => {
@@ -154,6 +154,7 @@ impl World<'_> {
                     self.note_generation_loss(node);
                 }
                 self.counts.harmed += u64::from(done.is_some());
+                self.counts.skipped += u64::from(done.is_none());
                 self.trace.note(now, &[22, node as u64], || {
                     format!("node {node}: {}", done.unwrap_or_else(|| "nothing to damage".to_owned()))
                 });

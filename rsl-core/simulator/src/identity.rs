@@ -2,16 +2,19 @@
 //! and none is ever taken for a stranger [V7-26] [V7-27].
 
 use std::path::Path;
+use std::time::Duration;
 
 use super::checker::Violation;
 use super::network::End;
 use super::plan::member;
-use super::process::DIRECTORY;
-use super::world::{Check, Phase, World};
+use super::process::{DIRECTORY, Process};
+use super::world::{Check, Event, Phase, World};
 use rsl_core_node::NodeEvent;
-use rsl_core_protocol::engine::Destination;
 use rsl_core_protocol::types::SetId;
 use rsl_core_storage::read_identity;
+
+/// The pause between two calls of a member that has announced itself.
+pub(super) const CALL_PAUSE: Duration = Duration::from_millis(200);
 
 impl World<'_> {
     /// After a wipe or damage: notes if a majority lacks the identity of the set, and so may agree on another one.
@@ -24,11 +27,13 @@ impl World<'_> {
         !self.is_legacy(node) && file.is_some_and(|file| file.claim.settled.is_some())
     }
 
-    /// A replica connects to a member that has started, and introduces itself.
-    pub(super) fn greet(&mut self, end: End, node: usize) -> Check {
-        let process = self.process(end).filter(|process| process.peers.contains(&member(node)));
-        let Some((_, greeting)) = process.and_then(|process| process.identity.clone()) else { return Ok(()) };
-        self.transmit(end, Destination::Peer(member(node)), &greeting)
+    /// A replica of ours calls a member without a connection, until its greeting has left.
+    pub(super) fn greet(&mut self, end: End, node: usize) {
+        let calls =
+            |process: &&mut Process| process.identity.is_some() && process.peers.contains(&member(node));
+        if self.process(end).filter(calls).is_some() && !self.connect(end, node) {
+            self.after(CALL_PAUSE, Event::Greet(end, node));
+        }
     }
 
     /// Writes the identity file.

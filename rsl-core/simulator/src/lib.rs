@@ -13,6 +13,7 @@
 //! | `apply.rs`, `state_copy.rs` | its threads that call the application |
 //! | `clients.rs`, `faults.rs`, `loss.rs` | clients; faults; lost disks and lost log files |
 //! | `soundness.rs` | the fault model: which members are sound, and when the set has to serve |
+//! | `witnesses.rs` | who could know of a loss, and so whether anybody can detect it |
 //! | `tools.rs`, `new_set.rs` | the tools that make a new set, with power failures; the run of that set |
 //! | `belonging/` | a second driver, for twins, second sets and forks; it lists its own rules |
 //! | `member.rs` | the light replica that runs in a new set and in `belonging/` |
@@ -108,6 +109,7 @@ mod swaps;
 mod tools;
 mod trace;
 mod transfer;
+mod witnesses;
 mod world;
 mod writing;
 mod written;

@@ -7,6 +7,7 @@ use super::disk::{Crash, Loss, SimDisk};
 use super::plan::Fault;
 use super::process::DIRECTORY;
 use super::rng::Rng;
+use super::slips::record_of;
 use super::soundness::{Standing, nodes_of};
 use super::world::World;
 use super::written::Written;
@@ -23,18 +24,17 @@ pub(super) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Du
 }
 
 impl World<'_> {
-    /// Kills a replica and takes files away, unless nobody could detect that.
+    /// Kills a replica and takes files away.
     pub(super) fn lose(&mut self, node: usize, loss: Loss, down: Duration) {
         if !self.may_lose(node) {
-            return;
+            return self.skip();
         }
         self.crash(node, Crash::Kill, down);
         if loss == Loss::Disk {
-            self.wipe(node);
-            return;
+            return self.wipe(node);
         }
         let disk = self.nodes[node].disk.clone();
-        let before = disk.keep();
+        let (before, generation) = (disk.keep(), record_of(&disk).map_or(0, |record| record.generation));
         let newest = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
         let shows = if loss == Loss::EndOfLog {
@@ -45,29 +45,45 @@ impl World<'_> {
         } else {
             written.shows_log()
         };
-        if shows || (loss == Loss::AllLogs && self.leaves_a_witness(node, 1)) {
+        if shows || loss == Loss::AllLogs {
             self.note_loss(node, loss);
+            (!shows && !self.leaves_a_witness(node, 1)).then(|| self.note_unwitnessed_loss(node));
+        } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
+            // Its own files do not show the loss, so it is like an old directory.
+            self.note_loss(node, loss);
+            self.note_old_directory(node, 0, (generation, disk.highest_decree()));
         } else {
             disk.put_back(before);
+            self.skip();
         }
     }
 
-    /// Gives a node that is down an empty disk, unless nobody could detect that. True if it is done.
-    pub(super) fn wipe(&mut self, node: usize) -> bool {
-        // The sole founder of a set that has grown notices that the others call it.
-        let has_grown = self.plan.initial == 1 && self.checker.history.configurations().count() > 1;
-        let is_noticed = self.leaves_a_witness(node, if has_grown { 2 } else { 1 });
-        if is_noticed {
-            self.nodes[node].slips.forget_directory();
-            self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
-            self.nodes[node].would_found_alone = has_grown && node == 0;
-            self.note_loss(node, Loss::Disk);
-            self.note_identity_loss();
-            if self.plan.service.stores_state && self.rng.chance(500) {
-                self.empty_store(node);
-            }
+    /// A fault that was drawn is not injected.
+    pub(super) const fn skip(&mut self) {
+        self.counts.skipped += 1;
+    }
+
+    /// Whether anybody could notice if this node had an empty disk. The sole founder of a set that has grown notices that the others
+    /// call it.
+    pub(super) fn would_notice_wipe(&self, node: usize) -> bool {
+        self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
+    }
+
+    fn has_grown(&self) -> bool {
+        self.plan.initial == 1 && self.checker.history.configurations().count() > 1
+    }
+
+    /// Gives a node that is down an empty disk.
+    pub(super) fn wipe(&mut self, node: usize) {
+        (!self.would_notice_wipe(node)).then(|| self.note_unwitnessed_loss(node));
+        self.nodes[node].slips.forget_directory();
+        self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
+        self.nodes[node].would_found_alone = self.has_grown() && node == 0;
+        self.note_loss(node, Loss::Disk);
+        self.note_identity_loss();
+        if self.plan.service.stores_state && self.rng.chance(500) {
+            self.empty_store(node);
         }
-        is_noticed
     }
 
     /// Deletes the store of a node that is down. That is a loss like any other, until the member has a state again.

@@ -128,12 +128,34 @@ impl World<'_> {
         says.apply(message, &process.core().status(), process.begins)
     }
 
+    /// Begins a connection with the greeting, as the packet service does. Returns false if that is lost: TCP lets nothing overtake it.
+    pub(super) fn connect(&mut self, end: End, to: usize) -> bool {
+        let Some(acceptor) = self.end(to).filter(|acceptor| !self.network.is_greeted(end, *acceptor)) else {
+            return true;
+        };
+        let Some((announcement, greeting)) = self.process(end).and_then(|process| process.identity.as_ref())
+        else {
+            return true;
+        };
+        let bytes = greeting.encode_announcing(Some(announcement)).expect("a greeting can be encoded");
+        let packet = encode_packet(&bytes).expect("a greeting is short");
+        self.trace.note(self.now, &[6, end.node as u64, to as u64], || {
+            format!("node {} greets node {to}", end.node)
+        });
+        let sent = self.network.send(self.now, &mut self.rng, end, to, Some(acceptor), packet);
+        self.network.note_greeting(&sent);
+        self.carry(sent);
+        self.network.is_greeted(end, acceptor)
+    }
+
     fn send_to(&mut self, end: End, peer: MemberId, packet: Bytes) {
         let Some(to) = node_of(peer).filter(|to| *to < self.nodes.len()) else { return };
         let now = self.now;
-        let acceptor = self.end(to);
-        let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
-        self.carry(sent);
+        if self.connect(end, to) {
+            let acceptor = self.end(to);
+            let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
+            self.carry(sent);
+        }
         if let Some(process) = self.process(end) {
             let local = process.clock.shows(now);
             process.last_send.insert(peer, local);
@@ -180,6 +202,7 @@ impl World<'_> {
             if let Message::StatusResponse(_) = &message {
                 self.checker.heard(arrival.to.node, arrival.from.node);
             }
+            self.note_report(arrival.from, arrival.to, &message);
             let announcement = Announcement::find(&message, &bytes);
             if let Some(process) =
                 self.process(arrival.to).filter(|_| announcement.is_some() && !delivery.forward)

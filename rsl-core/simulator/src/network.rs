@@ -47,6 +47,8 @@ struct Connection {
     late: bool,
     /// It stays open, and takes bytes that never arrive.
     mute: bool,
+    /// The greeting of its opener is on its way.
+    is_greeted: bool,
     /// When the last bytes of each direction arrive: later ones arrive later.
     last: [Instant; 2],
     decoders: [PacketDecoder; 2],
@@ -160,6 +162,19 @@ impl Network {
             .is_some_and(|connection| !connection.closed)
     }
 
+    /// Whether `from` has an open connection to this run, which has begun with a greeting.
+    pub(super) fn is_greeted(&self, from: End, to: End) -> bool {
+        let known = self.outbound.get(&(from, to.node)).and_then(|id| self.connections.get(id));
+        known.is_some_and(|known| !known.closed && known.acceptor == to && (known.is_greeted || known.mute))
+    }
+
+    /// Notes a greeting that [`send`](Self::send) has put on its way.
+    pub(super) fn note_greeting(&mut self, sent: &[(Instant, Delivery)]) {
+        for (_, delivery) in sent.iter().filter(|(_, delivery)| !delivery.is_echo) {
+            self.connections.entry(delivery.connection).and_modify(|connection| connection.is_greeted = true);
+        }
+    }
+
     /// Sends on the connection `from` opens to node `to`, whose present run is `acceptor`.
     pub(super) fn send(
         &mut self,
@@ -187,6 +202,7 @@ impl Network {
             closed: false,
             late: false,
             mute: false,
+            is_greeted: false,
             last: [now; 2],
             decoders,
         };

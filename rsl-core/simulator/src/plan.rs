@@ -15,6 +15,7 @@ use bytes::Bytes;
 use super::loss::losses;
 use super::rng::Rng;
 pub use defaults::Defaults;
+use defaults::is_recommended;
 pub(super) use fault::{Fault, Stop};
 use fault::{errands, faults, harmful, lie};
 use node::NodePlan;
@@ -160,8 +161,13 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
+        let is_recommended = profile != Profile::Mixed && is_recommended(seed);
         if profile == Profile::Swarm {
-            return Plan::swarm(seed).with_node().with_defaults().with_mistakes();
+            return Plan::swarm(seed, is_recommended)
+                .with_node()
+                .with_recommendation(is_recommended)
+                .with_defaults()
+                .with_mistakes();
         }
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
@@ -181,8 +187,8 @@ impl Plan {
         let members = initial + joiners;
         let lowest = if reconfigures || bootstrap { ProtocolVersion::V4 } else { ProtocolVersion::V1 };
         let mut dice_for_window = Some(Rng::new(seed, 8)).filter(|_| mixture.is_none());
-        dice_for_window =
-            dice_for_window.and_then(|mut dice| (pipelines || dice.chance(400)).then_some(dice));
+        dice_for_window = dice_for_window
+            .and_then(|mut dice| (pipelines || is_recommended || dice.chance(300)).then_some(dice));
         // Several votes in flight need version 6.
         let lowest = if dice_for_window.is_some() { ProtocolVersion::V6 } else { lowest };
         let lowest = mixture.map_or(lowest, |mixture| mixture.version);
@@ -196,7 +202,8 @@ impl Plan {
         } else {
             rng.millis(20_000, 60_000)
         };
-        let settings = settings(seed, &mut rng);
+        let defaults = Defaults::of(seed, is_recommended);
+        let settings = settings(defaults, &mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
         let frail =
             (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
@@ -241,7 +248,7 @@ impl Plan {
             bootstrap,
             lowest,
             settings,
-            defaults: Defaults::of(seed),
+            defaults,
             other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(4), max_logs: 1 + rng.index(5) },
             weather: weather(&mut rng),
@@ -273,7 +280,8 @@ impl Plan {
             interruptions: 0,
             faults,
         }
-        .with_node();
+        .with_node()
+        .with_recommendation(is_recommended);
         let plan = if mixture.is_some() { plan.with_features() } else { plan }.with_defaults();
         if pipelines { plan.with_long_tails() } else { plan }
     }
@@ -395,9 +403,9 @@ pub(super) fn at_least(lowest: ProtocolVersion) -> Vec<ProtocolVersion> {
     ProtocolVersion::ALL.into_iter().filter(|version| *version >= lowest).collect()
 }
 
-fn settings(seed: u64, rng: &mut Rng) -> Settings {
+fn settings(defaults: Option<Defaults>, rng: &mut Rng) -> Settings {
     let drawn = drawn_settings(rng);
-    Defaults::of(seed).map(|defaults| defaults.with_sizes_of(&drawn)).unwrap_or(drawn)
+    defaults.map(|defaults| defaults.with_sizes_of(&drawn)).unwrap_or(drawn)
 }
 
 fn drawn_settings(rng: &mut Rng) -> Settings {

@@ -7,15 +7,13 @@ use super::checker::Violation;
 use super::disk::{Crash, Loss, SimDisk};
 use super::plan::{member, node};
 use super::process::DIRECTORY;
-use super::soundness::{Standing, nodes_of};
+use super::soundness::Standing;
 use super::tools::{NEW, NoSet, Workstation};
 use super::world::{Check, Event, Phase, World};
 use rsl_core_protocol::format::{DirectoryRecord, FileName};
 use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_storage::{Disk as _, Listing, read_lineage, read_record};
 
-/// The pause between two looks whether the other members would notice an old directory.
-const LOOK: Duration = Duration::from_millis(300);
 /// A replica has noticed deleted files by its first turn after this time.
 const NOTICES: Duration = Duration::from_secs(4);
 
@@ -44,7 +42,7 @@ impl Slips {
     }
 }
 
-fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
+pub(super) fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
     read_record(disk, Path::new(DIRECTORY)).ok().flatten()
 }
 
@@ -72,46 +70,32 @@ impl World<'_> {
             || self.nodes[node].disk.has_been_harmed()
             || self.plan.exceeds_model
         {
-            return;
+            return self.skip();
         }
         let down = self.rng.millis(10, 500);
         self.crash(node, Crash::Kill, down);
         let copy = SimDisk::with_directory(Path::new(DIRECTORY));
         copy.copy_from(&self.nodes[node].disk, Path::new(""), Path::new(""));
-        if !is_late || self.wipe(node) {
-            self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
-            self.after(lasts, Event::PutBack(node));
-        }
+        is_late.then(|| self.wipe(node));
+        self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
+        self.after(lasts, Event::PutBack(node));
     }
 
-    /// Ends a restore, or puts an old directory back. GUARANTEES says when that is noticed; until then the copy stays on its shelf.
+    /// Ends a restore, or puts an old directory back, whatever the others know by now.
     pub(super) fn put_back(&mut self, node: usize) {
         self.undo_restore(node);
-        let (number, members) = self.present_configuration();
-        let Some((copy, _)) =
-            self.nodes[node].slips.shelved.take().filter(|(_, then)| *then == number && !self.is_healed())
-        else {
-            return;
-        };
-        let has = (record_of(&copy).map_or(0, |record| record.generation), copy.highest_decree());
-        let remembers = |other: &usize| {
-            let known = record_of(&self.nodes[*other].disk)
-                .and_then(|record| record.members.into_iter().find(|known| known.member == member(node)));
-            *other == node || known.is_some_and(|known| (known.generation, known.held) > has)
-        };
-        if !nodes_of(&members).iter().all(remembers)
-            || !self.may_lose(node)
-            || !self.leaves_a_witness(node, 1)
-        {
-            self.nodes[node].slips.shelved = Some((copy, number));
-            return self.after(LOOK, Event::PutBack(node));
+        let Some((copy, number)) = self.nodes[node].slips.shelved.take() else { return };
+        if self.is_healed() || !self.may_lose(node) {
+            return self.skip();
         }
+        let has = (record_of(&copy).map_or(0, |record| record.generation), copy.highest_decree());
         let down = self.rng.millis(10, 2_000);
         self.crash(node, Crash::Kill, down);
         self.nodes[node].disk = copy;
         self.nodes[node].slips.forget_directory();
         self.note_loss(node, Loss::Disk);
         self.note_identity_loss();
+        self.note_old_directory(node, number, has);
         self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
     }
 
@@ -139,6 +123,7 @@ impl World<'_> {
         let is_alone = !self.plan.exceeds_model
             && (0..self.nodes.len()).all(|other| self.is_sound(other) && !self.was_restored(other));
         if !is_ready || !is_alone || !self.may_lose(own) {
+            self.skip();
             return Ok(());
         }
         let running: Vec<usize> = (0..self.nodes.len()).collect();
@@ -149,12 +134,11 @@ impl World<'_> {
         };
         let down = self.rng.millis(10, 500);
         self.crash(own, Crash::Kill, down);
-        if self.wipe(own) {
-            let made = Path::new(NEW).join(member(own).to_string());
-            self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
-            (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
-            self.after(lasts, Event::PutBack(own));
-        }
+        self.wipe(own);
+        let made = Path::new(NEW).join(member(own).to_string());
+        self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
+        (self.nodes[own].slips.restored, self.nodes[own].slips.was_restored) = (Some(decree), true);
+        self.after(lasts, Event::PutBack(own));
         Ok(())
     }
 
@@ -182,11 +166,11 @@ impl World<'_> {
     /// Deletes files under a running replica.
     pub(super) fn delete_files(&mut self, node: usize, checkpoints: bool) {
         let known = &self.nodes[node];
-        let may_lose = self.is_sound(node) && self.may_lose(node) && self.leaves_a_witness(node, 1);
+        let may_lose = self.is_sound(node) && self.may_lose(node);
         let is_plain =
             self.plan.journal.is_none() && !known.disk.has_been_harmed() && !self.plan.exceeds_model;
         if known.process.is_none() || !may_lose || !is_plain {
-            return;
+            return self.skip();
         }
         let Ok(listing) = Listing::read(&known.disk, Path::new(DIRECTORY)) else { return };
         let logs = listing.logs.into_iter().map(FileName::Log);
@@ -206,6 +190,7 @@ impl World<'_> {
     pub(super) fn count_deleted_files(&mut self, node: usize) {
         if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
+            (!self.leaves_a_witness(node, 1)).then(|| self.note_unwitnessed_loss(node));
         }
     }
 
@@ -222,6 +207,7 @@ impl World<'_> {
     /// After a turn of a node.
     pub(super) fn watch_slips(&mut self, node: usize) -> Check {
         self.check_identity_is_known()?;
+        self.watch_witnesses(node);
         let known = &mut self.nodes[node];
         let Some(process) = &known.process else { return Ok(()) };
         let has_lost = process.node.has_lost_files();

@@ -8,6 +8,7 @@ use super::checker::{Checker, Violation};
 use super::counts::Counts;
 use super::disk::SimDisk;
 use super::examination::Examination;
+use super::identity::CALL_PAUSE;
 use super::incidents::Course;
 use super::misreport::Misreport;
 use super::network::{Delivery, End, Network};
@@ -22,6 +23,7 @@ use super::slips::Slips;
 use super::soundness::Standing;
 use super::trace::Trace;
 use super::transfer::Piece;
+use super::witnesses::Witnesses;
 use super::written::Written;
 use rsl_core_node::NodeEvent;
 use rsl_core_protocol::engine::{Answer, Command, Event as EngineEvent, FetchId, QuestionId, StopReason};
@@ -70,7 +72,7 @@ pub(super) enum Event {
     Change(usize),
     /// A slip of the operator at this node ends.
     PutBack(usize),
-    /// A replica connects to a node that has started.
+    /// A replica connects to a node that has started, or whose connection has ended.
     Greet(End, usize),
     /// The operator looks after the incident of the plan.
     Incident,
@@ -126,6 +128,7 @@ pub(super) struct Node {
     /// Its incarnation at the last swap of its program. The next swap waits for a later one.
     pub(super) swapped_in: u64,
     pub(super) slips: Slips,
+    pub(super) witnesses: Witnesses,
 }
 
 /// How far the liveness phase is.
@@ -219,6 +222,7 @@ impl<'a> World<'a> {
             is_stranded: false,
             would_found_alone: false,
             slips: Slips::default(),
+            witnesses: Witnesses::default(),
             swapped_in: 0,
         };
         let mut world = World {
@@ -292,9 +296,21 @@ impl<'a> World<'a> {
                 return Err(Violation::new("progress", "nothing is left to happen"));
             };
             self.now = at;
-            self.happen(*event)?;
+            match self.happen(*event) {
+                Err(violation) if self.has_undetectable_fault() => {
+                    self.trace.note(self.now, &[45], || {
+                        format!("nobody could detect the cause: {}", violation.text)
+                    });
+                    self.counts.undetected += 1;
+                    return Ok(());
+                }
+                result => result?,
+            }
             while let Some((end, node)) = self.network.take_broken() {
                 self.arrive(end, NodeEvent::Reset(member(node)));
+                if self.process(end).is_some_and(|process| process.announced.contains(&node)) {
+                    self.after(CALL_PAUSE, Event::Greet(end, node));
+                }
             }
         }
         self.checker.finish()
@@ -412,7 +428,10 @@ impl<'a> World<'a> {
                 self.put_back(node);
                 Ok(())
             }
-            Event::Greet(end, node) => self.greet(end, node),
+            Event::Greet(end, node) => {
+                self.greet(end, node);
+                Ok(())
+            }
             Event::Incident => self.attend_incident(),
             Event::Heal if self.course.is_open() => {
                 self.after(Duration::from_secs(1), Event::Heal);

@@ -19,6 +19,8 @@ pub(super) enum Catcher {
     Simulator,
     /// The same in the profile `swarm`.
     Swarm,
+    /// The same in the profile `belonging`.
+    Belonging,
     /// A unit test.
     Tests,
     /// The model check.
@@ -27,7 +29,8 @@ pub(super) enum Catcher {
 
 impl Catcher {
     /// All of them.
-    pub(super) const ALL: [Catcher; 4] = [Catcher::Simulator, Catcher::Swarm, Catcher::Tests, Catcher::Model];
+    pub(super) const ALL: [Catcher; 5] =
+        [Catcher::Simulator, Catcher::Swarm, Catcher::Belonging, Catcher::Tests, Catcher::Model];
 }
 
 /// A seeded bug.
@@ -61,9 +64,10 @@ impl Mutant {
         let expected = match required("Caught by")? {
             "simulator" => Catcher::Simulator,
             "swarm" => Catcher::Swarm,
+            "belonging" => Catcher::Belonging,
             "tests" => Catcher::Tests,
             "model" => Catcher::Model,
-            other => bail!("{name}: caught by {other}? simulator, swarm, tests or model"),
+            other => bail!("{name}: caught by {other}? simulator, swarm, belonging, tests or model"),
         };
         let breaks = required("Breaks")?.to_owned();
         let test = header("Test").map(str::to_owned);

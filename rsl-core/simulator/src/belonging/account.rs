@@ -313,8 +313,6 @@ impl Driver<'_> {
             Some("an earlier fault of this kind")
         } else if self.could_found(host) {
             Some("empty members have founded a set")
-        } else if account.relisted.len() > 1 {
-            Some("two lists that each differ by one member need not share a majority")
         } else if account.is_restored && own == Some(&account.members) {
             // All directories are old, but those with the requests since the restore know them.
             let has_met = |other: usize| self.is_current(other) && self.contact(host, other) >= UNTIL_TOLD;

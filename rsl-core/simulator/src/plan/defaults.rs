@@ -54,16 +54,11 @@ impl Defaults {
         }
     }
 
-    /// Half of all seeds have one of them.
-    pub(super) fn of(seed: u64) -> Option<Defaults> {
-        Rng::new(seed, 18).pick(&[
-            None,
-            None,
-            None,
-            Some(Defaults::Ported),
-            Some(Defaults::New),
-            Some(Defaults::New),
-        ])
+    /// The defaults of a seed, if it does not draw its settings.
+    pub(super) fn of(seed: u64, is_recommended: bool) -> Option<Defaults> {
+        let drawn =
+            [None, None, None, None, Some(Defaults::Ported), Some(Defaults::Ported), Some(Defaults::New)];
+        if is_recommended { Some(Defaults::New) } else { Rng::new(seed, 18).pick(&drawn) }
     }
 
     /// The same with the sizes of `drawn`, because no run is long enough to fill a log of the real size.
@@ -77,7 +72,23 @@ impl Defaults {
     }
 }
 
+/// Whether a seed runs what the README recommends: `Replicated` with its defaults. Half of those without legacy members do.
+pub(super) fn is_recommended(seed: u64) -> bool {
+    Rng::new(seed, 20).chance(500)
+}
+
 impl Plan {
+    /// Makes the service a `Replicated` with the defaults of a new service.
+    pub(super) fn with_recommendation(mut self, yes: bool) -> Plan {
+        let rng = &mut Rng::new(self.seed, 21);
+        if yes {
+            (self.service.is_replicated, self.service.forwards) = (true, rng.pick(&[300, 1000]));
+            (self.service.is_timed, self.service.saves_aside) = (rng.chance(500), rng.chance(500));
+            (self.steps_down_in_place, self.node.found_with_pipelining) = (true, true);
+        }
+        self
+    }
+
     /// Sets the switches of the defaults, and lets some sets be in the middle of a change to other settings.
     pub(super) fn with_defaults(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 19);

@@ -124,20 +124,22 @@ fn faults(
 }
 
 impl Plan {
-    pub(super) fn swarm(seed: u64) -> Plan {
+    pub(super) fn swarm(seed: u64, is_recommended: bool) -> Plan {
         let rng = &mut Rng::new(seed, 11);
         let kinds = kinds(rng);
         let changes = kinds.iter().any(|kind| matches!(kind, Kind::Step | Kind::Replace));
         let initial = rng.pick(if changes { &[1, 1, 2, 3, 3, 4, 5] } else { &[2, 3, 3, 4, 5, 5, 5] });
         let nodes = if changes { (initial + rng.index(4)).max(3) } else { initial };
-        let window = rng.chance(500).then(|| Window { votes: rng.pick(&[1, 4, 1024]), ..Window::default() });
+        let window = (rng.chance(300) || is_recommended)
+            .then(|| Window { votes: rng.pick(&[1, 4, 1024]), ..Window::default() });
         let bootstrap = rng.chance(200);
         let lowest = match (window, changes || bootstrap) {
             (Some(_), _) => ProtocolVersion::V6,
             (None, true) => ProtocolVersion::V4,
             (None, false) => ProtocolVersion::V1,
         };
-        let mut settings = settings(seed, rng);
+        let defaults = Defaults::of(seed, is_recommended);
+        let mut settings = settings(defaults, rng);
         settings.max_log_len = rng.pick(&[4, 16, 64, 1024, 1024]) * 1024;
         let delay = settings.election_delay;
         let safety = delay * rng.pick(&[5, 10, 20]);
@@ -154,7 +156,7 @@ impl Plan {
             lowest,
             upgrades: rng.chance(200),
             settings,
-            defaults: Defaults::of(seed),
+            defaults,
             other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(3), max_logs: 1 + rng.index(4) },
             weather,

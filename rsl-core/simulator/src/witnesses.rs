@@ -1,0 +1,101 @@
+//! Who could know that a directory has lost something. The simulator keeps this account from the messages that it delivers.
+//!
+//! A loss is injected whether or not anybody could know. If a row of "What nobody can detect" in `docs/GUARANTEES.md` applies, a
+//! broken rule ends the run and is counted, until the member has caught up in doubt.
+
+use std::collections::BTreeMap;
+
+use super::network::End;
+use super::plan::member;
+use super::slips::record_of;
+use super::soundness::{Standing, nodes_of};
+use super::world::World;
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::wire::{Kind, Message, Named};
+
+/// What the others have been told of the directory of one node.
+#[derive(Debug, Default)]
+pub(super) struct Witnesses {
+    /// For each node: the run that got the last summary, when, and the generation and decree in it.
+    told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
+    /// The directory is an old one that has not been in doubt yet: its configuration, its generation and its last decree.
+    old: Option<(u32, (u64, Decree))>,
+    is_undetectable: bool,
+}
+
+impl World<'_> {
+    pub(super) fn note_report(&mut self, from: End, to: End, message: &Message) {
+        if message.kind() == Kind::Summary
+            && let Named::Summary(_, summary) = Named::from(message.clone())
+        {
+            let witnesses = &mut self.nodes[from.node].witnesses;
+            let known =
+                witnesses.told.get(&to.node).map(|(.., has)| *has).filter(|_| witnesses.old.is_some());
+            // What an old directory reports does not show that it is old.
+            let has =
+                known.or(witnesses.old.map(|(_, has)| has)).unwrap_or((summary.generation, summary.held));
+            let run = witnesses.told.get(&to.node).filter(|_| known.is_some()).map_or(to, |(run, ..)| *run);
+            witnesses.told.insert(to.node, (run, self.now, has));
+        }
+    }
+
+    /// Whether a summary of one node has reached another one since this time.
+    pub(super) fn has_reported(&self, node: usize, to: usize, since: Instant) -> bool {
+        self.nodes[node].witnesses.told.get(&to).is_some_and(|(_, at, _)| *at >= since)
+    }
+
+    /// The node has an old directory of this configuration again, with this generation and last decree.
+    pub(super) fn note_old_directory(&mut self, node: usize, configuration: u32, has: (u64, Decree)) {
+        self.nodes[node].witnesses.old = Some((configuration, has));
+        self.review_witnesses();
+    }
+
+    /// The node has lost its history, and nothing else shows that there was one.
+    pub(super) fn note_unwitnessed_loss(&mut self, node: usize) {
+        self.nodes[node].witnesses.is_undetectable = true;
+    }
+
+    /// After a start or a loss: an old directory is sure to be noticed only while all who could count it know better.
+    pub(super) fn review_witnesses(&mut self) {
+        let configurations = || self.checker.history.configurations();
+        let is_unnoticed = |node: usize| {
+            let witnesses = &self.nodes[node].witnesses;
+            let Some((first, has)) = witnesses.old else { return false };
+            let knows = |other: usize| {
+                let known = &self.nodes[other];
+                let stored = record_of(&known.disk).into_iter().flat_map(|record| record.members);
+                let is_peer = known.process.as_ref().is_some_and(|run| run.peers.contains(&member(node)));
+                let is_told =
+                    |(run, _, told): &(End, Instant, _)| self.end(other) == Some(*run) && *told > has;
+                (is_peer && witnesses.told.get(&other).is_some_and(is_told))
+                    || stored
+                        .filter(|known| known.member == member(node))
+                        .any(|known| (known.generation, known.held) > has)
+            };
+            let mut lists = configurations()
+                .filter(|(number, ..)| *number >= first)
+                .map(|(.., members)| nodes_of(members));
+            lists.any(|nodes| {
+                nodes.contains(&node)
+                    && (nodes.len() == 1 || !nodes.iter().all(|other| *other == node || knows(*other)))
+            })
+        };
+        for node in (0..self.nodes.len()).filter(|node| is_unnoticed(*node)).collect::<Vec<_>>() {
+            self.nodes[node].witnesses.is_undetectable = true;
+        }
+    }
+
+    /// After a turn: a directory that is in doubt gets its vote back only by evidence.
+    pub(super) fn watch_witnesses(&mut self, node: usize) {
+        let known = &mut self.nodes[node];
+        if known.process.as_ref().is_some_and(|run| run.must_relearn()) {
+            known.witnesses.old = None;
+        } else if known.standing == Standing::Sound && known.witnesses.old.is_none() {
+            known.witnesses.is_undetectable = false;
+        }
+    }
+
+    pub(super) fn has_undetectable_fault(&self) -> bool {
+        self.nodes.iter().any(|node| node.witnesses.is_undetectable)
+    }
+}
