@@ -87,11 +87,12 @@ impl Generations {
         self.peers = peers;
     }
 
-    /// The generation and the decree that a directory of this member must have. A second directory needs the next generation.
+    /// The generation and the decree that a directory of this member must have. A second directory needs the next generation,
+    /// unless the first is that of a founder, which may only have lost its identity file.
     pub(super) fn demand(&self, caller: &Caller) -> Option<(u64, Decree)> {
         let known = self.members.get(&caller.member)?;
         let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
-        Some((known.generation + u64::from(is_second), known.held))
+        Some((known.generation + u64::from(is_second && known.generation > 0), known.held))
     }
 
     /// Whether the process has started on less than its member has had.

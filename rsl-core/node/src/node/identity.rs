@@ -66,7 +66,6 @@ impl IdentityState {
     ) -> IdentityState {
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_prepared = record.note_prepared(core.reached().0, &recovered.voting_configuration, checkpoint);
-        record.past.has_lost_identity &= !files.directory().is_vouched();
         let (file, mut generations) = (record.identity, Generations::new(&record, core));
         is_prepared.then(|| generations.note_unwritten());
         let mut announcement =
@@ -101,6 +100,12 @@ impl IdentityState {
         let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
         self.machine.settled().is_none()
             && (self.record.past.has_lost_identity || core.must_relearn() && is_empty())
+    }
+
+    /// An operator's word stands in for the majority that has to name the identity.
+    pub(super) fn vouch(&mut self, now: Instant, core: &impl Consensus, actions: &mut Vec<Action>) {
+        self.machine.doubts().into_iter().for_each(|(_, set)| self.adopt(now, set, core, actions));
+        self.record.past.has_lost_identity = false;
     }
 
     /// The directory belongs to this set before it takes its first record.

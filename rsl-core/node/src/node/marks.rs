@@ -74,10 +74,10 @@ impl Marks {
     pub(super) fn look_for_vouch(
         &mut self,
         now: Instant,
-        core: &impl Consensus,
+        (core, is_adrift): (&impl Consensus, bool),
         directory: &Directory,
     ) -> Option<Event> {
-        let is_due = |at| core.must_relearn() && now.since(at) >= VOUCH_INTERVAL;
+        let is_due = |at| (is_adrift || core.must_relearn()) && now.since(at) >= VOUCH_INTERVAL;
         if self.is_vouched || !self.looked_at.is_none_or(is_due) {
             return None;
         }

@@ -262,6 +262,9 @@ impl<C: Consensus> ReplicaNode<C> {
             | Event::Command(Command::InstallCheckpoint(CheckpointInfo { decree, .. }))
             | Event::FetchEnded { outcome: FetchOutcome::CheckpointCopied { decree, .. }, .. } => {
                 self.files.set_checkpoint(*decree);
+                // A copy may skip a change of the members.
+                (*decree > self.core.passed())
+                    .then(|| self.summaries.differences.enter(&self.summaries.members));
             }
             Event::Read(_) | Event::Closed(_) | Event::HandOver(_) => self.wants_links = true,
             Event::Traffic(member) => {
@@ -340,7 +343,7 @@ impl<C: Consensus> ReplicaNode<C> {
         let is_due = now >= self.absences.check_at();
         let restart = self.watch_service(now, is_due, environment, actions);
         self.note_served_logs();
-        self.add_conditions(now, environment);
+        self.add_conditions(now, environment, actions);
         self.watch_links(now, environment, actions);
         self.add_requests(now, actions);
         if mem::take(&mut self.wants_links) || self.core.deadline().is_some_and(|deadline| deadline <= now) {
@@ -383,11 +386,18 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Tells the engine what holds for the whole turn, before its other events.
-    fn add_conditions(&mut self, now: Instant, environment: &impl Environment) {
-        if let Some(vouched) = self.marks.look_for_vouch(now, &self.core, self.files.directory()) {
+    fn add_conditions(&mut self, now: Instant, environment: &impl Environment, actions: &mut Vec<Action>) {
+        let is_adrift = self.identity.as_ref().is_some_and(|identity| identity.is_adrift(&self.core));
+        if let Some(vouched) = self.marks.look_for_vouch(now, (&self.core, is_adrift), self.files.directory())
+        {
             self.events.insert(0, vouched);
         }
         let Some(identity) = &mut self.identity else { return };
+        if self.marks.is_vouched {
+            identity.vouch(now, &self.core, actions);
+            *self.state.set_identity.lock() = identity.machine.settled();
+        }
+        identity.machine.set_adrift(identity.is_adrift(&self.core));
         if self.core.must_relearn() {
             self.events.insert(0, Event::Founding(identity.founding()));
         }

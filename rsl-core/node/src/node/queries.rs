@@ -4,7 +4,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::{ReplicaNode, Sources};
-use crate::engine::{Absence, Consensus, Event, PeerLink, Probe};
+use crate::engine::{Absence, Consensus, Event, PeerLink, Probe, Role, Wait};
 use crate::format::{Repair, Subject};
 use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::Message;
@@ -29,6 +29,7 @@ impl<C: Consensus> ReplicaNode<C> {
     pub fn unready(&self, now: Instant) -> Option<String> {
         let (lately, progress) = (self.absences.lately(), &self.state.progress);
         let own = self.difference().or_else(|| self.presence.problem()).or_else(|| self.awaited_repair());
+        let own = own.or_else(|| self.awaited_identity());
         own.or_else(|| self.core.unready(now).map(|why| why.to_string())).or_else(|| {
             let lags = self.lag.exceeds(lately, now, progress.finished());
             lags.then(|| {
@@ -38,6 +39,19 @@ impl<C: Consensus> ReplicaNode<C> {
                     progress.pending()
                 )
             })
+        })
+    }
+
+    /// Why a directory without an identity takes nothing from a set that has one [V7-45].
+    fn awaited_identity(&self) -> Option<String> {
+        let (member, _) =
+            self.identity.as_ref()?.machine.doubts().filter(|_| self.core.role() != Role::Inactive)?;
+        let has_other_list = self.core.waits_for() == Some(Wait::OtherMembers);
+        (!has_other_list).then(|| {
+            format!(
+                "its directory has no identity, and takes that of member {member} only when more than half of the other members have it \
+                 (see docs/RECOVERY.md#a-replica-waits-for-its-identity; as a last resort, `rsl vouch DIR` lets it take that identity)"
+            )
         })
     }
 

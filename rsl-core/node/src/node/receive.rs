@@ -63,8 +63,9 @@ impl<C: Consensus> ReplicaNode<C> {
             // The engine counts no replica that it does not list, but a founder has to know that one calls.
             let is_unlisted = refusal == Refusal::OtherMembers && !machine.is_peer(member);
             self.refuse(&arrival, &message, refusal, actions);
-            // A numbered question has no name, and the sender sees by the answer that this is another set.
-            if is_unlisted || (member.is_empty() && matches!(message, Message::StatusQuery(_))) {
+            // A numbered question has no name. By the answer another set sees whom it has asked, but a duplicate would get its vote.
+            let is_nameless = member.is_empty() && matches!(message, Message::StatusQuery(_));
+            if is_unlisted || (is_nameless && (refusal != Refusal::Elsewhere || kind == Kind::StatusQuery)) {
                 self.events.push(Event::Message { from, message });
             }
             return;
@@ -72,6 +73,7 @@ impl<C: Consensus> ReplicaNode<C> {
         if from.direction == Direction::Outbound {
             self.note_answer(now, &message, announcement);
         }
+        (kind == Kind::Summary).then(|| self.summaries.note_sign_of(now, member));
         if is_adrift && !self.may_take_from(now, &arrival, &message, actions) {
             return;
         }
@@ -114,8 +116,7 @@ impl<C: Consensus> ReplicaNode<C> {
     ) -> bool {
         let set = arrival.caller.and_then(|caller| caller.settled);
         let Some((identity, set)) = self.identity.as_mut().zip(set) else { return true };
-        let is_vouched = self.marks.is_vouched && arrival.from.direction == Direction::Outbound;
-        if is_vouched || identity.machine.is_source(&arrival.from, message) {
+        if identity.machine.is_source(&arrival.from, message) {
             identity.adopt(now, set, &self.core, actions);
             *self.state.set_identity.lock() = Some(set);
             return true;
@@ -242,7 +243,6 @@ impl<C: Consensus> ReplicaNode<C> {
         let Arrival { from, member, is_there, .. } = *arrival;
         let mut held = None;
         if let Named::Summary(_, summary) = &mut message {
-            self.summaries.note_sign_of(now, member);
             self.hear_history(
                 now,
                 arrival,

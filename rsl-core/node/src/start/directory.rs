@@ -194,10 +194,7 @@ pub(super) fn check_list(
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     if !files.checkpoints.is_empty() {
         return Ok(());
-    } else if !(recorded.iter().all(|entry| given.contains(entry))
-        || files.logs.is_empty()
-        || directory.is_vouched())
-    {
+    } else if !(recorded.iter().all(|entry| given.contains(entry)) || files.logs.is_empty()) {
         return Err(StartError::OtherMembers);
     }
     record.past.list = given;

@@ -77,7 +77,10 @@ pub(super) struct Account {
     pub(super) is_refounded: bool,
     /// A member has met a fork that was too short to be sure to notice it.
     pub(super) has_short_fork: bool,
-
+    /// An old directory has run while too few members could know that.
+    pub(super) was_blind: bool,
+    /// A wiped member has founded a set, and could not know better.
+    has_blind_founder: bool,
     /// Since when two hosts have been in contact with different states.
     pub(super) forked: BTreeMap<(usize, usize), Instant>,
 }
@@ -96,7 +99,8 @@ impl Account {
             is_beyond: false,
             is_refounded: false,
             has_short_fork: false,
-
+            was_blind: false,
+            has_blind_founder: false,
             forked: BTreeMap::new(),
         }
     }
@@ -151,7 +155,7 @@ impl Driver<'_> {
         self.counts.lost += 1;
         self.all_witnesses().for_each(|witnesses| witnesses.known.retain(|witness, _| *witness != host));
         let known = &mut self.hosts[host];
-        known.awaits = None;
+        (known.awaits, known.worked_at) = (None, None);
         if !matches!(loss, Loss::Identity) {
             (known.state, known.executed, known.accepted) = (State::default(), Decree::ZERO, Decree::ZERO);
             (known.configuration, known.loss) = (None, Some((loss, self.now)));
@@ -162,6 +166,15 @@ impl Driver<'_> {
             witnesses.known.clear();
         } else {
             known.loss = Some((loss, self.now));
+        }
+    }
+
+    /// A host takes part in an election. If it has founded a set to do so, it counts as sound in any set that it meets later.
+    pub(super) fn account_for_election(&mut self, host: usize) {
+        if self.hosts[host].worked_at.is_none() {
+            self.hosts[host].worked_at = Some(self.now);
+            let has_lost = matches!(self.hosts[host].loss, Some((_, since)) if since > Instant(0));
+            self.account.has_blind_founder |= has_lost && self.could_found(host);
         }
     }
 
@@ -208,6 +221,7 @@ impl Driver<'_> {
                 .for_each(|(_, (_, until))| *until = now);
         }
         for host in self.first_set().filter(|host| running[*host]) {
+            self.account.was_blind |= self.could_go_unnoticed(host);
             self.review_loss(host);
         }
         if self.account.is_restored {
@@ -239,9 +253,11 @@ impl Driver<'_> {
                 known.state != State::default() && self.histories.contains(other.state, known.state);
             other.loss.is_none() && (known.accepted == Decree::ZERO || has_learned)
         };
+        let is_in_time =
+            |contact| contact >= UNTIL_MET && known.worked_at.is_none_or(|at| self.now.since(at) < contact);
         let meets_history = self
             .first_set()
-            .any(|other| self.contact(host, other) >= UNTIL_MET && has_history(&self.hosts[other]));
+            .any(|other| is_in_time(self.contact(host, other)) && has_history(&self.hosts[other]));
         if let Some((Loss::Empty { has_met_history }, _)) = &mut self.hosts[host].loss {
             *has_met_history |= meets_history;
         }
@@ -311,7 +327,7 @@ impl Driver<'_> {
         let own = self.hosts[host].configuration.as_ref().map(|own| &own.members);
         if account.is_beyond {
             Some("an earlier fault of this kind")
-        } else if self.could_found(host) {
+        } else if account.has_blind_founder || self.could_found(host) {
             Some("empty members have founded a set")
         } else if account.is_restored && own == Some(&account.members) {
             // All directories are old, but those with the requests since the restore know them.

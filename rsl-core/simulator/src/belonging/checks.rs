@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Driver;
 use super::account::Branch;
+use super::healing::Phase;
 use crate::checker::Violation;
 use crate::member::Member;
 use crate::world::Check;
@@ -40,6 +41,7 @@ impl Driver<'_> {
         let is_new = own.number > self.account.number
             && (own.number > 1 || own.members == self.account.members || self.account.is_restored);
         if index == 0 && is_new {
+            self.account.is_refounded |= self.account.is_restored && self.could_found(host);
             self.enter(own.number, own.initial_decree, &own.members);
         }
         if index == 0 && (host == self.scenario.twin() || own.members != self.account.members) {
@@ -148,19 +150,29 @@ impl Driver<'_> {
     }
 
     /// A host has nothing of the other set.
-    pub(super) fn check_set(&self, host: usize) -> Check {
+    pub(super) fn check_set(&mut self, host: usize) -> Check {
         let (known, other) = (&self.hosts[host], 1 - self.hosts[host].set);
+        let has_identity = known
+            .member()
+            .and_then(Member::set)
+            .is_some_and(|own| self.account.identities[other].contains(&own));
+        // In a list of two, the other set is all the other members.
+        let has_one_peer = known.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
+        if has_identity
+            && has_one_peer
+            && known.loss.is_some()
+            && self.scenario.second_set.as_ref().is_some_and(|set| set.has_same_ids)
+        {
+            (self.phase, self.counts.undetected) = (Phase::Done, 1);
+            return Ok(());
+        }
         if self.histories.has_requests_of(known.state, other) {
             return Err(Violation::new(
                 "foreign data",
                 format!("host {host} has applied requests of the other set"),
             ));
         }
-        if known
-            .member()
-            .and_then(Member::set)
-            .is_some_and(|own| self.account.identities[other].contains(&own))
-        {
+        if has_identity {
             return Err(Violation::new(
                 "foreign identity",
                 format!("host {host} has taken the identity of the other set"),

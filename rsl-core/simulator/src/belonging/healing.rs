@@ -84,7 +84,14 @@ impl Driver<'_> {
             // Before the first request the founders have had nothing to lose.
             let is_founder =
                 account.branches.is_empty() && self.counts.lost == 0 && host < self.scenario.founders;
-            known.is_used && (known.loss.is_none() || is_founder) && !keeps_list && self.follows_set(host)
+            // An old directory that nobody could notice may have committed empty decrees in place of this member's.
+            let is_outvoted =
+                account.was_blind && known.member().is_some_and(|member| member.machine.state.differs());
+            known.is_used
+                && !is_outvoted
+                && (known.loss.is_none() || is_founder)
+                && !keeps_list
+                && self.follows_set(host)
         };
         let has_majority = |members: &MemberSet| {
             members.has_majority(|id| {
@@ -94,7 +101,8 @@ impl Driver<'_> {
         let mut open = account.proposed.iter().filter(|(number, _)| *number > account.number);
         // After a restore every member has lost something, and a late one may truthfully tell the others so.
         let is_old = |host: &Host| host.is_used && matches!(host.loss, Some((Loss::Old { .. }, _)));
-        let is_restoring = account.is_restored && self.hosts.iter().any(is_old);
+        let has_forked = self.first_set().any(|host| !self.follows_set(host));
+        let is_restoring = account.is_restored && (has_forked || self.hosts.iter().any(is_old));
         !is_restoring
             && !account.has_short_fork
             && has_majority(&account.members)
@@ -130,8 +138,10 @@ impl Driver<'_> {
             }
             // Empty decrees of its own are a fork too, which no state shows.
             let has_stopped = known.member().is_some_and(|member| member.machine.state.differs());
+            // So is a ballot with which it has won alone, above those of the log that it has to learn.
+            let has_outbid = is_overdue && known.worked_at.is_some();
             if self.histories.fork(known.position(), self.hosts[primary].position()).is_some()
-                || has_stopped && self.could_go_unnoticed(host)
+                || (has_stopped || has_outbid) && self.could_go_unnoticed(host)
             {
                 self.note(host, || "has forked, and is wiped".to_owned());
                 self.wipe(host, false);

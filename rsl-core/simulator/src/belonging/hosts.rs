@@ -24,7 +24,7 @@ use crate::service::{Store, payload_of, with_payload};
 use crate::world::Check;
 use rsl_core_node::replicated::Kind;
 use rsl_core_node::{Action, Cookie, Grouping, NodeEvent, Observation};
-use rsl_core_protocol::engine::{ConnectionId, Destination, Event as EngineEvent, FetchId, StopReason};
+use rsl_core_protocol::engine::{ConnectionId, Destination, Event as EngineEvent, FetchId, Role, StopReason};
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, Node};
 use rsl_core_storage::Disk;
 
@@ -68,6 +68,8 @@ pub(super) struct Host {
     pub(super) loss: Option<(Loss, Instant)>,
     /// A state that the set has acknowledged since then. Once the host has it and is ready, it lacks nothing.
     pub(super) awaits: Option<State>,
+    /// When it has first taken part in an election since its last loss.
+    pub(super) worked_at: Option<Instant>,
 }
 
 pub(super) fn empty_disk() -> SimDisk {
@@ -94,6 +96,7 @@ impl Host {
             configuration: None,
             loss: Some((Loss::EMPTY, Instant(0))),
             awaits: None,
+            worked_at: None,
         }
     }
 
@@ -259,6 +262,9 @@ impl Driver<'_> {
             run.member.files.clean_up();
         } else if let Action::Observe(Observation::Role(role)) = action {
             self.note(id.host, || format!("is {role:?}"));
+            if matches!(role, Role::Preparing | Role::Secondary | Role::Primary) {
+                self.account_for_election(id.host);
+            }
         } else if let Action::Stop(reason) = action {
             self.stop(id.host, reason)?;
         }

@@ -50,6 +50,20 @@ fn a_missing_file_alone_does_not_void_the_identity() {
     assert_eq!(kept(&disk, &directory), (Some(SET), 0, 9));
 }
 
+/// Its log is whole, but it waits for a majority that may be gone [V7-45].
+#[test]
+fn an_operator_may_vouch_for_a_directory_that_has_lost_its_identity() {
+    let disk = disk();
+    let directory = used(&disk);
+    put_log(&disk, 0, &votes(0..=9));
+    assert!(crate::tools::vouch(&disk, &root()).is_err());
+    let mut record = read_record(&disk, &root()).unwrap().unwrap();
+    record.past.has_lost_identity = true;
+    directory.write_record(&record).unwrap();
+    crate::tools::vouch(&disk, &root()).unwrap();
+    assert!(directory.is_vouched());
+}
+
 #[test]
 fn a_copy_inherits_no_right_to_vote() {
     let disk = disk();

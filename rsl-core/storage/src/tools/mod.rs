@@ -54,7 +54,7 @@ pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -
     Ok(plan)
 }
 
-/// `rsl vouch`: [vouches](crate::vouch) for a directory whose replica waits because it is empty or has lost something.
+/// `rsl vouch`: [vouches](crate::vouch) for a directory whose replica waits because it is empty, or has lost data or its identity.
 ///
 /// # Errors
 /// When the directory does not wait, or the disk fails.
@@ -64,7 +64,11 @@ pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         return Err(io::Error::other("no replica has started in this directory: it has no log file"));
     }
     let is_empty = listing.logs.iter().all(|log| listing.size(FileName::Log(*log)) == 0);
-    if !is_empty && read_promise(disk, directory)?.relearn.is_none() {
+    let lacks_identity = crate::read_record(disk, directory)
+        .ok()
+        .flatten()
+        .is_some_and(|record| record.past.has_lost_identity);
+    if !is_empty && !lacks_identity && read_promise(disk, directory)?.relearn.is_none() {
         return Err(io::Error::other(
             "its replica has found nothing missing, so there is nothing to vouch for",
         ));

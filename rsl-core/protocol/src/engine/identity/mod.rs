@@ -11,7 +11,7 @@ mod strangers;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use agreement::{Agreement, Kind, Word};
@@ -151,6 +151,12 @@ impl SetIdentity {
         self.is_adrift && self.settled().is_none()
     }
 
+    /// For a directory that is adrift: a replica whose identity it has heard, and has not taken.
+    #[must_use]
+    pub fn doubts(&self) -> Option<(MemberId, SetId)> {
+        self.strangers.with_identity().filter(|_| self.is_adrift())
+    }
+
     /// Whether a directory that is adrift has to [adopt](Self::adopt) the identity of the sender of this message: the sender invites
     /// it to a configuration that has it, is the beginning of a new set that has it, or speaks for a majority of its list [V7-45].
     #[must_use]
@@ -164,7 +170,7 @@ impl SetIdentity {
             Message::StatusResponse(_)
                 if from.direction == Direction::Outbound && self.is_peer(sender.member) =>
             {
-                is_sound && ((sender.is_founder && lists_me) || self.is_named_by_majority(sender.settled))
+                is_sound && lists_me && (sender.is_founder || self.is_named_by_majority(sender.settled))
             }
             Message::Join(join) => is_sound && lists_me && join.header.configuration > self.configuration,
             _ => false,
@@ -308,22 +314,29 @@ impl SetIdentity {
         }
         let header = message.header();
         let (member, own) = (header.member, self.settled());
-        let port = self.ports.get(&member).copied();
+        // A numbered question names nobody, but its connection does.
+        let asker = self
+            .caller(from, member)
+            .filter(|_| member.is_empty())
+            .and_then(|known| Some((known.member, known.list?.0)));
+        let (named, number) = asker.unwrap_or((member, header.configuration));
+        let address = self.addresses.get(&named).zip(self.ports.get(&named));
+        let address = address.map(|(ip, port)| SocketAddrV4::new(*ip, *port));
         if Announcement::fits(message) {
-            self.strangers.hear(from, member, announcement, port);
+            self.strangers.hear(from, member, announcement, address);
         }
         if let Message::StatusResponse(response) = message
             && !self.has_worked
-            && port.is_some()
+            && address.is_some()
         {
             let theirs = announcement.and_then(|announcement| announcement.claim.settled);
             self.strangers.compare(now, member, own, theirs.filter(|_| matches!(response.state, 1 | 2)));
         }
         // In another configuration the member may listen elsewhere.
         let stated = announcement.and_then(|word| word.statement.as_ref()).map(|stated| stated.configuration);
-        let port = port.filter(|_| stated.unwrap_or(header.configuration) == self.configuration);
+        let address = address.filter(|_| stated.unwrap_or(number) == self.configuration);
         if member != self.member {
-            self.strangers.check(now, from, member, Expected { set: own, list: self.list(), port })?;
+            self.strangers.check(now, from, member, Expected { set: own, list: self.list(), address })?;
         }
         let is_member = || self.is_at_its_address(from, member, announcement);
         let kind = match message {
@@ -402,6 +415,14 @@ impl SetIdentity {
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
         if self.storing || now < self.store_after {
             return None;
+        }
+        if self.is_adrift() && view.leads() {
+            // Its set may have an identity. It proposes one only after a pause, and when all members have said that they have none.
+            let has_silent = self.ports.keys().any(|member| self.strangers.member(*member).is_none());
+            if self.store_after == Instant::default() || has_silent || self.doubts().is_some() {
+                self.store_after = now + STORE_PAUSE;
+                return None;
+            }
         }
         let step = self.unstored.take().map(Step::Store).or_else(|| self.agreement.turn(now, view));
         self.storing = matches!(step, Some(Step::Store(_)));

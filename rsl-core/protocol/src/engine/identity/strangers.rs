@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use crate::engine::{ConnectionId, Direction, Origin};
@@ -79,7 +79,7 @@ impl fmt::Display for IdentityAlert {
             ),
             IdentityAlert::Elsewhere { member, listens, configured } => write!(
                 f,
-                "a process at {listens} claims to be member {member}, which the set knows at port {configured}: its \
+                "a process at {listens} claims to be member {member}, which the set knows at another address with port {configured}: its \
                  messages are dropped. If it runs on a copy of the member's directory, stop it; if the member has moved, \
                  change the configuration to its new address (see docs/RECOVERY.md#a-member-has-moved)"
             ),
@@ -108,8 +108,9 @@ pub struct Caller {
     /// Whether that may vote. Early releases do not say.
     pub standing: Option<Standing>,
     pub(super) features: u64,
-    /// The port where it says that it listens.
+    /// Where it says that it listens.
     pub(super) port: u16,
+    ip: Ipv4Addr,
     /// Its configuration and the members of that. Earlier releases do not say, nor do they state the next two.
     pub(super) list: Option<(u32, ListHash)>,
     pub(super) voted_in: u32,
@@ -129,6 +130,7 @@ impl Caller {
             standing: word.standing,
             features: word.features,
             port: word.rsl_port,
+            ip: word.ip,
             list: statement.map(|stated| (stated.configuration, stated.list)),
             voted_in: statement.map_or(0, |stated| stated.voted_in),
             is_founder: statement.is_some_and(|stated| stated.is_founder),
@@ -148,8 +150,8 @@ impl Caller {
 pub(super) struct Expected {
     pub(super) set: Option<SetId>,
     pub(super) list: Option<(u32, ListHash)>,
-    /// The port of the member that it names, if both are in the same configuration.
-    pub(super) port: Option<u16>,
+    /// The address of the member that it names, if both are in the same configuration.
+    pub(super) address: Option<SocketAddrV4>,
 }
 
 /// The filter between the network and the engine.
@@ -183,7 +185,7 @@ impl Strangers {
         from: &Origin,
         member: MemberId,
         word: Option<&Announcement>,
-        port: Option<u16>,
+        address: Option<SocketAddrV4>,
     ) {
         let known = word.map(|word| Caller::of(member, word));
         if self.connections.insert(from.connection, known) != Some(known)
@@ -197,7 +199,7 @@ impl Strangers {
         if self.connections.len() > MAX_CONNECTIONS {
             self.connections.pop_first();
         }
-        if port.is_none() {
+        if address.is_none() {
             return;
         }
         if from.direction == Direction::Outbound {
@@ -206,22 +208,29 @@ impl Strangers {
                 None => self.reached.remove(&member),
             };
         }
-        if known.is_none_or(|known| self.is_there(from, &known, port)) {
+        if known.is_none_or(|known| self.is_there(from, &known, address)) {
             self.members.insert(member, known);
         }
     }
 
     /// Whether the member's configured address leads to the process that sent the announcement. If ports are
     /// mapped on the way, compares the process that answers at that address.
-    fn is_there(&self, from: &Origin, known: &Caller, port: Option<u16>) -> bool {
+    fn is_there(&self, from: &Origin, known: &Caller, address: Option<SocketAddrV4>) -> bool {
+        let has_ip = |ip: &Ipv4Addr| [Ipv4Addr::UNSPECIFIED, known.ip, *from.address.ip()].contains(ip);
         from.direction == Direction::Outbound
-            || port.is_none_or(|port| port == known.port)
+            || address.is_none_or(|address| address.port() == known.port && has_ip(address.ip()))
             || self.has_reached(known.member, known.incarnation)
     }
 
     /// The process behind a message of `member`. `None` if it has announced nothing.
     pub(super) fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
         self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
+    }
+
+    /// A caller that has the identity of a set, and that identity. Members come first.
+    pub(super) fn with_identity(&self) -> Option<(MemberId, SetId)> {
+        let mut callers = self.members.values().chain(self.connections.values()).flatten();
+        callers.find_map(|known| Some((known.member, known.settled?)))
     }
 
     /// Whether a status message has arrived on this connection.
@@ -279,13 +288,14 @@ impl Strangers {
         }
         let Some(known) = self.caller(from, member) else { return Ok(()) };
         let (address, listens) = (from.address, SocketAddrV4::new(*from.address.ip(), known.port));
-        let (refusal, alert) = match (expected.set.zip(known.settled), expected.port) {
+        let (refusal, alert) = match (expected.set.zip(known.settled), expected.address) {
             (Some((own, theirs)), _) if own != theirs => {
                 (Refusal::OtherSet, IdentityAlert::OtherSet { member, address, theirs, own })
             }
-            (_, Some(configured)) if !self.is_there(from, known, expected.port) => {
-                (Refusal::Elsewhere, IdentityAlert::Elsewhere { member, listens, configured })
-            }
+            (_, Some(configured)) if !self.is_there(from, known, expected.address) => (
+                Refusal::Elsewhere,
+                IdentityAlert::Elsewhere { member, listens, configured: configured.port() },
+            ),
             _ if known.contradicts(expected.list) => {
                 (Refusal::OtherMembers, IdentityAlert::OtherMembers { member, listens })
             }
