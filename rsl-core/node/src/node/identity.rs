@@ -124,7 +124,7 @@ impl IdentityState {
     }
 
     /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
-    pub(super) fn founding(&mut self) -> Founding {
+    pub(super) fn founding(&mut self, core: &impl Consensus) -> Founding {
         let (past, stated) = (&mut self.record.past, self.machine.founding());
         if !past.has_met_history && (stated == Founding::ListsDiffer || self.machine.has_met_history()) {
             past.has_met_history = true;
@@ -133,7 +133,12 @@ impl IdentityState {
         match stated {
             Founding::ListsDiffer => stated,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            Founding::Open if past.has_met_history => Founding::ByAll,
+            // Another founder may have begun before it could meet that history. With entries in the log, all must answer anyway.
+            Founding::Open | Founding::From(_)
+                if past.has_met_history && core.reached().0.ballot == Ballot::EMPTY =>
+            {
+                Founding::ByAll
+            }
             _ => stated,
         }
     }
