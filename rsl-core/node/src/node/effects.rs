@@ -8,6 +8,7 @@
 
 use std::mem;
 
+use super::identity::IdentityState;
 use super::{Action, Observation, ReplicaNode};
 use crate::batch::Batch;
 use crate::engine::{Answer, Apply, Consensus, Effect, Event, Question, Role, StopReason};
@@ -90,7 +91,10 @@ impl<C: Consensus> ReplicaNode<C> {
             }
             Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
-                if now < self.abstains_until {
+                // Without its identity it would give the set a new one, and it has lost the record of its list too [V7-45].
+                let is_adrift =
+                    |own: &IdentityState| own.is_adrift(&self.core) && !own.machine.is_set_nameless();
+                if now < self.abstains_until || self.identity.as_ref().is_some_and(is_adrift) {
                     self.events.push(Event::Answered { question, answer: Answer::MayLead(None) });
                 } else {
                     rest.later.push(Action::Ask(question, Question::CanBecomePrimary));

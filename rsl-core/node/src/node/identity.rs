@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::generations::Generations;
 use super::{Action, Environment, Mark};
-use crate::engine::{Consensus, Destination, Founding, SetIdentity, Step, View};
+use crate::engine::{Consensus, Destination, Founding, Role, SetIdentity, Step, View};
 use crate::files::Files;
 use crate::format::{DirectoryRecord, Subject};
 use crate::shared::{History, NodeState};
@@ -191,8 +191,11 @@ impl IdentityState {
         let (is_sound, past) = (!core.must_relearn(), &mut self.record.past);
         let has_founded = has_other_standing && is_sound && core.has_founded();
         has_founded.then(|| past.found(newest));
-        let has_voted =
-            is_sound && number == self.configuration.number && past.note_vote(newest, &self.configuration);
+        // A wrong list is not recorded, because the others refuse it.
+        let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
+        let has_voted = is_sound
+            && number == self.configuration.number
+            && past.note_vote(newest, &self.configuration, works);
         let has_generation = self.generations.own() != self.record.generation;
 
         let now = (core.is_primary(), self.files.current_checkpoint());

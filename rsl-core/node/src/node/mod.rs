@@ -64,6 +64,9 @@ const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest time for which a secondary's engine does not know that a write has ended.
 const AFTER_WRITE: Duration = Duration::from_millis(5);
 
+/// How long a replica that has lost its identity listens for its set before it may lead.
+const LISTENING: Duration = Duration::from_secs(1);
+
 /// The settings of a node. The fields have the names of the service's settings.
 #[derive(Clone, Debug)]
 pub struct NodeSettings {
@@ -178,6 +181,8 @@ impl<C: Consensus> ReplicaNode<C> {
         {
             identity.note_difference(None, actions);
         }
+        let has_lost_identity =
+            identity.as_ref().is_some_and(|own| own.is_adrift(&core) && !core.must_relearn());
         let differs = identity.as_ref().is_some_and(|identity| identity.differs().is_some());
         state
             .client_addresses
@@ -210,6 +215,7 @@ impl<C: Consensus> ReplicaNode<C> {
             scrub: settings.scrub_interval.map(|interval| Schedule::new(interval, now)),
             abstains_until: match settings.last_stop {
                 Some(StopReason::Relinquished) => now + settings.engine.election_delay,
+                _ if has_lost_identity => now + LISTENING,
                 _ => now,
             },
             events: refusal.into_iter().chain(differs.then_some(Event::Differs)).collect(),

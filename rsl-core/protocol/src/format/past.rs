@@ -38,18 +38,21 @@ impl Past {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Takes the newest entry of a directory that may vote. Returns whether there is something to store.
-    pub fn note_vote(&mut self, newest: Position, configuration: &Configuration) -> bool {
+    /// Takes the newest entry of a directory that may vote. `works`: it takes part in elections, so its list counts. Returns whether
+    /// there is something to store.
+    pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);
-        // The first list is recorded before the first vote, because the directory may promise already.
-        let lacks_list = self.list.is_empty() && (has_voted || configuration.number == 1);
-        let is_news = lacks_list || (has_voted && self.voted_in != configuration.number);
-        if is_news && !configuration.members.nodes.is_empty() {
-            self.voted_in = if has_voted { configuration.number } else { self.voted_in };
-            self.list = ListHash::entries(&configuration.members);
-            return true;
+        let is_first_vote = has_voted && self.voted_in != configuration.number;
+        if is_first_vote {
+            self.voted_in = configuration.number;
+            self.list.clear();
         }
-        false
+        // The first list is recorded before the first vote, because the directory may promise already.
+        let has_new_list = works && self.list.is_empty() && (has_voted || configuration.number == 1);
+        if has_new_list {
+            self.list = ListHash::entries(&configuration.members);
+        }
+        is_first_vote || has_new_list
     }
 
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -157,9 +160,11 @@ mod tests {
         let (mut record, members) = (unused(), configuration(1, &[1, 2, 3]));
         assert!(!unused().note_prepared(at(11), &members, CHECKPOINT));
         assert!(record.note_prepared(at(10), &members, CHECKPOINT));
-        record.past.note_vote(at(10), &members);
+        record.past.note_vote(at(10), &members, true);
         assert_eq!((record.past.is_founder(at(10)), record.past.voted_in), (true, 0));
-        assert!(record.past.note_vote(at(11), &members) && !record.past.note_vote(at(12), &members));
+        assert!(
+            record.past.note_vote(at(11), &members, true) && !record.past.note_vote(at(12), &members, true)
+        );
         assert!(!record.note_prepared(at(13), &members, Some(Decree(12))));
         assert_eq!((record.past.is_founder(at(13)), record.past.voted_in), (false, 1));
     }
@@ -168,11 +173,19 @@ mod tests {
     #[test]
     fn other_members_in_the_same_configuration_are_the_word_of_an_operator() {
         let mut record = unused();
-        record.past.note_vote(at(11), &configuration(1, &[1, 2, 3]));
+        record.past.note_vote(at(11), &configuration(1, &[1, 2, 3]), true);
         assert!(!record.note_prepared(at(11), &configuration(1, &[3, 2, 1]), CHECKPOINT));
         assert!(!record.note_prepared(at(11), &configuration(2, &[1, 4, 5]), CHECKPOINT));
         assert!(record.note_prepared(at(11), &configuration(1, &[1, 4, 5]), CHECKPOINT));
         assert_eq!((record.past.is_founder(at(11)), record.past.voted_in), (true, 0));
+    }
+
+    /// [V7-54]
+    #[test]
+    fn a_list_with_which_the_directory_has_never_worked_is_not_recorded() {
+        let mut past = Past::default();
+        assert!(past.note_vote(at(11), &configuration(1, &[1, 2, 9]), false));
+        assert_eq!((past.voted_in, past.list.len()), (1, 0));
     }
 
     /// Earlier releases take a longer file for damaged [V7-25].

@@ -87,7 +87,11 @@ impl Driver<'_> {
             // An old directory that nobody could notice may have committed empty decrees in place of this member's.
             let is_outvoted =
                 account.was_blind && known.member().is_some_and(|member| member.machine.state.differs());
+            // After a restore, a late member may still tell a ready one that its snapshot was older.
+            let is_told =
+                account.is_restored && known.member().is_some_and(|member| member.node.core().must_relearn());
             known.is_used
+                && !is_told
                 && !is_outvoted
                 && (known.loss.is_none() || is_founder)
                 && !keeps_list

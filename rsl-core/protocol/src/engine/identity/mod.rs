@@ -157,6 +157,12 @@ impl SetIdentity {
         self.strangers.with_identity().filter(|_| self.is_adrift())
     }
 
+    /// Whether every member has been heard, and no caller has an identity.
+    #[must_use]
+    pub fn is_set_nameless(&self) -> bool {
+        self.strangers.with_identity().is_none() && self.features().all(|(_, features)| features.is_some())
+    }
+
     /// Whether a directory that is adrift has to [adopt](Self::adopt) the identity of the sender of this message: the sender invites
     /// it to a configuration that has it, is the beginning of a new set that has it, or speaks for a majority of its list [V7-45].
     #[must_use]
@@ -415,14 +421,6 @@ impl SetIdentity {
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
         if self.storing || now < self.store_after {
             return None;
-        }
-        if self.is_adrift() && view.leads() {
-            // Its set may have an identity. It proposes one only after a pause, and when all members have said that they have none.
-            let has_silent = self.ports.keys().any(|member| self.strangers.member(*member).is_none());
-            if self.store_after == Instant::default() || has_silent || self.doubts().is_some() {
-                self.store_after = now + STORE_PAUSE;
-                return None;
-            }
         }
         let step = self.unstored.take().map(Step::Store).or_else(|| self.agreement.turn(now, view));
         self.storing = matches!(step, Some(Step::Store(_)));
