@@ -124,12 +124,16 @@ impl IdentityState {
     }
 
     /// Whether a directory in doubt may found a set, by its own past and by what its members have stated [V7-54].
-    pub(super) fn founding(&mut self, core: &impl Consensus) -> Founding {
-        let (past, stated) = (&mut self.record.past, self.machine.founding());
-        if !past.has_met_history && (stated == Founding::ListsDiffer || self.machine.has_met_history()) {
-            past.has_met_history = true;
+    pub(super) fn founding(&mut self, core: &impl Consensus, actions: &mut Vec<Action>) -> Founding {
+        let stated = self.machine.founding();
+        if !self.record.past.has_met_history
+            && (stated == Founding::ListsDiffer || self.machine.has_met_history())
+        {
+            self.record.past.has_met_history = true;
             self.generations.note_unwritten();
+            actions.push(self.announce(core));
         }
+        let past = &self.record.past;
         match stated {
             Founding::ListsDiffer => stated,
             _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
@@ -149,6 +153,7 @@ impl IdentityState {
         statement.incarnation = self.machine.announcement().incarnation;
         (statement.configuration, statement.is_primary) = (self.configuration.number, core.is_primary());
         (statement.voted_in, statement.is_founder) = (past.voted_in, past.is_founder(core.reached().0));
+        statement.has_met_history = past.has_met_history;
         if core.version().has_configuration() {
             statement.list = ListHash::of(&self.configuration.members);
         }

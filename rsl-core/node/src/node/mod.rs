@@ -405,7 +405,7 @@ impl<C: Consensus> ReplicaNode<C> {
         }
         identity.machine.set_adrift(identity.is_adrift(&self.core));
         if self.core.must_relearn() {
-            self.events.insert(0, Event::Founding(identity.founding(&self.core)));
+            self.events.insert(0, Event::Founding(identity.founding(&self.core, actions)));
         }
         if let Some(yes) = self.pipelining.may_begin(now, &self.core, &identity.machine, environment) {
             self.events.insert(0, Event::MayPipeline(yes));

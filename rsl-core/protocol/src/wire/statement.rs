@@ -24,6 +24,8 @@ bodies! {
         pub list: ListHash,
         /// The last configuration in which its directory has accepted a log entry as a member, or 0.
         pub voted_in: u32,
+        /// A member in its list has had a history or another list, so its own empty directory is no sign of a new set.
+        pub has_met_history: bool,
         /// Its directory is the beginning of a new set, and has accepted nothing since it became that.
         pub is_founder: bool,
         /// It is the primary of that configuration.

@@ -215,10 +215,13 @@ impl SetIdentity {
         }
     }
 
-    /// Whether a listed member has stated that it has accepted log entries.
+    /// Whether a listed member has stated that it has accepted log entries, or has met a member that has.
     #[must_use]
     pub fn has_met_history(&self) -> bool {
-        self.ports.keys().filter_map(|member| self.strangers.member(*member)?).any(|known| known.voted_in > 0)
+        self.ports
+            .keys()
+            .filter_map(|member| self.strangers.member(*member)?)
+            .any(|known| known.voted_in > 0 || known.has_met_history)
     }
 
     fn list(&self) -> Option<(u32, ListHash)> {

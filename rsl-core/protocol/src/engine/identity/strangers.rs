@@ -111,10 +111,11 @@ pub struct Caller {
     /// Where it says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// Its configuration and the members of that. Earlier releases do not say, nor do they state the next two.
+    /// Its configuration and the members of that. Earlier releases do not say, nor do they state the next three.
     pub(super) list: Option<(u32, ListHash)>,
     pub(super) voted_in: u32,
     pub(super) is_founder: bool,
+    pub(super) has_met_history: bool,
 }
 
 impl Caller {
@@ -133,6 +134,7 @@ impl Caller {
             ip: word.ip,
             list: statement.map(|stated| (stated.configuration, stated.list)),
             voted_in: statement.map_or(0, |stated| stated.voted_in),
+            has_met_history: statement.is_some_and(|stated| stated.has_met_history),
             is_founder: statement.is_some_and(|stated| stated.is_founder),
         }
     }
