@@ -240,25 +240,33 @@ impl<C: Consensus> ReplicaNode<C> {
         mut message: Named,
         actions: &mut Vec<Action>,
     ) {
-        let Arrival { from, member, is_there, .. } = *arrival;
-        let mut held = None;
+        let (Arrival { from, member, is_there, .. }, mut arrival, mut held) = (*arrival, *arrival, None);
         if let Named::Summary(_, summary) = &mut message {
             self.hear_history(
                 now,
-                arrival,
+                &arrival,
                 summary.statement.as_ref(),
                 std::mem::take(&mut summary.checksums),
             );
-            held = arrival
-                .caller
-                .filter(|caller| caller.incarnation == summary.incarnation)
-                .map(|_| summary.held);
+            let is_sender = |caller: &&mut Caller| caller.incarnation == summary.incarnation;
+            if let Some(caller) =
+                arrival.caller.as_mut().filter(is_sender).filter(|_| summary.held > Decree::ZERO)
+            {
+                // Secondaries seldom ask each other, so the last status message may be from before the set began.
+                if caller.standing == Some(Standing::InDoubt) {
+                    caller.standing = Some(Standing::Sound {
+                        generation: summary.generation,
+                        began_with: Decree(u64::MAX),
+                    });
+                }
+                (caller.settled, held) = (*self.state.set_identity.lock(), Some(summary.held));
+            }
         } else if let Named::Reminder(_, reminder) = &message {
-            return self.take_reminder(now, arrival, reminder);
+            return self.take_reminder(now, &arrival, reminder);
         }
-        match (self.check_past(arrival, held), message) {
+        match (self.check_past(&arrival, held), message) {
             (Err(refusal), _) if self.refusals.told.insert(from.connection) => {
-                self.remind(arrival, Some(refusal), actions)
+                self.remind(&arrival, Some(refusal), actions)
             }
             (Ok(()), Named::Summary(_, summary)) if is_there && self.summaries.members.contains(member) => {
                 self.take_summary(member, summary)

@@ -1,7 +1,7 @@
 //! What the process at the other end of each connection has stated, and whether it is the member that it names: one of this set, at
 //! that member's address, and with the same list of members [V7-27].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -253,9 +253,11 @@ impl Strangers {
     /// Whether this replica is the one in the wrong set: more participating members belong to another set than
     /// members are known in its own. A single address that leads to another set by mistake is not enough.
     fn is_outsider(&self, own: Option<SetId>) -> bool {
-        let known = self.members.values().flatten();
-        let friends = known.filter(|known| own.is_some() && known.settled == own).count();
-        self.workers.len() > friends
+        // A directory from before a change of the members is called by friends that it does not list.
+        let callers = || self.members.values().chain(self.connections.values()).flatten();
+        let friends =
+            || callers().filter(|known| own.is_some() && known.settled == own).map(|known| known.member);
+        !self.workers.is_empty() && self.workers.len() > friends().collect::<BTreeSet<_>>().len()
     }
 
     /// Compares the sets when a participating member answers and this replica does not participate yet. If they
