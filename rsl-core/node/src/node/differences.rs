@@ -10,7 +10,7 @@ use crate::types::{CommandPosition, Decree, Instant, MemberId, MemberSet};
 
 /// The other members get this long to agree with this one, before a difference counts as undecided.
 pub(super) const GRACE: Duration = Duration::from_secs(2);
-/// A member that differs is no longer reported when it has been silent for so long. It repeats its checksums more often.
+/// A member that differs is not reported after it has been silent for so long. It repeats its checksums more often.
 const SILENCE: Duration = Duration::from_secs(15);
 /// The most processes to remember. Callers need not be members.
 const MAX_PEERS: usize = 64;

@@ -198,7 +198,7 @@ impl<C: Consensus> ReplicaNode<C> {
             self.refusals.unheard.insert(member);
         }
         match refusal {
-            // An earlier release would take an answer as leave to go on.
+            // An earlier release would act on an answer, although its directory is old.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(from, message),
             _ if member.is_empty() => {}

@@ -38,7 +38,7 @@ impl Past {
         self.founded_at = Some((newest.decree, newest.ballot.id));
     }
 
-    /// Takes the newest entry of a directory that may vote. `works`: it takes part in elections, so its list counts. Returns whether
+    /// Takes the newest entry of a directory that may vote. `works`: it participates in elections, so its list counts. Returns whether
     /// there is something to store.
     pub fn note_vote(&mut self, newest: Position, configuration: &Configuration, works: bool) -> bool {
         let has_voted = newest.ballot != Ballot::EMPTY && !self.is_founder(newest);

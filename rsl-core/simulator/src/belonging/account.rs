@@ -169,7 +169,7 @@ impl Driver<'_> {
         }
     }
 
-    /// A host takes part in an election. If it has founded a set to do so, it counts as sound in any set that it meets later.
+    /// A host participates in an election. If it has founded a set to do so, it counts as sound in any set that it meets later.
     pub(super) fn account_for_election(&mut self, host: usize) {
         if self.hosts[host].worked_at.is_none() {
             self.hosts[host].worked_at = Some(self.now);

@@ -94,7 +94,7 @@ impl Driver<'_> {
         Ok(self.account.branches.len() - 1)
     }
 
-    /// No excuse lasts: two histories do not both go on once their members are in contact.
+    /// No excuse lasts: two histories do not both continue once their members are in contact.
     fn check_own_history(&self, host: usize, index: usize) -> Check {
         let lately = self.scenario.plan.load * 4;
         let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);

@@ -215,7 +215,7 @@ fn another_list_must_be_stored_too() {
     Founding { stores_other_list: true, ..check }.holds();
 }
 
-/// An answer does not bind an empty directory, which can go on to found with another list.
+/// An answer does not bind an empty directory, which can later found a set with another list.
 #[test]
 fn founding_by_all_survives_a_changed_list_only_if_all_have_recorded_theirs() {
     let check = Founding { relists: true, ..BY_ALL };
