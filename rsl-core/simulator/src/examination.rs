@@ -1,5 +1,7 @@
 //! After everything has healed, every member acknowledges votes, reports to the others, reads, forwards, and can take over. Learning alone is not enough.
 
+use std::time::Duration;
+
 use super::clients::Way;
 use super::network::End;
 use super::plan::{member, node_of};
@@ -128,6 +130,8 @@ impl World<'_> {
         let awaits_save = self.nodes[node].slips.has_deleted_files();
         let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
         let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
+        // A dead connection between secondaries shows only with the next report [V7-43].
+        let bound = bound + Duration::from_micros(if task == Task::Report { REPORTS } else { 0 });
         // On a slow link, the requests that have piled up may make many long votes.
         let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
         let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);

@@ -30,7 +30,8 @@ const LIMIT: Duration = Duration::from_secs(600);
 pub(super) struct Course {
     pub(super) mended: Mended,
     is_open: bool,
-    /// When the mistake was submitted, and the newest decree then.
+    /// The request with the mistake, when it was submitted, and the newest decree then.
+    token: u64,
     submitted_at: Option<Instant>,
     proposed: Decree,
     /// Where it is in the log.
@@ -146,6 +147,10 @@ impl World<'_> {
             );
             return Err(Violation::new("incident", text));
         }
+        if self.is_healing_overdue() {
+            // A member that only copies survives a disk whose syncs fail, and cannot get past the incident with it.
+            self.nodes.iter().for_each(|node| node.disk.set_broken(false));
+        }
         self.course.position = self.checker.population.planted.first().copied();
         let is_over = match (incident, self.course.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
@@ -167,9 +172,12 @@ impl World<'_> {
             // It may still wait behind others at the primary.
             self.course.proposed = self.checker.history.last_proposed();
         } else if self.course.submitted_at.is_some() {
-            // Much later requests have been executed, so this one is lost.
-            return self.checker.history.last_executed().0 > self.course.proposed.0 + 50;
+            // Later entries have been executed, and no member has the request any more, so it is lost.
+            let is_open = |node| self.checker.open_requests(node).any(|token| *token == self.course.token);
+            return self.checker.history.last_executed() > self.course.proposed
+                && !(0..self.nodes.len()).any(is_open);
         } else if self.submit_special(start, b"") {
+            self.course.token = self.requests;
             (self.course.submitted_at, self.course.proposed) =
                 (Some(self.now), self.checker.history.last_proposed());
         }

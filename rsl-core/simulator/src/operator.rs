@@ -176,7 +176,8 @@ impl World<'_> {
             {
                 change.told.insert(from.node);
             }
-            change.answers.push((from, (*answer, announcement)));
+            // A process that has started since the review is not the one that the primary knows.
+            change.answers.extend(change.reviewed.is_none().then_some((from, (*answer, announcement))));
         }
         true
     }

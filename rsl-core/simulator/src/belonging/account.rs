@@ -1,7 +1,7 @@
 //! The simulator's own account: what each directory has lost, who could know that, and so whether a row of "What nobody can detect"
 //! in `docs/GUARANTEES.md` applies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +64,8 @@ pub(super) struct Account {
     pub(super) members: Arc<MemberSet>,
     pub(super) number: u32,
     pub(super) begins: Decree,
+    /// The hosts that had an entry of that configuration when it last acknowledged a request.
+    pub(super) voters: Vec<usize>,
     /// The configurations that primaries were asked for, with their numbers.
     pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
     /// The identities under which each set has acknowledged requests.
@@ -71,6 +73,9 @@ pub(super) struct Account {
     /// The hosts that have run with another list, once for each time.
     pub(super) relisted: Vec<usize>,
     pub(super) is_restored: bool,
+    restored_at: Instant,
+    /// The hosts that have led with the vote of an old directory, and without some acknowledged requests.
+    pub(super) misled: BTreeSet<usize>,
     /// A fault that nobody can detect has let somebody serve.
     pub(super) is_beyond: bool,
     /// Empty members have founded another set, and could not know better.
@@ -92,10 +97,13 @@ impl Account {
             members: member_set(0..scenario.founders),
             number: 0,
             begins: Decree::ZERO,
+            voters: Vec::new(),
             proposed: Vec::new(),
             identities: Default::default(),
             relisted: Vec::new(),
             is_restored: false,
+            restored_at: Instant(0),
+            misled: BTreeSet::new(),
             is_beyond: false,
             is_refounded: false,
             has_short_fork: false,
@@ -190,7 +198,7 @@ impl Driver<'_> {
         let account = &mut self.account;
         (account.is_restored, account.number, account.begins) = (true, 0, Decree::ZERO);
         account.branches.clear();
-
+        account.restored_at = self.now;
         self.all_witnesses().for_each(|witnesses| witnesses.known.clear());
     }
 
@@ -222,6 +230,9 @@ impl Driver<'_> {
         }
         for host in self.first_set().filter(|host| running[*host]) {
             self.account.was_blind |= self.could_go_unnoticed(host);
+            if self.account.was_blind && self.hosts[host].admits_requests() && !self.is_current(host) {
+                self.account.misled.insert(host);
+            }
             self.review_loss(host);
         }
         if self.account.is_restored {
@@ -321,15 +332,23 @@ impl Driver<'_> {
     /// The fault that nobody can detect and that lets this host acknowledge another history, if there is one.
     pub(super) fn excuse(&self, host: usize) -> Option<&'static str> {
         let account = &self.account;
-        let has_voted = |host: &Host| {
-            host.executed > account.begins && !matches!(host.loss, Some((Loss::Empty { .. }, _)))
+        let has_voted = |host: usize| {
+            let known = &self.hosts[host];
+            let has_learned = known.executed > account.begins && self.follows_set(host);
+            account.members.contains(known.node.id)
+                && (has_learned || account.voters.contains(&host))
+                && !matches!(known.loss, Some((Loss::Empty { .. }, _)))
+        };
+        let is_put_back = |host: usize| {
+            self.hosts[host].loss.as_ref().is_some_and(|(_, since)| *since > account.restored_at)
+                && self.could_go_unnoticed(host)
         };
         let own = self.hosts[host].configuration.as_ref().map(|own| &own.members);
         if account.is_beyond {
             Some("an earlier fault of this kind")
         } else if account.has_blind_founder || self.could_found(host) {
             Some("empty members have founded a set")
-        } else if account.is_restored && own == Some(&account.members) {
+        } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
             // All directories are old, but those with the requests since the restore know them.
             let has_met = |other: usize| self.is_current(other) && self.contact(host, other) >= UNTIL_TOLD;
             let has_met = self.first_set().any(has_met)
@@ -339,7 +358,7 @@ impl Driver<'_> {
             (account.has_short_fork || !has_met).then_some("a restored member has had no chance to compare")
         } else if self.first_set().any(|host| self.could_go_unnoticed(host)) {
             Some("too few members could know that a directory is old")
-        } else if !account.members.nodes.iter().any(|node| self.has_host(node.id, has_voted)) {
+        } else if !self.first_set().any(has_voted) {
             Some("every voter since the last change is wiped")
         } else {
             None

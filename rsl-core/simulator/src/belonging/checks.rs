@@ -44,6 +44,10 @@ impl Driver<'_> {
             self.account.is_refounded |= self.account.is_restored && self.could_found(host);
             self.enter(own.number, own.initial_decree, &own.members);
         }
+        if index == 0 {
+            let has_voted = |host: &usize| self.hosts[*host].accepted > self.account.begins;
+            self.account.voters = self.first_set().filter(has_voted).collect();
+        }
         if index == 0 && (host == self.scenario.twin() || own.members != self.account.members) {
             // It has been faster than the set, so the fork will show at a member that has lost nothing.
             self.account.is_refounded |= self.could_found(host);

@@ -85,8 +85,8 @@ impl Driver<'_> {
             let is_founder =
                 account.branches.is_empty() && self.counts.lost == 0 && host < self.scenario.founders;
             // An old directory that nobody could notice may have committed empty decrees in place of this member's.
-            let is_outvoted =
-                account.was_blind && known.member().is_some_and(|member| member.machine.state.differs());
+            let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
+                || (account.was_blind && known.member().is_some_and(|member| member.machine.state.differs()));
             // After a restore, a late member may still tell a ready one that its snapshot was older.
             let is_told =
                 account.is_restored && known.member().is_some_and(|member| member.node.core().must_relearn());
