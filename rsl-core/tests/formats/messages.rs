@@ -36,7 +36,7 @@ fn messages_between_members_keep_their_bytes() {
     announcement.standing = Some(Standing::Sound { generation: 2, began_with: Decree(30) });
     dump.add("announcement with every field", announcement.encode());
     let mut statement = Statement::default();
-    (statement.incarnation, statement.configuration, statement.voted_in, statement.is_primary) =
+    (statement.incarnation, statement.configuration, statement.voted_in, statement.has_majority) =
         (9, 3, 2, true);
     statement.list = ListHash::of(&Samples::new(ProtocolVersion::V6).members());
     statement.history = [(Decree(10), 0), (Decree(40), 0x4141)].into_iter().collect();

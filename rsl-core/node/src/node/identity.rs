@@ -151,7 +151,8 @@ impl IdentityState {
     pub(super) fn statement(&self, core: &impl Consensus, history: &History) -> Statement {
         let (mut statement, past) = (Statement::default(), &self.record.past);
         statement.incarnation = self.machine.announcement().incarnation;
-        (statement.configuration, statement.is_primary) = (self.configuration.number, core.is_primary());
+        statement.configuration = self.configuration.number;
+        statement.has_majority = core.is_primary() || core.role() == Role::Secondary;
         (statement.voted_in, statement.is_founder) = (past.voted_in, past.is_founder(core.reached().0));
         statement.has_met_history = past.has_met_history;
         if core.version().has_configuration() {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::summaries::REPEAT;
 use crate::engine::{Destination, PeerLink};
 use crate::types::{Configuration, Instant, MemberId, RareBranch};
 use crate::wire::{Announcement, Kind, Message};
@@ -39,8 +40,8 @@ struct Silence {
 struct Link {
     /// What the peer has announced in its last answer.
     announcement: Option<Announcement>,
-    /// A status query has been answered on the present connection.
-    is_answered: bool,
+    /// When the present connection has last brought an answer, if it has brought that to the greeting.
+    answered_at: Option<Instant>,
     silence: Option<Silence>,
     /// When the engine is told that the connection has ended, and the pause before it is told the next time.
     reset_at: Option<Instant>,
@@ -110,21 +111,34 @@ impl Links {
         self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
     }
 
+    /// A probe leaves on the connection to this member.
+    pub(super) fn expect_answer(&mut self, now: Instant, member: MemberId) {
+        let until = now + self.patience;
+        // The answer to a greeting may be refused or unreadable, which another connection would not change.
+        if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
+            link.silence.get_or_insert(Silence { until, is_probed: false });
+            self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
+        }
+    }
+
     /// An answer has arrived on the connection to this member. Returns whether it announces another limit than before.
-    pub(super) fn answered(&mut self, message: &Message, announcement: Option<&Announcement>) -> bool {
+    pub(super) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
         (link.silence, link.pause) = (None, Duration::ZERO);
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
         let before = limit(link);
+        link.answered_at = link.answered_at.and(Some(now));
         if Announcement::fits(message) {
-            (link.announcement, link.is_answered) = (announcement.copied(), true);
+            (link.announcement, link.answered_at) = (word.copied(), Some(now));
         }
         limit(link) != before
     }
 
-    /// Whether the greeting on the connection to this member has had no answer.
-    pub(super) fn awaits_answer(&self, member: MemberId) -> bool {
-        self.links.get(&member).is_some_and(|link| !link.is_answered)
+    /// Whether it is unknown that the connection to this member delivers. Summaries are no questions, so between secondaries nothing
+    /// else would show that it has stopped. Legacy members get no summaries, and log each question.
+    pub(super) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
+        let is_stale = |at| now.since(at) >= REPEAT && self.summarized_process(member).is_some();
+        self.links.get(&member).is_some_and(|link| link.answered_at.is_none_or(is_stale))
     }
 
     /// The incarnation of the process that answers at the address of this member, if it knows summaries.
@@ -160,7 +174,7 @@ impl Links {
     /// The connection to this member has ended. A peer that closes each new one must not get a long message over and over.
     pub(super) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
-        (link.silence, link.is_answered) = (None, false);
+        (link.silence, link.answered_at) = (None, None);
         if link.reset_at.is_none() {
             link.reset_at = Some(now + link.pause);
             link.pause = (link.pause * 2).clamp(FIRST_PAUSE, self.patience);

@@ -99,7 +99,7 @@ impl<C: Consensus> ReplicaNode<C> {
         self.absences.hear(now, message);
         self.summaries.has_answer |= announcement.is_some();
         let (member, links) = (message.header().member, &mut self.links);
-        let (before, has_other_limit) = (links.process(member), links.answered(message, announcement));
+        let (before, has_other_limit) = (links.process(member), links.answered(now, message, announcement));
         self.service.has_news |= links.process(member) != before;
         if has_other_limit {
             self.agree_on_limit(now);
@@ -151,7 +151,7 @@ impl<C: Consensus> ReplicaNode<C> {
         differences.hear(now, caller.member, caller.incarnation, sample);
         differences.compare(now, |decree| history.after(decree));
         let speaks_for_set =
-            |stated: &Statement| stated.is_primary && stated.configuration > self.core.reached().1;
+            |stated: &Statement| stated.has_majority && stated.configuration > self.core.reached().1;
         if statement.is_some_and(speaks_for_set)
             && caller.settled.is_some()
             && caller.settled == *self.state.set_identity.lock()
@@ -198,6 +198,10 @@ impl<C: Consensus> ReplicaNode<C> {
             self.refusals.unheard.insert(member);
         }
         match refusal {
+            // Without its identity it takes no refusal from members that it does not list. An invitation gives it that.
+            Refusal::OldDirectory if kind == Kind::JoinRequest => {
+                self.events.push(Event::Message { from, message: message.clone() })
+            }
             // An earlier release would act on an answer, although its directory is old.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => self.answer_only(from, message),

@@ -41,7 +41,7 @@ pub(super) struct Summaries {
     pub(super) members: Arc<MemberSet>,
     sent: BTreeMap<MemberId, Sent>,
     pub(super) differences: Differences,
-    /// The primary of a later configuration has committed something else in these decrees. It speaks for a majority.
+    /// A member that works with a majority of a later configuration has committed something else in these decrees.
     pub(super) refuted: Option<Decrees>,
     /// The gravest difference in each subject, also those of the service.
     pub(super) findings: Vec<Finding>,
@@ -74,7 +74,7 @@ impl<C: Consensus> ReplicaNode<C> {
     }
 
     /// Sends a summary to each process that has had none. `is_due`: also to all others, if there is news for them. A member
-    /// that has not answered on an open connection is then greeted again.
+    /// that has not answered lately on an open connection is then asked for its status.
     pub(super) fn send_summaries(
         &mut self,
         now: Instant,
@@ -96,7 +96,8 @@ impl<C: Consensus> ReplicaNode<C> {
         let decrees = (history.last(), self.summaries.held);
         let wants_checkpoint = self.presence.has_lost().then(|| self.core.status().copy_at).flatten();
         for link in environment.links() {
-            if is_due && link.unsent == 0 && self.links.awaits_answer(link.member) {
+            if is_due && link.unsent == 0 && self.links.needs_probe(now, link.member) {
+                self.links.expect_answer(now, link.member);
                 actions.push(self.probe(link.member));
             }
             let Some(incarnation) = self.links.summarized_process(link.member).filter(|_| link.connected)

@@ -28,8 +28,8 @@ bodies! {
         pub has_met_history: bool,
         /// Its directory is the beginning of a new set, and has accepted nothing since it became that.
         pub is_founder: bool,
-        /// It is the primary of that configuration.
-        pub is_primary: bool,
+        /// It is the primary or a secondary of that configuration, so a majority there has answered it.
+        pub has_majority: bool,
         /// The hash of its committed history after some decrees. Empty if it has stopped for a difference [V7-47].
         pub history: HistorySample,
     }

@@ -46,7 +46,7 @@ fn announcement(limit: u32) -> Announcement {
 fn links(is_ours: bool) -> Links {
     let mut links = Links::new(Duration::from_millis(700));
     links.links.insert(peer(), Link::default());
-    links.answered(&status(), is_ours.then(|| announcement(1 << 20)).as_ref());
+    links.answered(Instant(0), &status(), is_ours.then(|| announcement(1 << 20)).as_ref());
     links
 }
 
@@ -71,7 +71,7 @@ fn a_connection_without_answers_is_probed_and_then_replaced() {
 
     links.sent(at(10_000), Destination::AllPeers, &vote(1));
     assert_eq!(run(&mut links, 11_500), [(11_000, Remedy::Probe)]);
-    links.answered(&status(), Some(&announcement(1 << 20)));
+    links.answered(Instant(0), &status(), Some(&announcement(1 << 20)));
     links.sent(at(11_500), Destination::Peer(peer()), &Named::Chosen(header(), Decree(1)).into());
     assert_eq!(run(&mut links, 20_000), []);
 
@@ -108,7 +108,7 @@ fn a_peer_that_closes_every_connection_gets_ever_fewer_repetitions() {
         times.extend(run(&mut links, 60_000).into_iter().map(|(at, _)| at));
     }
     assert_eq!(times[1..], [0, 20, 60, 140, 300, 620, 1260, 2260, 3260]);
-    links.answered(&Message::VoteAccepted(header()), None);
+    links.answered(Instant(0), &Message::VoteAccepted(header()), None);
     links.ended(at(4000), peer());
     assert_eq!(run(&mut links, 60_000), [(4000, Remedy::SendAgain)]);
 }
@@ -117,10 +117,24 @@ fn a_peer_that_closes_every_connection_gets_ever_fewer_repetitions() {
 #[test]
 fn a_limit_lasts_until_the_peer_announces_another_or_none() {
     let mut links = links(true);
-    assert!(!links.answered(&Message::VoteAccepted(header()), None));
+    assert!(!links.answered(Instant(0), &Message::VoteAccepted(header()), None));
     assert_eq!(Vec::from_iter(links.limits()), [(1 << 20, peer())]);
     let bytes = status().encode_announcing(Some(&announcement(2 << 20))).unwrap();
-    assert!(links.answered(&status(), Announcement::find(&status(), &bytes).as_ref()));
+    assert!(links.answered(Instant(0), &status(), Announcement::find(&status(), &bytes).as_ref()));
     assert_eq!(Vec::from_iter(links.limits()), [(2 << 20, peer())]);
-    assert!(links.answered(&status(), None) && links.limits().next().is_none());
+    assert!(links.answered(Instant(0), &status(), None) && links.limits().next().is_none());
+}
+
+/// Secondaries send each other only summaries, which nobody answers [V7-43].
+#[test]
+fn a_connection_that_only_carries_summaries_is_probed_too() {
+    let (mut legacy, mut links, mut ours) = (links(false), links(true), announcement(1 << 20));
+    ours.standing = Some(crate::wire::Standing::InDoubt);
+    links.answered(at(0), &status(), Some(&ours));
+    assert!(!links.needs_probe(at(9_999), peer()) && links.needs_probe(at(10_000), peer()));
+    links.expect_answer(at(10_000), peer());
+    assert_eq!(run(&mut links, 20_000), [(11_000, Remedy::Probe), (12_000, Remedy::Redial)]);
+    assert!(!legacy.needs_probe(at(60_000), peer()));
+    legacy.ended(at(60_000), peer());
+    assert!(legacy.needs_probe(at(60_000), peer()));
 }
